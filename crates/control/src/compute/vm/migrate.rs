@@ -3,6 +3,7 @@
 //! A stopped VM moves in a single transaction, unless disks must be copied. Every other VM gets a
 //! [`migration`](crate::compute::migration), which its planner carries on.
 
+use novacron_model::cluster::node::HypervisorReport;
 use novacron_model::compute::driver::Capability;
 use novacron_model::compute::vm::migration::{
     DEADLINE, DISKS_PER_SECOND, MAX_DOWNTIME_MS, MEMORY_PER_SECOND, Migration, MigrationMethod,
@@ -37,6 +38,7 @@ const MIGRATION_CAPABILITY: &str = "migration";
 /// The driver capability that the target needs for post-copy.
 const POST_COPY_CAPABILITY: &str = "post_copy";
 
+/// Admits the migration of a VM to the requested node, or else to the best one.
 pub fn migrate(
     request: &mut Request<'_>,
     vm: &Object<Vm>,
@@ -60,28 +62,34 @@ pub fn migrate(
     if live {
         super::devices::check_can_migrate_live(vm)?;
     }
+
     let mut constraints =
         scheduler::migration_constraints(request.state, &project, vm, body.pool.as_ref())?;
     storage_migration::check_pool(request.state, vm, &constraints, body.pool.as_ref())?;
     storage_migration::check(vm, &constraints, live)?;
     constraints.excluded_nodes.extend(ineligible_nodes(request.state, vm, from, live, body.mode)?);
+
+    // A running guest may be larger than its spec, and the target must hold it as it is.
     let needs = hardware::required_resources(vm, &vm.spec);
-    let mut sized = vm.clone();
-    (sized.spec.cpus, sized.spec.memory) = (needs.cpus, needs.memory);
-    let to = match choose_target(request.state, &sized, &constraints, body) {
+    let mut resized = vm.clone();
+    resized.spec.cpus = needs.cpus;
+    resized.spec.memory = needs.memory;
+    let to = match choose_target(request.state, &resized, &constraints, body) {
         // Prefer the node that has the copies, because moving them leaves one current for a while.
         Err(_) if !constraints.replicated.is_empty() => {
             constraints.allow_new_copies(request.state)?;
-            choose_target(request.state, &sized, &constraints, body)?
+            choose_target(request.state, &resized, &constraints, body)?
         }
         chosen => chosen?,
     };
+
     let has_copies = constraints.copies_missing_on(to.node.name()).next().is_none();
-    let mut admitted = if !live && constraints.local.is_empty() && has_copies {
+    let has_nothing_to_copy = !live && constraints.local.is_empty() && has_copies;
+    let mut admitted = if has_nothing_to_copy {
         move_stopped(request, &project, vm, &to, &constraints)?
     } else {
-        let limits = MigrationLimits { body, constraints: &constraints, live };
-        start_migration(request, &project, vm, &to, &limits)?
+        let parameters = MigrationParameters { body, constraints: &constraints, live };
+        start_migration(request, &project, vm, &to, &parameters)?
     };
     admitted.txn.merge(no_conflict);
     Ok(admitted)
@@ -100,9 +108,11 @@ fn check_limits(body: &MigrateRequest) -> Result<()> {
         );
         return Err(Error::invalid("max_downtime_ms", message));
     }
+
     if body.deadline.is_some_and(|deadline| deadline == Seconds(0) || deadline > DEADLINE_MAX) {
         return Err(Error::invalid("deadline", "the deadline must be between 1 s and a day"));
     }
+
     if body.bandwidth.is_some_and(|bandwidth| bandwidth < BANDWIDTH_MIN) {
         let message = format!("the bandwidth limit must be at least {BANDWIDTH_MIN} per second");
         return Err(Error::invalid("bandwidth", message));
@@ -116,13 +126,15 @@ fn is_moved_live(state: &StateSnapshot, vm: &Object<Vm>) -> Result<bool> {
     let Some(runtime) = &vm.status.runtime else { return busy("is being created") };
     match (runtime.state, vm.spec.run) {
         (VmState::Running, Run::Running) | (VmState::Paused, Run::Paused) if vm.spec.tpm => {
-            version::require(state, FIRMWARE_STATE, "migration of a VM with a TPM").map(|()| true)
+            version::require(state, FIRMWARE_STATE, "migration of a VM with a TPM")?;
+            Ok(true)
         }
         (VmState::Running, Run::Running) | (VmState::Paused, Run::Paused) => Ok(true),
         (VmState::Paused, _) => Err(refused(vm, "was halted by its hypervisor")
             .hint(format!("fix the cause shown by `novacron show {}`, then resume it", vm.name()))),
         (VmState::Stopped | VmState::Failed, _) => {
-            check_can_move_offline(state, vm).map(|()| false)
+            check_can_move_offline(state, vm)?;
+            Ok(false)
         }
         _ => busy("is changing its state"),
     }
@@ -140,7 +152,7 @@ fn check_can_move_offline(state: &StateSnapshot, vm: &Object<Vm>) -> Result<()> 
     Ok(())
 }
 
-/// The nodes that cannot be the target, regardless of capacity.
+/// The nodes that cannot be the target regardless of capacity, each with the reason.
 fn ineligible_nodes(
     state: &StateSnapshot,
     vm: &Object<Vm>,
@@ -149,6 +161,8 @@ fn ineligible_nodes(
     mode: Option<MigrationMode>,
 ) -> Result<Vec<(Name, String)>> {
     let source = object::get::<Node>(state, None, from.as_str())?;
+    let needs_post_copy = live && mode == Some(MigrationMode::PostCopy);
+
     let mut excluded_nodes = Vec::new();
     for node in object::list::<Node>(state, None) {
         let name = Name::new(node.name())?;
@@ -156,19 +170,18 @@ fn ineligible_nodes(
             Some("it is there already".to_owned())
         } else if node.status.held().is_some() {
             Some("it has shut its guests down".to_owned())
-        } else if live && mode == Some(MigrationMode::PostCopy) && !supports_post_copy(&node) {
+        } else if needs_post_copy && !supports_post_copy(&node) {
             Some("it may not use userfaultfd, which a post-copy needs".to_owned())
-        } else if live
-            && mode == Some(MigrationMode::PostCopy)
-            && !same_post_copy(state, from, &node)
-        {
+        } else if needs_post_copy && !same_post_copy(state, from, &node) {
             Some("a post-copy needs QEMU 7.1 or newer on both nodes, or on neither".to_owned())
         } else if live {
             source.as_ref().and_then(|source| incompatibility(vm, source, &node))
         } else {
             None
         };
-        excluded_nodes.extend(reason.map(|reason| (name, reason)));
+        if let Some(reason) = reason {
+            excluded_nodes.push((name, reason));
+        }
     }
     Ok(excluded_nodes)
 }
@@ -186,9 +199,10 @@ fn same_post_copy(state: &StateSnapshot, from: &Name, to: &Object<Node>) -> bool
 
 /// Why a guest running on `source` is incompatible with `node`, if it is.
 fn incompatibility(vm: &Object<Vm>, source: &Object<Node>, node: &Object<Node>) -> Option<String> {
-    let (source_report, target_report) =
-        (source.status.report.as_ref()?, node.status.report.as_ref()?);
-    let can_migrate = |driver: &&novacron_model::cluster::node::HypervisorReport| {
+    let source_report = source.status.report.as_ref()?;
+    let target_report = node.status.report.as_ref()?;
+
+    let can_migrate = |driver: &&HypervisorReport| {
         driver.powers.iter().any(|capability| capability == MIGRATION_CAPABILITY)
     };
     let Some(from) = source_report.hypervisors.iter().find(can_migrate) else {
@@ -197,10 +211,13 @@ fn incompatibility(vm: &Object<Vm>, source: &Object<Node>, node: &Object<Node>) 
     let Some(to) = target_report.hypervisors.iter().find(can_migrate) else {
         return Some("it does not support live migration".to_owned());
     };
-    if (&from.driver, &from.accelerator) != (&to.driver, &to.accelerator) {
-        let (actual, source_accelerator) = (&to.accelerator, &from.accelerator);
-        return Some(format!("its guests run on {actual}, this one on {source_accelerator}"));
+    if from.driver != to.driver || from.accelerator != to.accelerator {
+        return Some(format!(
+            "its guests run on {}, this one on {}",
+            to.accelerator, from.accelerator
+        ));
     }
+
     let hardware = vm.status.runtime.as_ref().and_then(|runtime| runtime.hardware.as_ref());
     let platform = from.guest_platform(hardware.and_then(|hardware| hardware.platform.as_ref()));
     if let Some(mismatch) = platform.and_then(|platform| platform.mismatch(to)) {
@@ -209,13 +226,17 @@ fn incompatibility(vm: &Object<Vm>, source: &Object<Node>, node: &Object<Node>) 
     if let Some(cpu) = hardware.and_then(|hardware| hardware.cpu.as_ref()) {
         return cpu_mismatch(cpu, to.cpu.as_ref());
     }
-    // Under TCG the guest CPU is emulated, so the host CPU model does not matter.
-    let same = from.accelerator != "kvm" || source_report.cpu_model == target_report.cpu_model;
-    let mismatch =
-        || format!("its CPU model differs from the guest's ({})", target_report.cpu_model);
+
+    // The guest's CPU is not recorded, so the nodes must have the same one. Under TCG it is
+    // emulated, and the host's CPU model does not matter.
+    let same_model =
+        from.accelerator != "kvm" || source_report.cpu_model == target_report.cpu_model;
     // Not every version reports the KVM part.
     let features = |cpu: Option<&Cpu>| cpu.map(|cpu| Cpu { kvm: None, ..cpu.clone() });
-    (!same || features(from.cpu.as_ref()) != features(to.cpu.as_ref())).then(mismatch)
+    if same_model && features(from.cpu.as_ref()) == features(to.cpu.as_ref()) {
+        return None;
+    }
+    Some(format!("its CPU model differs from the guest's ({})", target_report.cpu_model))
 }
 
 /// Describes the CPU vendor mismatch or the missing CPU features, if any.
@@ -226,8 +247,12 @@ fn cpu_mismatch(cpu: &Cpu, target_cpu: Option<&Cpu>) -> Option<String> {
     if cpu.vendor != target_cpu.vendor {
         return Some(format!("its CPUs are {}, the guest's is {}", target_cpu.vendor, cpu.vendor));
     }
-    let lacks = target_cpu.lacks(cpu);
-    (!lacks.is_empty()).then(|| format!("its CPUs lack {}", lacks.join(", ")))
+
+    let missing_features = target_cpu.lacks(cpu);
+    if missing_features.is_empty() {
+        return None;
+    }
+    Some(format!("its CPUs lack {}", missing_features.join(", ")))
 }
 
 /// The requested target node, or else the best one.
@@ -241,6 +266,7 @@ fn choose_target(
         return scheduler::choose(state, vm, constraints, None)
             .map_err(|no_fit| refused(vm, &format!("cannot migrate: {}", no_fit.message)));
     };
+
     let Some(target) = object::get::<Node>(state, None, name.as_str())? else {
         return Err(Error::not_found(Node::KIND, name.as_str()).at("to"));
     };
@@ -248,6 +274,7 @@ fn choose_target(
         let reason = format!("cannot migrate to a host of hypervisor \"{}\"", remote.hypervisor);
         return Err(refused(vm, &reason).at("to"));
     }
+
     scheduler::choose(state, vm, constraints, Some(name)).map_err(|no_fit| {
         let error = refused(vm, &format!("cannot migrate to node \"{name}\": {}", no_fit.message));
         if constraints.local.is_empty() || !no_fit.is_due_to_pool {
@@ -264,10 +291,12 @@ fn check_cells(vm: &Object<Vm>, from: &Placement, to: &Assignment) -> Result<()>
         NumaPolicy::Strict => cells.len().max(1),
         NumaPolicy::Preferred | NumaPolicy::Interleave => 1,
     };
-    let (before, after) = (guest_cells(&from.cells), guest_cells(&to.share.cells));
+    let before = guest_cells(&from.cells);
+    let after = guest_cells(&to.share.cells);
     if before == after {
         return Ok(());
     }
+
     let node = to.node.name();
     let reason =
         format!("is split over {before} NUMA cells; node \"{node}\" would split it over {after}");
@@ -275,14 +304,15 @@ fn check_cells(vm: &Object<Vm>, from: &Placement, to: &Assignment) -> Result<()>
 }
 
 /// The parameters of a migration.
-struct MigrationLimits<'a> {
+struct MigrationParameters<'a> {
     body: &'a MigrateRequest,
     constraints: &'a PlacementConstraints,
     /// Whether the guest is running or paused.
     live: bool,
 }
 
-impl MigrationLimits<'_> {
+impl MigrationParameters<'_> {
+    /// The requested mode, or pre-copy if these nodes cannot do a post-copy.
     fn mode(&self, state: &StateSnapshot, from: &Name, to: &Object<Node>) -> MigrationMode {
         let has_choice = self.live && supports_post_copy(to) && same_post_copy(state, from, to);
         if has_choice { self.body.mode.unwrap_or_default() } else { MigrationMode::PreCopy }
@@ -290,18 +320,22 @@ impl MigrationLimits<'_> {
 
     /// The requested deadline, or a default that grows with the memory and the disk data.
     fn deadline(&self, state: &StateSnapshot, to: &Object<Node>, memory: Bytes) -> Result<Seconds> {
-        let mut longer = storage_migration::used_bytes(self.constraints).0 / DISKS_PER_SECOND.0;
+        let mut disk_seconds =
+            storage_migration::used_bytes(self.constraints).0 / DISKS_PER_SECOND.0;
         for replicated in self.constraints.copies_missing_on(to.name()) {
             let rate = replicated.pool(state)?.spec.replication.unwrap_or_default().resync_rate;
-            longer += replicated.set.device_size.0 / rate.min(DISKS_PER_SECOND).0.max(1);
+            disk_seconds += replicated.set.device_size.0 / rate.min(DISKS_PER_SECOND).0.max(1);
         }
 
-        let rate = self
-            .body
-            .bandwidth
-            .map_or(MEMORY_PER_SECOND, |limit| Bytes(limit.0 / 2).min(MEMORY_PER_SECOND));
-        let for_memory = if self.live { memory.0 / rate.0.max(1) } else { 0 };
-        Ok(self.body.deadline.unwrap_or(Seconds(DEADLINE.0.max(for_memory) + longer)))
+        let rate = match self.body.bandwidth {
+            // Like the default rate, this allows for two passes.
+            Some(limit) => Bytes(limit.0 / 2).min(MEMORY_PER_SECOND),
+            None => MEMORY_PER_SECOND,
+        };
+        let memory_seconds = if self.live { memory.0 / rate.0.max(1) } else { 0 };
+
+        let default_deadline = Seconds(DEADLINE.0.max(memory_seconds) + disk_seconds);
+        Ok(self.body.deadline.unwrap_or(default_deadline))
     }
 }
 
@@ -311,43 +345,50 @@ fn start_migration(
     project: &ProjectRef,
     vm: &Object<Vm>,
     to: &Assignment,
-    limits: &MigrationLimits<'_>,
+    parameters: &MigrationParameters<'_>,
 ) -> Result<Admitted> {
-    let (state, MigrationLimits { body, constraints, live }) = (request.state, limits);
+    let state = request.state;
+    let MigrationParameters { body, constraints, live } = *parameters;
     let missing = || Error::internal(format!("VM \"{}\" has lost its node", vm.name()));
     let placement = vm.status.placement.clone().ok_or_else(missing)?;
     let from = placement.node.clone().ok_or_else(missing)?;
     let vm_key = key::object::<Vm>(Some(project.uid), vm.name());
+
     let mut txn = Txn::new();
-    if *live {
+    if live {
         check_cells(vm, &placement, to)?;
     } else {
         // The guest may be about to restart.
         require_unchanged_record(&mut txn, state, &key::section(&vm_key, "runtime"));
     }
-    let Assignment { node: to, share } = to;
+
     // Rewrite the spec, so that concurrent requests for this VM are retried and then rejected.
     let new = put_spec(&mut txn, state, vm, vm.clone(), None)?;
     require_unchanged_record(&mut txn, state, &key::section(&vm_key, PLACEMENT));
+
+    // The failover reservation may be on the target, where the VM would count twice.
+    let Assignment { node: to, share } = to;
     require_unchanged(&mut txn, None, to);
     super::replicas::release_reservation(&mut txn, state, &vm_key, vm);
     txn.counters.extend(capacity::allocate(to, share));
-    let disks = storage_migration::disks_to_move(state, &mut txn, project, vm, constraints, *live)?;
+
+    let disks = storage_migration::disks_to_move(state, &mut txn, project, vm, constraints, live)?;
     migration::clear(&mut txn, state, &vm_key);
     let task = task::start(request, &mut txn, Action::Migrate, &new, placement.epoch + 1)?;
-    let mode = limits.mode(state, &from, to);
+
+    let mode = parameters.mode(state, &from, to);
     let mode = possible_mode(state, vm, mode, placement.huge_pages || share.huge_pages)?;
     let migration = Migration {
         task,
-        method: method(state, &from, to)?,
+        method: initial_method(state, &from, to)?,
         from,
         to: Name::new(to.name())?,
         step: MigrationStep::Prepare,
         began: request.now,
         max_downtime_ms: body.max_downtime_ms.unwrap_or(MAX_DOWNTIME_MS),
-        deadline: limits.deadline(state, to, share.memory)?,
+        deadline: parameters.deadline(state, to, share.memory)?,
         mode,
-        bandwidth: body.bandwidth.filter(|_| *live),
+        bandwidth: if live { body.bandwidth } else { None },
         split: false,
         cpu: share.cpu,
         memory: share.memory,
@@ -363,6 +404,7 @@ fn start_migration(
         failure: None,
     };
     txn.merge(migration::put_migration(state, &vm_key, project, &migration)?);
+
     let reference = vm.reference();
     let text =
         format!("migration of {} to node \"{}\" was requested", display_ref(&reference), to.name());
@@ -370,21 +412,24 @@ fn start_migration(
     Ok(Admitted::task(txn, task))
 }
 
+/// Restricts the mode to pre-copy for a VM that a post-copy cannot move.
+///
 /// A post-copy needs the same page size on both nodes, and stalls the guest for every huge page.
 /// It also reads the disks on the target before that node can learn how far SAN volumes have grown.
 fn possible_mode(
     state: &StateSnapshot,
     vm: &Object<Vm>,
     mode: MigrationMode,
-    huge: bool,
+    uses_huge_pages: bool,
 ) -> Result<MigrationMode> {
-    let obstacle = if huge {
+    let obstacle = if uses_huge_pages {
         "uses huge pages"
     } else if crate::storage::san::volume_of_vm(state, vm)?.is_some() {
         "has a disk in a SAN pool"
     } else {
         return Ok(mode);
     };
+
     if mode == MigrationMode::PostCopy {
         return Err(refused(vm, &format!("{obstacle}, which a post-copy cannot move")).at("mode"));
     }
@@ -392,7 +437,11 @@ fn possible_mode(
 }
 
 /// The part of the method that depends on the two nodes. The rest depends on their measurements.
-fn method(state: &StateSnapshot, from: &Name, to: &Object<Node>) -> Result<MigrationMethod> {
+fn initial_method(
+    state: &StateSnapshot,
+    from: &Name,
+    to: &Object<Node>,
+) -> Result<MigrationMethod> {
     let from = object::get::<Node>(state, None, from.as_str())?;
     let cpus = from.iter().chain([to]).filter_map(|node| Some(node.status.report.as_ref()?.cpus));
     let channels = migration::channels(cpus.min().unwrap_or(0));
@@ -410,6 +459,7 @@ fn move_stopped(
     let state = request.state;
     let epoch = vm.status.placement.as_ref().map_or(0, |placement| placement.epoch) + 1;
     let (mut txn, migrated) = reassign(state, project, vm, assignment, constraints, request.now)?;
+
     let new = put_spec(&mut txn, state, vm, vm.clone(), None)?;
     let task = task::start(request, &mut txn, Action::Migrate, &new, epoch)?;
     task::note_migration(&mut txn, state, project, task, &migrated)?;
@@ -437,11 +487,13 @@ pub(super) fn place_on_other_node(
     };
 
     let mut constraints = scheduler::placement_constraints(state, project, vm)?;
-    constraints.excluded_nodes.extend(ineligible_nodes(state, vm, from, false, None)?);
+    let live = false;
+    constraints.excluded_nodes.extend(ineligible_nodes(state, vm, from, live, None)?);
     let assignment = match scheduler::choose(state, vm, &constraints, None) {
         Ok(assignment) => assignment,
         Err(no_fit) => return Ok(Err(no_fit.message)),
     };
+
     let (mut txn, _) = reassign(state, project, vm, &assignment, &constraints, now)?;
     txn.merge(no_conflict);
     Ok(Ok(txn))
@@ -459,10 +511,13 @@ fn reassign(
     let vm_key = key::object::<Vm>(Some(project.uid), vm.name());
     let from = node(vm).cloned().ok_or_else(|| refused(vm, "has no node"))?;
     let mut txn = scheduler::place(state, &vm_key, project, vm, assignment, constraints, now)?;
+    // The migration's event replaces the scheduler's.
     txn.appends.clear();
+
     // The guest may be about to restart.
     require_unchanged_record(&mut txn, state, &key::section(&vm_key, "runtime"));
     migration::request_cleanup(&mut txn, state, &vm_key, &from, Vec::new())?;
+
     let to = Name::new(assignment.node.name())?;
     let migrated = MigrationReport { from, to, forecast: None, measured: None, method: None };
     migration::note_arrival(&mut txn, vm, &migrated, now)?;

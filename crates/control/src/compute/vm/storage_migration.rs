@@ -23,17 +23,22 @@ pub(super) fn check_pool(
     pool: Option<&Name>,
 ) -> Result<()> {
     let Some(name) = pool else { return Ok(()) };
-    let bad = |message: String| Err(Error::invalid("pool", message));
+    let refuse = |message: String| Err(Error::invalid("pool", message));
     let Some(pool) = object::get::<Pool>(state, None, name.as_str())? else {
         let error = Error::invalid("pool", format!("pool \"{name}\" does not exist"));
         return Err(error.hint("see `novacron pool list`"));
     };
+
     if pool.spec.survives_node_loss() {
         let kind = if pool.spec.shared { "shared" } else { "replicated" };
-        return bad(format!("pool \"{name}\" is {kind}; disks migrate only into local pools"));
+        return refuse(format!("pool \"{name}\" is {kind}; disks migrate only into local pools"));
     }
-    let qcow2 = constraints.local.iter().find(|it| it.volume.spec.format == DiskFormat::Qcow2);
-    if let Some(local) = qcow2.filter(|_| pool.spec.kind.is_block()) {
+
+    let qcow2 =
+        constraints.local.iter().find(|local| local.volume.spec.format == DiskFormat::Qcow2);
+    if pool.spec.kind.is_block()
+        && let Some(local) = qcow2
+    {
         let volume = local.volume.name();
         let message =
             format!("volume \"{volume}\" is qcow2, and volumes in pool \"{name}\" are raw");
@@ -41,9 +46,10 @@ pub(super) fn check_pool(
             "migrate first, then run `novacron volume move {volume} --pool {name}`"
         )));
     }
+
     if constraints.local.is_empty() {
         let vm = vm.name();
-        return bad(format!(
+        return refuse(format!(
             "VM \"{vm}\" has no local disks to migrate; its disks stay in their pools"
         ));
     }
@@ -58,6 +64,7 @@ pub(super) fn check(vm: &Object<Vm>, constraints: &PlacementConstraints, live: b
             return Err(refused(vm, &reason).hint("try again in a moment"));
         }
     }
+
     if live && !constraints.local.is_empty() && has_pending_disk_changes(vm) {
         let reason = "has disk changes that its guest has not applied";
         return Err(refused(vm, reason).hint("restart the VM, then migrate it"));
@@ -106,18 +113,22 @@ pub(super) fn disks_to_move(
     if !constraints.local.is_empty() {
         txn.merge(conflict::admit_vm(state, Operation::MigrateDisks, vm)?);
     }
-    let mirrored = live && !constraints.local.is_empty();
-    let snapshots = mirrored && have_snapshots(state, project, vm, constraints);
-    if mirrored && !snapshots {
+
+    let is_mirrored = live && !constraints.local.is_empty();
+    let copies_snapshots = is_mirrored && have_snapshots(state, project, vm, constraints);
+    if is_mirrored && !copies_snapshots {
         let (name, value) = row(index::VM, &vm.meta.uid);
         txn.preconditions.push(Precondition::NoIndex(name, value));
     }
+
     let mut disks = Vec::with_capacity(constraints.local.len());
     for volume in constraints.local.iter().map(|local| &local.volume) {
         require_unchanged(txn, Some(project.uid), volume);
         if storage_placement::is_block(state, &volume.spec.pool)? {
             require_no_snapshots(state, txn, vm, volume.name())?;
         }
+
+        // A qcow2 volume needs its backing image on the target.
         let image = match volume.spec.image.as_ref() {
             Some(name) if volume.spec.format == DiskFormat::Qcow2 => {
                 object::get::<Image>(state, Some(project.uid), name.as_str())?
@@ -129,7 +140,7 @@ pub(super) fn disks_to_move(
             uid: volume.meta.uid,
             pool: volume.spec.pool.clone(),
             image: image.map(|image| image.meta.uid),
-            snapshots: snapshots && volume.spec.format == DiskFormat::Qcow2,
+            snapshots: copies_snapshots && volume.spec.format == DiskFormat::Qcow2,
         });
     }
     Ok(disks)
@@ -148,6 +159,7 @@ fn require_no_snapshots(
             format!("has snapshots, and those of LVM volume \"{volume}\" cannot be copied");
         return Err(refused(vm, &reason).hint("delete its snapshots first"));
     }
+
     txn.preconditions.push(Precondition::NoIndex(name, value));
     Ok(())
 }
