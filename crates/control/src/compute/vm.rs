@@ -108,19 +108,25 @@ impl Resource for Vm {
         let ports = crate::network::port::of_vm(state, vm.meta.uid);
         let addresses = ports.iter().flat_map(|port| port.spec.addresses());
         vm.status.addresses = addresses.map(|address| address.to_string()).collect();
+
         for port in &ports {
             let Some(host_address) = port.spec.host_address else { continue };
             vm.status.host_addresses.push(host_address.to_string());
             let private = port.spec.addresses();
             vm.status.private_addresses.extend(private.iter().map(ToString::to_string));
         }
-        let remote = vm.status.remote.as_ref().and_then(|remote| remote.vm.as_ref());
-        vm.status.addresses.extend(remote.iter().flat_map(|info| &info.addresses).cloned());
+
+        if let Some(remote) = &vm.status.remote
+            && let Some(info) = &remote.vm
+        {
+            vm.status.addresses.extend(info.addresses.iter().cloned());
+        }
+
         if let Some(warning) = import::exclusive::warning(state, vm) {
             vm.status.warning = Some(warning);
+        } else if vm.status.warning.is_none() {
+            vm.status.warning = replicas::failover_warning(state, vm);
         }
-        vm.status.warning =
-            vm.status.warning.take().or_else(|| replicas::failover_warning(state, vm));
     }
 
     fn preview_delete(state: &Snapshot, vm: &Object<Self>) -> DeletePreview {
@@ -130,6 +136,8 @@ impl Resource for Vm {
 
 /// The VM planner. Handles deletion, migration, guest-initiated state changes, released resources,
 /// placement and scheduled snapshots.
+///
+/// The first step that has a transaction ends the run. The later steps wait for the next run.
 pub(crate) fn plan(
     state: &Snapshot,
     vm_key: &str,
@@ -141,21 +149,26 @@ pub(crate) fn plan(
         return Ok(finalise::plan(state, vm_key, &vm, now)?.map(Plan::commit).unwrap_or_default());
     }
     if vm.spec.driver.is_remote() {
+        // The hypervisor's gateway does everything but schedule snapshots.
         return schedule::plan(state, vm_key, &vm, now);
     }
-    let reserved = reservation::plan(state, &vm, now)?;
-    if reserved.txn.is_some() {
-        return Ok(reserved);
+
+    let reservation_plan = reservation::plan(state, &vm, now)?;
+    if reservation_plan.txn.is_some() {
+        return Ok(reservation_plan);
     }
     if let Some(txn) = crate::network::port::plan(state, &vm)? {
         return Ok(Plan::commit(txn));
     }
+
+    // Until a migration ends, none of the later steps may change the VM's spec or placement.
     if let Some(migration) = &vm.status.migration {
         return migration::plan(state, vm_key, &vm, migration, now);
     }
     if let Some(txn) = migration::drop_lost_cleanup(state, vm_key, &vm) {
         return Ok(Plan::commit(txn));
     }
+
     if let Some(txn) = restore::plan(state, &vm, now)? {
         return Ok(Plan::commit(txn));
     }
@@ -165,28 +178,33 @@ pub(crate) fn plan(
     if let Some(txn) = attach::release_detached(state, &vm, now)? {
         return Ok(Plan::commit(txn));
     }
-    if let Some(txn) = hardware::resolve_hardware(state, vm_key, &vm)? {
+    if let Some(txn) = hardware::release_unused(state, vm_key, &vm)? {
         return Ok(Plan::commit(txn));
     }
     if let Some(txn) = scheduler::sync_index_rows(state, vm_key, &vm)? {
         return Ok(Plan::commit(txn));
     }
-    if let Some(node) = node(&vm) {
-        if object::get::<novacron_model::Node>(state, None, node.as_str())?.is_none() {
-            return removed_node::plan(state, vm_key, &vm, node, now, cache);
+
+    let Some(node) = node(&vm) else {
+        if let Some(txn) = pending_image::resolve_pending(state, &vm)? {
+            return Ok(Plan::commit(txn));
         }
-        let copies = replicas::plan(state, vm_key, &vm, now)?;
-        if copies.txn.is_some() {
-            return Ok(copies);
-        }
-        let plan = schedule::plan(state, vm_key, &vm, now)?;
-        let wake = [plan.wake, reserved.wake, copies.wake].into_iter().flatten().min();
-        return Ok(Plan { wake, ..plan });
+        return scheduler::plan(state, vm_key, &vm, now, cache);
+    };
+    if object::get::<novacron_model::Node>(state, None, node.as_str())?.is_none() {
+        return removed_node::plan(state, vm_key, &vm, node, now, cache);
     }
-    if let Some(txn) = pending_image::resolve_pending(state, &vm)? {
-        return Ok(Plan::commit(txn));
+
+    let replica_plan = replicas::plan(state, vm_key, &vm, now)?;
+    if replica_plan.txn.is_some() {
+        return Ok(replica_plan);
     }
-    scheduler::plan(state, vm_key, &vm, now, cache)
+
+    // The earlier steps had no transaction, but may have asked for a retry.
+    let snapshot_plan = schedule::plan(state, vm_key, &vm, now)?;
+    let wake_times = [snapshot_plan.wake, reservation_plan.wake, replica_plan.wake];
+    let wake = wake_times.into_iter().flatten().min();
+    Ok(Plan { wake, ..snapshot_plan })
 }
 
 /// The node's name, once it has one.

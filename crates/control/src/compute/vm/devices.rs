@@ -19,25 +19,34 @@ use crate::reference;
 
 /// Validates the requests and returns the index rows that block the deletion of their classes.
 pub(super) fn rows(state: &Snapshot, txn: &mut Txn, spec: &VmSpec) -> Result<Vec<Row>> {
-    let (mut rows, mut total, mut usb) = (Vec::new(), 0_u32, 0_u32);
+    let mut rows = Vec::new();
+    let mut total = 0_u32;
+    let mut usb_total = 0_u32;
+
     for (n, DeviceRequest { class, count }) in spec.devices.iter().enumerate() {
         let field = format!("spec.devices[{n}]");
-        let found = reference::find::<DeviceClass>(state, txn, None, class.as_str(), &field)?;
-        let class_row = row(index::DEVICE_CLASS, &found.meta.uid);
+        let device_class =
+            reference::find::<DeviceClass>(state, txn, None, class.as_str(), &field)?;
+        let class_row = row(index::DEVICE_CLASS, &device_class.meta.uid);
         if rows.contains(&class_row) {
             return Err(Error::invalid(field, format!("device class \"{class}\" is named twice"))
                 .hint(format!("give it a count, such as {class}:2")));
         }
+
         total = total.saturating_add(*count);
         if *count == 0 || total > DEVICES_MAX {
             let message = format!("a VM can request between 1 and {DEVICES_MAX} host devices");
             return Err(Error::invalid(field, message));
         }
-        usb += if found.spec.is_usb() { *count } else { 0 };
-        if usb > USB_DEVICES_MAX {
+
+        if device_class.spec.is_usb() {
+            usb_total += *count;
+        }
+        if usb_total > USB_DEVICES_MAX {
             let message = format!("a VM has at most {USB_DEVICES_MAX} USB devices");
             return Err(Error::invalid(field, message));
         }
+
         rows.push(class_row);
     }
     Ok(rows)
@@ -61,11 +70,21 @@ pub(super) fn reserve(
 ) -> Result<Vec<AssignedDevice>> {
     // Reports the errors of an invalid request.
     rows(state, &mut Txn::new(), spec)?;
-    let (needs, reserved) = (needs(state, spec)?, devices::reserved(state, node.name()));
+
+    let needs = needs(state, spec)?;
+    let reserved = devices::reserved(state, node.name());
     let choose = |cell| devices::choose(node, &reserved, &placement.devices, &needs, cell);
-    let local = placement.cells.iter().find_map(|share| choose(Some(share.cell)).ok());
-    local.map_or_else(|| choose(None), Ok).map_err(|need| {
-        let (node, class) = (node.name(), &need.name);
+
+    // Prefer devices in one of the VM's own NUMA cells.
+    for share in &placement.cells {
+        if let Ok(chosen) = choose(Some(share.cell)) {
+            return Ok(chosen);
+        }
+    }
+
+    choose(None).map_err(|need| {
+        let node = node.name();
+        let class = &need.name;
         let message = format!("node \"{node}\" has too few free devices of class \"{class}\"");
         Error::new(Code::Exhausted, message)
             .at("spec.devices")
@@ -81,16 +100,19 @@ pub(super) fn release_unused(
 ) -> Result<Option<Txn>> {
     let Some(placement) = &vm.status.placement else { return Ok(None) };
     let devices = host_device::serving(&placement.devices, &vm.spec.devices);
-    let Some(name) = placement.node.as_ref().filter(|_| devices != placement.devices) else {
+    if devices == placement.devices {
         return Ok(None);
-    };
+    }
+    let Some(name) = &placement.node else { return Ok(None) };
     let Some(node) = object::get::<Node>(state, None, name.as_str())? else { return Ok(None) };
+
     let share = VmAllocation { devices, ..VmAllocation::of(placement) };
     let counters = capacity::resize(&node, placement, &share);
     let mut txn = Txn { frees: true, counters, ..Txn::new() };
     require_unchanged(&mut txn, Some(ProjectRef::of(state, vm)?.uid), vm);
     require_unchanged_record(&mut txn, state, &key::section(vm_key, PLACEMENT));
     require_unchanged_record(&mut txn, state, &key::section(vm_key, "runtime"));
+
     let mut placement = placement.clone();
     share.write(&mut placement);
     let rows = scheduler::placement_rows(state, vm_key);
@@ -103,6 +125,7 @@ pub(super) fn check_can_migrate_live(vm: &Object<Vm>) -> Result<()> {
     if vm.status.placement.as_ref().is_none_or(|placement| placement.devices.is_empty()) {
         return Ok(());
     }
+
     let name = vm.name();
     let message = format!("VM \"{name}\" has host devices and cannot migrate while it runs");
     Err(Error::conflict(message)

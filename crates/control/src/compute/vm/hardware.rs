@@ -20,7 +20,7 @@ const CDROMS_MAX: usize = 4;
 const DISKS_WITHOUT_HOTPLUG: usize = 16;
 const NOTES_BYTES_MAX: usize = 8 << 10;
 
-/// The checks that need only the spec.
+/// Validates the PCI slots, notes, drives and boot order, as far as that needs only the spec.
 pub(super) fn check(spec: &VmSpec) -> Result<()> {
     check_pci_slots(spec)?;
     if spec.notes.len() > NOTES_BYTES_MAX {
@@ -31,12 +31,20 @@ pub(super) fn check(spec: &VmSpec) -> Result<()> {
         let message = format!("a VM has at most {CDROMS_MAX} CD-ROM drives");
         return Err(Error::invalid("spec.cdroms", message));
     }
+
     disks::check_names(&spec.disks)?;
     if spec.disks.len() > DISKS_WITHOUT_HOTPLUG && !spec.supports_hotplug() {
         let message = format!("a VM without max_cpus has at most {DISKS_WITHOUT_HOTPLUG} disks");
         return Err(Error::invalid("spec.disks", message)
             .hint("set --max-cpus to give it the current virtual hardware, then restart it"));
     }
+
+    let drives = drive_names(spec)?;
+    check_boot_order(&spec.boot, &drives)
+}
+
+/// The names of all disks and CD-ROM drives. Fails if a CD-ROM drive's name is too long or taken.
+fn drive_names(spec: &VmSpec) -> Result<BTreeSet<&str>> {
     let mut names: BTreeSet<&str> = spec.disks.iter().map(|disk| disk.name.as_str()).collect();
     for (n, cdrom) in spec.cdroms.iter().enumerate() {
         if cdrom.name.as_str().len() > disks::NAME_BYTES_MAX {
@@ -49,23 +57,28 @@ pub(super) fn check(spec: &VmSpec) -> Result<()> {
             return Err(Error::invalid(format!("spec.cdroms[{n}].name"), message));
         }
     }
-    let mut tried = BTreeSet::new();
-    for (n, name) in spec.boot.iter().enumerate() {
+    Ok(names)
+}
+
+fn check_boot_order(boot: &[String], drives: &BTreeSet<&str>) -> Result<()> {
+    let mut seen = BTreeSet::new();
+    for (n, name) in boot.iter().enumerate() {
         let field = format!("spec.boot[{n}]");
-        if !names.contains(name.as_str()) {
-            let known: Vec<_> = names.iter().copied().collect();
+        if !drives.contains(name.as_str()) {
+            let known: Vec<_> = drives.iter().copied().collect();
             let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
             return Err(Error::invalid(field, format!("the VM has no drive \"{name}\""))
                 .hint(format!("available drives: {known}")));
         }
-        if !tried.insert(name) {
+        if !seen.insert(name) {
             return Err(Error::invalid(field, format!("\"{name}\" is named twice")));
         }
     }
     Ok(())
 }
 
-/// All index rows of a VM's spec except label rows. `vm_key` is the VM's key, if it already exists.
+/// Resolves the objects that a VM's spec refers to, and returns all its index rows except label
+/// rows. `vm_key` is the VM's key, if it already exists.
 pub(super) fn rows(
     state: &Snapshot,
     txn: &mut Txn,
@@ -79,6 +92,7 @@ pub(super) fn rows(
     {
         rows.push(row(index::IMAGE, &image.meta.uid));
     }
+
     for (n, cdrom) in spec.cdroms.iter().enumerate() {
         let Some(name) = &cdrom.image else { continue };
         let field = format!("spec.cdroms[{n}].image");
@@ -90,11 +104,13 @@ pub(super) fn rows(
         }
         add_row(&mut rows, row(index::IMAGE, &image.meta.uid));
     }
+
     for (n, name) in spec.groups.iter().enumerate() {
         let group = reference::group(state, txn, project, name, &format!("spec.groups[{n}]"))?;
         add_row(&mut rows, row(index::GROUP, &group.meta.uid));
     }
     rows.extend(super::devices::rows(state, txn, spec)?);
+
     let nics = spec.nics.get_or_insert_default();
     for row in ports::resolve_ports(state, txn, project, spec.driver, nics, vm_key)? {
         add_row(&mut rows, row);
@@ -111,20 +127,25 @@ pub(super) fn changed_rows(
     old: &Object<Vm>,
     new: &mut Object<Vm>,
 ) -> Result<Option<Vec<Row>>> {
-    let named = |spec: &VmSpec| (spec.nics.clone(), spec.cdroms.clone(), spec.groups.clone());
-    if named(&old.spec) == named(&new.spec)
+    let has_same_references = old.spec.nics == new.spec.nics
+        && old.spec.cdroms == new.spec.cdroms
+        && old.spec.groups == new.spec.groups
         && old.spec.devices == new.spec.devices
-        && old.spec.image == new.spec.image
-    {
+        && old.spec.image == new.spec.image;
+    if has_same_references {
         return Ok(None);
     }
+
     let vm_key = key::object::<Vm>(Some(project.uid), old.name());
     let mut rows = rows(request.state, txn, project, &mut new.spec, Some(&vm_key))?;
     check_images_on_node(request.state, project, old, &new.spec)?;
+
     if !is_stopped(old) {
-        let kept = stored_rows(request.state, &vm_key).into_iter();
-        let kept = kept.filter(|(name, _)| [index::NETWORK, index::PORT].contains(&name.as_str()));
-        kept.for_each(|row| add_row(&mut rows, row));
+        for (name, value) in stored_rows(request.state, &vm_key) {
+            if name == index::NETWORK || name == index::PORT {
+                add_row(&mut rows, (name, value));
+            }
+        }
     }
     Ok(Some(rows))
 }
@@ -153,9 +174,9 @@ fn check_images_on_node(
     Ok(())
 }
 
-/// Releases the ports, networks and node capacity that only the guest's previous configuration
-/// used.
-pub(super) fn resolve_hardware(
+/// Releases the host devices, ports, networks and node capacity that only the guest's previous
+/// configuration used. Each stays reserved until the guest matches that part of the spec.
+pub(super) fn release_unused(
     state: &Snapshot,
     vm_key: &str,
     vm: &Object<Vm>,
@@ -165,30 +186,40 @@ pub(super) fn resolve_hardware(
     {
         return Ok(Some(txn));
     }
+
+    // Ports and networks are held by the index rows of the spec.
     if !guest_matches(vm, |actual, wanted| actual.nics == wanted.nics) {
         return Ok(None);
     }
+
     let project = ProjectRef::of(state, vm)?;
     let mut txn = Txn::new();
     let mut spec = vm.spec.clone();
     let wanted: BTreeSet<Row> =
         rows(state, &mut txn, &project, &mut spec, Some(vm_key))?.into_iter().collect();
-    if stored_rows(state, vm_key).into_iter().collect::<BTreeSet<_>>() != wanted {
+    let stored: BTreeSet<Row> = stored_rows(state, vm_key).into_iter().collect();
+    if stored != wanted {
         let rows = Some(wanted.into_iter().collect());
         crate::admission::rewrite(&mut txn, state, Some(project.uid), vm, vm, rows)?;
         return Ok(Some(txn));
     }
-    let same_share = |actual: &Hardware, wanted: &Hardware| {
-        (actual.cpus, actual.memory) == (wanted.cpus, wanted.memory)
+
+    let same_size = |actual: &Hardware, wanted: &Hardware| {
+        actual.cpus == wanted.cpus && actual.memory == wanted.memory
     };
-    if guest_matches(vm, same_share) { correct_allocation(state, vm_key, vm) } else { Ok(None) }
+    if guest_matches(vm, same_size) { correct_allocation(state, vm_key, vm) } else { Ok(None) }
 }
 
 /// Whether the guest matches the spec according to `same`, or is not running.
 fn guest_matches(vm: &Object<Vm>, same: impl Fn(&Hardware, &Hardware) -> bool) -> bool {
+    if !is_live(vm) {
+        return true;
+    }
+
+    // A guest whose hardware is unknown or changing may still use what it had before.
     let actual = vm.status.runtime.as_ref().and_then(|runtime| runtime.hardware.as_ref());
-    let actual = actual.filter(|actual| !actual.is_changing() && !is_resizing(vm));
-    !is_live(vm) || actual.is_some_and(|actual| same(actual, &vm.spec.hardware()))
+    let Some(actual) = actual else { return false };
+    !actual.is_changing() && !is_resizing(vm) && same(actual, &vm.spec.hardware())
 }
 
 /// Corrects an allocation that differs from the spec, usually by shrinking it.
@@ -196,21 +227,20 @@ fn correct_allocation(state: &Snapshot, vm_key: &str, vm: &Object<Vm>) -> Result
     let Some(placement) = &vm.status.placement else { return Ok(None) };
     let Some(name) = &placement.node else { return Ok(None) };
     let Some(node) = object::get::<Node>(state, None, name.as_str())? else { return Ok(None) };
-    let Some((share, counters)) = capacity::corrected_allocation(
-        state,
-        &node,
-        &ResourceRequest::of(&vm.spec),
-        placement,
-        is_live(vm),
-    ) else {
-        return Ok(None);
-    };
+
+    let resources = ResourceRequest::of(&vm.spec);
+    let corrected =
+        capacity::corrected_allocation(state, &node, &resources, placement, is_live(vm));
+    let Some((share, counters)) = corrected else { return Ok(None) };
+
     let mut txn = Txn { frees: true, counters, ..Txn::new() };
     let project = ProjectRef::of(state, vm)?;
     crate::admission::require_unchanged(&mut txn, Some(project.uid), vm);
     crate::admission::require_unchanged(&mut txn, None, &node);
     require_unchanged_record(&mut txn, state, &key::section(vm_key, PLACEMENT));
+    // A guest that starts concurrently may use more.
     require_unchanged_record(&mut txn, state, &key::section(vm_key, "runtime"));
+
     let mut placement = placement.clone();
     share.write(&mut placement);
     let rows = scheduler::placement_rows(state, vm_key);

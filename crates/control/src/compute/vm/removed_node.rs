@@ -14,6 +14,7 @@ use crate::plan::Plan;
 
 const RUNTIME: &str = "runtime";
 
+/// Records a requested stop, or places the VM on another node, or records why it cannot be placed.
 pub(super) fn plan(
     state: &Snapshot,
     vm_key: &str,
@@ -28,6 +29,7 @@ pub(super) fn plan(
     }
 
     let obstacle = if is_live(vm) {
+        // The guest may still run, and a second one would write to the same disks.
         "if its machine is off, stop the VM and start it again".to_owned()
     } else if vm.spec.tpm && !firmware_can_move(state, vm)? {
         "its TPM state was stored on that node".to_owned()

@@ -8,11 +8,14 @@ use novacron_store::{Snapshot, Txn};
 
 use crate::events::{self, CONTROL, EventDraft, display_ref};
 
+/// Plans a change of `spec.run` to the state that the guest is really in, if one is due.
 pub(super) fn plan(state: &Snapshot, vm: &Object<Vm>, now: Time) -> Result<Option<Txn>> {
     let Some(runtime) = &vm.status.runtime else { return Ok(None) };
+    // A report that predates the latest request must not undo that request.
     if runtime.observed_generation < vm.meta.generation {
         return Ok(None);
     }
+
     let name = display_ref(&vm.reference());
     let (run, level, kind, text) = if shut_itself_down(vm, runtime) {
         let text = format!("{name} shut itself down and stays down");
@@ -23,10 +26,12 @@ pub(super) fn plan(state: &Snapshot, vm: &Object<Vm>, now: Time) -> Result<Optio
     } else {
         return Ok(None);
     };
+
     let mut new = vm.clone();
     new.spec.run = run;
     let mut txn = Txn::new();
     super::put_spec(&mut txn, state, vm, new, None)?;
+
     let object = Some(vm.reference());
     events::note(&mut txn, now, EventDraft { actor: CONTROL, level, kind, object, text })?;
     Ok(Some(txn))
@@ -50,6 +55,7 @@ fn state_after_failed_request(vm: &Object<Vm>, runtime: &Runtime) -> Option<Run>
     if !is_power_action || failure.generation != vm.meta.generation {
         return None;
     }
+
     let run = match runtime.state {
         VmState::Running => Run::Running,
         VmState::Paused => Run::Paused,
