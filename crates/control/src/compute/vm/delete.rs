@@ -12,6 +12,7 @@ use crate::index;
 use crate::storage::storage_placement;
 use crate::task;
 
+/// Marks a VM for deletion. A repeated request gets the task of the deletion in progress.
 pub(super) fn delete(
     request: &mut Request<'_>,
     old: &Object<Vm>,
@@ -20,6 +21,7 @@ pub(super) fn delete(
     if old.meta.deleting.is_some() {
         return task::find_or_start(request, old, Action::Delete);
     }
+
     let mut txn = conflict::admit_vm(request.state, Operation::DeleteVm, old)?;
     if old.spec.protected && !options.unprotect {
         let message = format!("VM \"{}\" is protected against deletion", old.name());
@@ -30,6 +32,7 @@ pub(super) fn delete(
         return Err(Error::conflict(format!("VM \"{}\" is running", old.name()))
             .hint("stop it first, or delete it with --force"));
     }
+
     let task = storage_placement::start_deletion(request, &mut txn, old)?;
     Ok(Admitted::task(txn, task))
 }
@@ -38,6 +41,7 @@ pub(super) fn delete(
 pub(super) fn preview(state: &StateSnapshot, vm: &Object<Vm>) -> DeletePreview {
     let mut preview = DeletePreview::default();
     let Ok(project) = ProjectRef::of(state, vm) else { return preview };
+
     for disk in &vm.spec.disks {
         let Some(name) = &disk.volume else { continue };
         let volume = object::get::<Volume>(state, Some(project.uid), name.as_str());
@@ -45,6 +49,7 @@ pub(super) fn preview(state: &StateSnapshot, vm: &Object<Vm>) -> DeletePreview {
         let list = if disk.owned { &mut preview.goes } else { &mut preview.stays };
         list.push(volume.reference());
     }
+
     let snapshots = object::indexed::<Snapshot>(state, index::VM, &vm.meta.uid.to_string());
     preview.goes.extend(snapshots.iter().map(Object::reference));
     preview

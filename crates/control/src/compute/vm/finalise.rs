@@ -25,6 +25,7 @@ use crate::storage::volume::ATTACHMENT;
 /// Status section whose index rows wake the VM when one of its volumes is gone.
 const RELEASING: &str = "releasing";
 
+/// Plans the next step of a VM's deletion. Returns `None` while it waits for a node or a volume.
 pub(super) fn plan(
     state: &StateSnapshot,
     vm_key: &str,
@@ -34,40 +35,58 @@ pub(super) fn plan(
     if let Some(txn) = migration::drop_lost_cleanup(state, vm_key, vm) {
         return Ok(Some(txn));
     }
+
+    // The volumes stay until no guest can have them open, here or on a node that the VM has left.
     let fenced_node = node(vm).filter(|node| fence::is_fenced(state, node));
-    let cleaned = node(vm).is_none_or(|node| storage_placement::is_cleaned(state, vm_key, node));
-    if !(cleaned || fenced_node.is_some()) || !vm.status.left.is_empty() {
+    let is_cleaned = node(vm).is_none_or(|node| storage_placement::is_cleaned(state, vm_key, node));
+    let is_guest_gone = is_cleaned || fenced_node.is_some();
+    if !is_guest_gone || !vm.status.left.is_empty() {
         return Ok(None);
     }
-    let mut txn = step(state, vm_key, vm, now)?;
-    if let (Some(txn), Some(fenced_node)) = (&mut txn, fenced_node) {
-        fence::require_still_lost(txn, state, fenced_node.as_str());
+
+    let Some(mut txn) = next_step(state, vm_key, vm, now)? else { return Ok(None) };
+    if let Some(fenced_node) = fenced_node {
+        fence::require_still_lost(&mut txn, state, fenced_node.as_str());
     }
-    Ok(txn)
+    Ok(Some(txn))
 }
 
 /// The next step once nothing of the guest is left.
-fn step(state: &StateSnapshot, vm_key: &str, vm: &Object<Vm>, now: Time) -> Result<Option<Txn>> {
+fn next_step(
+    state: &StateSnapshot,
+    vm_key: &str,
+    vm: &Object<Vm>,
+    now: Time,
+) -> Result<Option<Txn>> {
     let project = ProjectRef::of(state, vm)?;
     let attached = attached_volumes(state, &project, vm)?;
     let owned_volumes: Vec<_> =
-        attached.iter().filter(|(_, owned)| *owned).map(|(volume, _)| volume).collect();
+        attached.iter().filter(|disk| disk.is_owned).map(|disk| &disk.volume).collect();
     if owned_volumes.iter().any(|volume| volume.meta.deleting.is_none()) {
         return delete_owned_volumes(state, vm_key, &project, vm, &owned_volumes, now).map(Some);
     }
+
+    // Wait for the owned volumes, except those whose node cannot delete them now.
     if !owned_volumes.iter().all(|volume| is_on_fenced_node(state, volume)) {
         return Ok(None);
     }
-    let others: Vec<_> = attached.iter().map(|(volume, _)| volume).collect();
-    remove_vm(state, vm_key, &project, vm, &others, now).map(Some)
+
+    let remaining_volumes: Vec<_> = attached.iter().map(|disk| &disk.volume).collect();
+    remove_vm(state, vm_key, &project, vm, &remaining_volumes, now).map(Some)
 }
 
-/// The volumes that are attached to this VM, and whether they were made with it.
+struct AttachedVolume {
+    volume: Object<Volume>,
+    /// It was created with the VM, and is deleted with it.
+    is_owned: bool,
+}
+
+/// The volumes that are attached to this VM, including those that are being detached.
 fn attached_volumes(
     state: &StateSnapshot,
     project: &ProjectRef,
     vm: &Object<Vm>,
-) -> Result<Vec<(Object<Volume>, bool)>> {
+) -> Result<Vec<AttachedVolume>> {
     let mut attached = Vec::new();
     for disk in &vm.spec.disks {
         let Some(name) = &disk.volume else { continue };
@@ -76,23 +95,30 @@ fn attached_volumes(
         };
         let attachment = volume.status.attachment.as_ref();
         if attachment.is_some_and(|attachment| attachment.vm_uid == vm.meta.uid) {
-            attached.push((volume, disk.owned));
+            attached.push(AttachedVolume { volume, is_owned: disk.owned });
         }
     }
-    attached.extend(attach::detaching_volumes(state, vm).into_iter().map(|volume| (volume, false)));
+
+    for volume in attach::detaching_volumes(state, vm) {
+        attached.push(AttachedVolume { volume, is_owned: false });
+    }
     Ok(attached)
 }
 
 /// Whether the volume is in a local pool of a fenced node, or has a copy on a lost one.
 fn is_on_fenced_node(state: &StateSnapshot, volume: &Object<Volume>) -> bool {
     let location = volume.status.location.as_ref();
-    let shared =
+    let is_shared =
         storage_placement::shared(state, &volume.spec.pool).is_ok_and(|pool| pool.is_some());
-    let mut copies = volume.status.replicas.iter();
-    !shared && location.is_some_and(|location| fence::is_fenced(state, &location.node))
-        || copies.any(|copy| crate::storage::replication::is_lost(state, &copy.node))
+    if !is_shared && location.is_some_and(|location| fence::is_fenced(state, &location.node)) {
+        return true;
+    }
+
+    let copies = &volume.status.replicas;
+    copies.iter().any(|copy| crate::storage::replication::is_lost(state, &copy.node))
 }
 
+/// Marks the volumes for deletion, and has the VM's planner woken when each is gone.
 fn delete_owned_volumes(
     state: &StateSnapshot,
     vm_key: &str,
@@ -103,6 +129,7 @@ fn delete_owned_volumes(
 ) -> Result<Txn> {
     let mut txn = Txn { frees: true, ..Txn::new() };
     require_unchanged(&mut txn, Some(project.uid), vm);
+
     let mut rows = Vec::new();
     for volume in owned_volumes {
         let marked = object::mark_deleting(volume, now);
@@ -113,23 +140,27 @@ fn delete_owned_volumes(
     Ok(txn)
 }
 
+/// Removes the VM with its snapshots and ports, detaches its remaining volumes, and releases its
+/// reservations.
 fn remove_vm(
     state: &StateSnapshot,
     vm_key: &str,
     project: &ProjectRef,
     vm: &Object<Vm>,
-    others: &[&Object<Volume>],
+    remaining_volumes: &[&Object<Volume>],
     now: Time,
 ) -> Result<Txn> {
     let mut txn = Txn { frees: true, ..Txn::new() };
     object::remove(&mut txn, state, Some(project.uid), vm);
     require_unchanged_record(&mut txn, state, &key::section(vm_key, PLACEMENT));
-    for volume in others {
-        let volume = key::object::<Volume>(Some(project.uid), volume.name());
-        let attachment = key::section(&volume, ATTACHMENT);
+
+    for volume in remaining_volumes {
+        let volume_key = key::object::<Volume>(Some(project.uid), volume.name());
+        let attachment = key::section(&volume_key, ATTACHMENT);
         require_unchanged_record(&mut txn, state, &attachment);
         txn.deletes.push(Key::from(attachment));
     }
+
     for snapshot in object::indexed::<Snapshot>(state, index::VM, &vm.meta.uid.to_string()) {
         memory::delete_volume(state, &mut txn, project, &snapshot, now)?;
         object::remove(&mut txn, state, Some(project.uid), &snapshot);
@@ -137,10 +168,12 @@ fn remove_vm(
     for port in crate::network::port::of_vm(state, vm.meta.uid) {
         object::remove(&mut txn, state, Some(project.uid), &port);
     }
+
     if let Some(placement) = &vm.status.placement {
         txn.counters.extend(capacity::release(placement));
     }
     super::replicas::release_reservation(&mut txn, state, vm_key, vm);
+
     let reference = vm.reference();
     let note = events::EventDraft {
         actor: events::CONTROL,

@@ -15,6 +15,8 @@ use crate::events::display_ref;
 use crate::task;
 
 const TIMEOUT_MAX: Seconds = Seconds(24 * 3600);
+/// The sequence number in the task of an action that has none, because it sets `spec.run`.
+const NO_ORDER: u64 = 0;
 
 /// Starts a stopped VM, or a failed one again. A VM that runs already is left alone.
 pub fn start(request: &mut Request<'_>, vm: &Object<Vm>) -> Result<Admitted> {
@@ -23,35 +25,42 @@ pub fn start(request: &mut Request<'_>, vm: &Object<Vm>) -> Result<Admitted> {
     if vm.spec.run == Run::Paused || state == VmState::Paused {
         return Err(state_error(vm, "is paused").hint("resume it"));
     }
+
     let in_progress =
         vm.spec.run == Run::Running && !matches!(state, VmState::Failed | VmState::Stopped);
     if in_progress {
         return task_only(request, txn, vm, Action::Start);
     }
+
     check_node_allows_start(request, vm)?;
     let mut new = vm.clone();
     new.spec.run = Run::Running;
-    admit_action(request, txn, vm, new, &vm.status.orders, Action::Start, 0)
+    admit_action(request, txn, vm, new, &vm.status.orders, Action::Start, NO_ORDER)
 }
 
 /// Presses the power button; with `force`, cuts the power when the time is up.
 pub fn stop(request: &mut Request<'_>, vm: &Object<Vm>, body: &StopRequest) -> Result<Admitted> {
     let txn = conflict::admit_vm(request.state, Operation::ChangePower, vm)?;
     let order = stop_order(body, vm.spec.stop_options().timeout)?;
-    let in_progress = vm.spec.run == Run::Stopped && !(order.force && is_live(vm));
+
+    // A forced stop overrides a graceful one that is still waiting for the guest.
+    let forces_live_guest = order.force && is_live(vm);
+    let in_progress = vm.spec.run == Run::Stopped && !forces_live_guest;
     if in_progress {
         return task_only(request, txn, vm, Action::Stop);
     }
+
     let mut new = vm.clone();
     new.spec.run = Run::Stopped;
     let orders = RequestCounters { stop: order, ..vm.status.orders.clone() };
-    admit_action(request, txn, vm, new, &orders, Action::Stop, 0)
+    admit_action(request, txn, vm, new, &orders, Action::Stop, NO_ORDER)
 }
 
 /// Stops and starts the guest, like [`stop`] followed by [`start`].
 pub fn restart(request: &mut Request<'_>, vm: &Object<Vm>, body: &StopRequest) -> Result<Admitted> {
     let txn = conflict::admit_vm(request.state, Operation::Start, vm)?;
     check_running(vm, "restarted")?;
+
     let stop = stop_order(body, vm.spec.stop_options().timeout)?;
     let before = &vm.status.orders;
     let orders = RequestCounters { restart: before.restart + 1, stop, ..before.clone() };
@@ -64,6 +73,7 @@ pub fn reset(request: &mut Request<'_>, vm: &Object<Vm>) -> Result<Admitted> {
     vm.spec.driver.require(Capability::Reset)?;
     let txn = conflict::admit_vm(request.state, Operation::ChangePower, vm)?;
     check_running(vm, "reset")?;
+
     let before = &vm.status.orders;
     let orders = RequestCounters { reset: before.reset + 1, ..before.clone() };
     let order = orders.reset;
@@ -78,9 +88,10 @@ pub fn pause(request: &mut Request<'_>, vm: &Object<Vm>) -> Result<Admitted> {
         return task_only(request, txn, vm, Action::Pause);
     }
     check_running(vm, "paused")?;
+
     let mut new = vm.clone();
     new.spec.run = Run::Paused;
-    admit_action(request, txn, vm, new, &vm.status.orders, Action::Pause, 0)
+    admit_action(request, txn, vm, new, &vm.status.orders, Action::Pause, NO_ORDER)
 }
 
 /// Resumes a paused guest, including one that was paused because a disk was full.
@@ -92,9 +103,10 @@ pub fn resume(request: &mut Request<'_>, vm: &Object<Vm>) -> Result<Admitted> {
     if vm.spec.run != Run::Paused && vm.status.state != VmState::Paused {
         return Err(state_error(vm, "is not paused"));
     }
+
     let mut new = vm.clone();
     new.spec.run = Run::Running;
-    admit_action(request, txn, vm, new, &vm.status.orders, Action::Resume, 0)
+    admit_action(request, txn, vm, new, &vm.status.orders, Action::Resume, NO_ORDER)
 }
 
 /// Sets `spec.run` to roll back a cancelled task.
@@ -118,10 +130,12 @@ fn task_only(
     vm: &Object<Vm>,
     action: Action,
 ) -> Result<Admitted> {
-    let task = task::start(request, &mut txn, action, vm, 0)?;
+    let task = task::start(request, &mut txn, action, vm, NO_ORDER)?;
     Ok(Admitted::task(txn, task))
 }
 
+/// Stores the VM's new spec and orders, and starts the task that waits for the action. `order` is
+/// the action's sequence number.
 pub(super) fn admit_action(
     request: &mut Request<'_>,
     mut txn: Txn,
@@ -135,7 +149,7 @@ pub(super) fn admit_action(
     start_task(request, txn, &new, action, order)
 }
 
-/// `new` is the VM as `txn` stores it.
+/// Records the request as an event, and starts its task. `new` is the VM as `txn` stores it.
 pub(super) fn start_task(
     request: &mut Request<'_>,
     mut txn: Txn,
@@ -153,12 +167,14 @@ pub(super) fn start_task(
         Action::Resume => "resume",
         _ => "restore",
     };
+
     let text = format!("{verb} of {} was requested", display_ref(&reference));
     request.record_event(&mut txn, &format!("vm.{verb}"), &reference, text)?;
     let task = task::start(request, &mut txn, action, new, order)?;
     Ok(Admitted::task(txn, task))
 }
 
+/// Stores the spec and the orders, and returns the VM with its new generation.
 fn write_spec_and_orders(
     request: &Request<'_>,
     txn: &mut Txn,
@@ -169,9 +185,13 @@ fn write_spec_and_orders(
     if new.spec.run == Run::Running && old.status.state != VmState::Running {
         crate::compute::import::exclusive::check_start(request.state, &new)?;
     }
-    if new.spec.run != Run::Stopped && !is_live(old) && !new.spec.driver.is_remote() {
+
+    // A stopped VM may have released its CPUs and memory.
+    let starts_guest = new.spec.run != Run::Stopped && !is_live(old);
+    if starts_guest && !new.spec.driver.is_remote() {
         reservation::acquire(request.state, txn, &request.project_ref()?, &new, request.now)?;
     }
+
     let new = put_spec(txn, request.state, old, new, None)?;
     if *orders != old.status.orders {
         let vm_key = key::object::<Vm>(Some(request.project_ref()?.uid), old.name());
@@ -187,10 +207,12 @@ pub(super) fn check_node_allows_start(request: &Request<'_>, vm: &Object<Vm>) ->
     let Some(node) = object::get::<Node>(request.state, None, name.as_str())? else {
         return Ok(());
     };
+
     if node.status.is_in_maintenance() {
         let hint = format!("end maintenance first: `novacron node restore {name}`");
         return Err(Error::conflict(format!("node \"{name}\" is in maintenance")).hint(hint));
     }
+
     if node.status.held().is_none() {
         return Ok(());
     }
@@ -202,6 +224,7 @@ fn check_running(vm: &Object<Vm>, participle: &str) -> Result<()> {
     if vm.spec.run == Run::Running && vm.status.state == VmState::Running {
         return Ok(());
     }
+
     let error = state_error(vm, &format!("is not running and cannot be {participle}"));
     Err(match vm.status.state {
         VmState::Paused => error.hint("resume it first"),

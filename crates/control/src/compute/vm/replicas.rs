@@ -26,12 +26,16 @@ pub(super) fn check_driver(
     spec: &VmSpec,
     created: &[NewVolume],
 ) -> Result<()> {
-    let names = spec.disks.iter().filter_map(|disk| disk.volume.as_ref());
-    for name in names.filter(|_| !spec.driver.is_qemu()) {
+    if spec.driver.is_qemu() {
+        return Ok(());
+    }
+
+    for name in spec.disks.iter().filter_map(|disk| disk.volume.as_ref()) {
         let stored = object::get::<Volume>(state, Some(project.uid), name.as_str())?;
         let mut new = created.iter().map(|(volume, _)| volume);
         let volume = new.find(|volume| volume.name() == name.as_str()).or(stored.as_ref());
         let Some(pool) = volume.map(|volume| &volume.spec.pool) else { continue };
+
         let is_san = crate::storage::san::is_san(state, pool);
         if is_san || replication::is_replicated(state, pool)? {
             let kind = if is_san { "SAN" } else { "replicated" };
@@ -46,37 +50,47 @@ pub(super) fn check_driver(
 pub(super) fn plan(state: &Snapshot, vm_key: &str, vm: &Object<Vm>, now: Time) -> Result<Plan> {
     let volumes = ReplicatedVolume::of_vm(state, vm)?;
     let Some(host) = node(vm) else { return Ok(Plan::default()) };
+
     let mut wake = None;
-    if vm.spec.run != Run::Stopped && !is_live(vm) && is_stranded(state, &volumes, host)? {
+    let waits_to_start = vm.spec.run != Run::Stopped && !is_live(vm);
+    if waits_to_start && lacks_a_volume(state, &volumes, host)? {
         match migrate::place_on_other_node(state, &ProjectRef::of(state, vm)?, vm, now)? {
             Ok(txn) => return Ok(Plan::commit(txn)),
             Err(_no_node) => wake = Some(scheduler::next_retry(now)),
         }
     }
+
     let wanted = wanted_reservation(state, vm, &volumes)?;
-    if wanted.as_ref().map(|(_, reservation)| reservation)
-        == vm.status.failover_reservation.as_ref()
-    {
+    let current = vm.status.failover_reservation.as_ref();
+    if wanted.as_ref().map(|(_, reservation)| reservation) == current {
         return Ok(Plan { txn: None, wake });
     }
+
     let mut txn = Txn::new();
     require_unchanged(&mut txn, Some(ProjectRef::of(state, vm)?.uid), vm);
     require_unchanged_record(&mut txn, state, &key::section(vm_key, PLACEMENT));
-    let mut released = txn.clone().freeing();
-    release_reservation(&mut released, state, vm_key, vm);
-    let Some((peer, reservation)) = wanted else { return Ok(Plan::commit(released)) };
-    txn.counters.clone_from(&released.counters);
+    let mut release_only = txn.clone().freeing();
+    release_reservation(&mut release_only, state, vm_key, vm);
+    let Some((peer, reservation)) = wanted else { return Ok(Plan::commit(release_only)) };
+
+    // A replacement takes only the counters of the release, because it overwrites the section.
+    txn.counters.clone_from(&release_only.counters);
     reserve(&mut txn, state, vm_key, &peer, &reservation)?;
     if state.after(&txn).is_ok() {
         return Ok(Plan::commit(txn));
     }
-    // A smaller reservation on the right node is better than none.
-    let is_useless = vm.status.failover_reservation.iter().any(|old| old.node != reservation.node);
-    Ok(if is_useless { Plan::commit(released) } else { Plan::wake(scheduler::next_retry(now)) })
+
+    // The new reservation does not fit. A smaller one on the right node is better than none.
+    let is_on_wrong_node = current.is_some_and(|old| old.node != reservation.node);
+    if is_on_wrong_node {
+        Ok(Plan::commit(release_only))
+    } else {
+        Ok(Plan::wake(scheduler::next_retry(now)))
+    }
 }
 
 /// Whether the node is up, but cannot provide one of the volumes. Failover handles lost nodes.
-fn is_stranded(state: &Snapshot, volumes: &[ReplicatedVolume], host: &Name) -> Result<bool> {
+fn lacks_a_volume(state: &Snapshot, volumes: &[ReplicatedVolume], host: &Name) -> Result<bool> {
     for replicated in volumes {
         if !replicated.set.contains(host) || !can_access(&replicated.pool(state)?, host.as_str()) {
             return Ok(!replication::is_lost(state, host));
@@ -85,15 +99,18 @@ fn is_stranded(state: &Snapshot, volumes: &[ReplicatedVolume], host: &Name) -> R
     Ok(false)
 }
 
+/// The node that the VM would fail over to and what it needs there, if it needs a reservation.
 fn wanted_reservation(
     state: &Snapshot,
     vm: &Object<Vm>,
     volumes: &[ReplicatedVolume],
 ) -> Result<Option<(Object<Node>, FailoverReservation)>> {
-    let is_needed = vm.spec.ha == Ha::Restart && !reservation::is_released(vm);
-    let peer = volumes.iter().find_map(ReplicatedVolume::secondary).filter(|_| is_needed);
-    let Some(name) = peer else { return Ok(None) };
+    if vm.spec.ha != Ha::Restart || reservation::is_released(vm) {
+        return Ok(None);
+    }
+    let Some(name) = volumes.iter().find_map(ReplicatedVolume::secondary) else { return Ok(None) };
     let Some(peer) = object::get::<Node>(state, None, name.as_str())? else { return Ok(None) };
+
     let resources = hardware::required_resources(vm, &vm.spec);
     let Capacity { cpu, memory } = capacity::charged_size(&peer, &resources);
     Ok(Some((peer, FailoverReservation { node: name.clone(), cpu, memory })))
@@ -117,6 +134,7 @@ pub(crate) fn reserve(
 pub(crate) fn release_reservation(txn: &mut Txn, state: &Snapshot, vm_key: &str, vm: &Object<Vm>) {
     let section = key::section(vm_key, RESERVATION);
     require_unchanged_record(txn, state, &section);
+
     let Some(reservation) = &vm.status.failover_reservation else { return };
     txn.counters.extend(capacity::release_for_failover(reservation));
     let section = Key::from(section);
@@ -130,13 +148,16 @@ pub(super) fn failover_warning(state: &Snapshot, vm: &Object<Vm>) -> Option<Stri
     if vm.spec.ha != Ha::Restart || !is_live(vm) || vm.status.migration.is_some() {
         return None;
     }
+
     let volumes = ReplicatedVolume::of_vm(state, vm).ok()?;
     if let Some(degraded) = volumes.iter().find(|replicated| replicated.set.current.len() < 2) {
         let name = degraded.volume.name();
         return Some(format!("it cannot fail over until volume \"{name}\" has two current copies"));
     }
+
     let (_, wanted) = wanted_reservation(state, vm, &volumes).ok()??;
-    (vm.status.failover_reservation.as_ref() != Some(&wanted)).then(|| {
-        format!("node \"{}\" has too little free CPU or memory to restart it", wanted.node)
-    })
+    if vm.status.failover_reservation.as_ref() == Some(&wanted) {
+        return None;
+    }
+    Some(format!("node \"{}\" has too little free CPU or memory to restart it", wanted.node))
 }

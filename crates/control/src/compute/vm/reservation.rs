@@ -51,16 +51,21 @@ pub(super) fn plan(state: &Snapshot, vm: &Object<Vm>, now: Time) -> Result<Plan>
     if !is_missing && !is_due_for_release(state, vm) {
         return Ok(Plan::default());
     }
+
     let project = ProjectRef::of(state, vm)?;
     let mut txn = Txn { frees: !is_missing, ..Txn::new() };
     require_unchanged(&mut txn, Some(project.uid), vm);
     require_unchanged_record(&mut txn, state, settings::KEY);
+
     let changed = if is_missing {
         acquire(state, &mut txn, &project, vm, now)
     } else {
         resize(state, &mut txn, &project, vm)
     };
-    Ok(changed.map_or_else(|_| Plan::wake(scheduler::next_retry(now)), |()| Plan::commit(txn)))
+    match changed {
+        Ok(()) => Ok(Plan::commit(txn)),
+        Err(_) => Ok(Plan::wake(scheduler::next_retry(now))),
+    }
 }
 
 /// Takes the reservation for a VM whose new spec needs one: on its own node or, for a start, on any
@@ -75,12 +80,14 @@ pub(super) fn acquire(
     if !is_required(state, vm) {
         return Ok(());
     }
+
     // The planner may be releasing it, or placing the VM without one.
     let vm_key = key::object::<Vm>(Some(project.uid), vm.name());
     require_unchanged_record(txn, state, &key::section(&vm_key, PLACEMENT));
     if !is_released(vm) {
         return Ok(());
     }
+
     match resize(state, txn, project, vm) {
         Err(error) if error.code == Code::Exhausted && vm.spec.run != Run::Stopped => {
             let moved = migrate::place_on_other_node(state, project, vm, now)?;
@@ -120,25 +127,30 @@ pub(super) fn resize_from(
     let Some(placement) = &old.status.placement else { return Ok(()) };
     let Some(name) = &placement.node else { return Ok(()) };
     let node = object::expect::<Node>(state, None, name.as_str())?;
+
+    // A reservation that is no longer required stays until the node has confirmed the stop.
     let new = Object { spec: spec.clone(), ..old.clone() };
     let is_reserved =
-        is_required(state, &new) || !(is_released(old) || is_due_for_release(state, old));
+        is_required(state, &new) || (!is_released(old) && !is_due_for_release(state, old));
     let mut share = if is_reserved {
         allocation_on(state, &node, old, spec, placement)?
     } else {
         VmAllocation::released()
     };
+
     // A release must succeed even if a device has vanished.
     share.devices = if is_reserved || old.spec.devices != spec.devices {
         devices::reserve(state, &node, placement, spec)?
     } else {
         placement.devices.clone()
     };
+
     require_unchanged(txn, None, &node);
     let vm_key = key::object::<Vm>(Some(project.uid), old.name());
     require_unchanged_record(txn, state, &key::section(&vm_key, PLACEMENT));
     // A guest that starts concurrently may use more.
     require_unchanged_record(txn, state, &key::section(&vm_key, "runtime"));
+
     txn.counters.extend(capacity::resize(&node, placement, &share));
     let mut placement = placement.clone();
     share.write(&mut placement);
@@ -159,26 +171,29 @@ fn allocation_on(
         return Err(Error::unavailable(format!("node \"{name}\" has not reported yet")));
     };
     let no_memory = || capacity::exhausted(&format!("memory/{name}")).at("spec.memory");
+
     // A running guest keeps its resources until it stops.
     let resources = hardware::required_resources(vm, spec);
     let size = capacity::charged_size(node, &resources);
+
+    // Only growth is checked, so that a VM can shrink on a node that is over its capacity.
     let allocated = capacity::allocated(state, name);
-    if size.memory > placement.memory
-        && allocated.memory.0.saturating_sub(placement.memory.0) + size.memory.0 > total.memory.0
-    {
+    let others_memory = allocated.memory.0.saturating_sub(placement.memory.0);
+    if size.memory > placement.memory && others_memory + size.memory.0 > total.memory.0 {
         return Err(no_memory());
     }
-    if size.cpu > placement.cpu
-        && allocated.cpu.0.saturating_sub(placement.cpu.0) + size.cpu.0 > total.cpu.0
-    {
+    let others_cpu = allocated.cpu.0.saturating_sub(placement.cpu.0);
+    if size.cpu > placement.cpu && others_cpu + size.cpu.0 > total.cpu.0 {
         return Err(capacity::exhausted(&format!("cpu/{name}")).at("spec.cpus"));
     }
+
     let share = capacity::reallocate(state, node, &resources, placement, is_live(vm));
     let share = share.map_err(|misfit| {
         let error = capacity::numa_misfit_error(name, misfit);
         let hint = "a running VM can grow only within its NUMA cells; stop it first";
         if is_live(vm) { error.hint(hint) } else { error }
     })?;
+
     if capacity::fits_page_size(state, node, placement, &share) {
         Ok(share)
     } else {
