@@ -31,8 +31,11 @@ pub(crate) fn resolve(state: &Snapshot, old: Option<&VmSpec>, spec: &mut VmSpec)
 
 /// Refuses a new pin that the VM's own node lacks, because its next start is there.
 pub(super) fn check_node(state: &Snapshot, old: &Object<Vm>, new: &VmSpec) -> Result<()> {
-    let changed = new.machine_type.as_ref().filter(|_| new.machine_type != old.spec.machine_type);
-    let Some((name, node)) = changed.zip(super::node(old)) else { return Ok(()) };
+    if new.machine_type == old.spec.machine_type {
+        return Ok(());
+    }
+    let Some(name) = &new.machine_type else { return Ok(()) };
+    let Some(node) = super::node(old) else { return Ok(()) };
 
     let report =
         object::get::<Node>(state, None, node.as_str())?.and_then(|node| node.status.report);
@@ -50,6 +53,7 @@ pub(super) fn replace_unavailable(state: &Snapshot, spec: &mut VmSpec) -> Option
     Some(format!("the VM has another machine type: {}", error.message))
 }
 
+/// Resolves `latest`, or checks that some node has the named machine type.
 fn find(state: &Snapshot, driver: Driver, name: &str) -> Result<String> {
     if !driver.is_qemu() {
         return Err(Error::unsupported(format!("driver {driver} has no machine types")));
@@ -58,8 +62,10 @@ fn find(state: &Snapshot, driver: Driver, name: &str) -> Result<String> {
 
     let found = if name == "latest" {
         latest(state)
+    } else if hypervisors(state).iter().any(|report| report.has_machine_type(name)) {
+        Some(name.to_owned())
     } else {
-        hypervisors(state).iter().any(|report| report.has_machine_type(name)).then(|| name.into())
+        None
     };
     found.ok_or_else(|| {
         Error::invalid(FIELD, format!("no node has the machine type \"{}\"", text::excerpt(name)))
@@ -77,7 +83,10 @@ fn latest(state: &Snapshot) -> Option<String> {
     let known = reports.iter().flat_map(|report| &report.machine_types);
     let mut seen = BTreeSet::new();
     let distinct: Vec<_> = known.filter(|name| seen.insert(*name)).cloned().collect();
-    Platform::common(&distinct, true, &reports).map(|platform| platform.machine_type)
+
+    // The panic device does not affect the choice of the machine type.
+    let pvpanic_pci = true;
+    Platform::common(&distinct, pvpanic_pci, &reports).map(|platform| platform.machine_type)
 }
 
 fn hypervisors(state: &Snapshot) -> Vec<HypervisorReport> {

@@ -32,6 +32,8 @@ pub(super) fn for_update(state: &Snapshot, old: &VmSpec, new: &mut VmSpec) -> Re
         }
         require_version(state)?;
     }
+
+    // A limit that the VM has outgrown is dropped here, and gets the default for the new size.
     if new.max_cpus.is_none() || new.max_cpus == old.max_cpus {
         new.max_cpus = old.max_cpus.filter(|max| *max >= new.cpus);
     }
@@ -46,15 +48,19 @@ fn require_version(state: &Snapshot) -> Result<()> {
 }
 
 fn fill_and_check(spec: &mut VmSpec) -> Result<()> {
-    let (cpus, memory) = (spec.cpus, spec.memory);
+    let VmSpec { cpus, memory, .. } = *spec;
     let max_cpus = spec.max_cpus.unwrap_or(spec.default_max_cpus());
     let max_memory = spec.max_memory.unwrap_or(spec.default_max_memory());
-    (spec.max_cpus, spec.max_memory) = (Some(max_cpus), Some(max_memory));
-    let (most_cpus, most_memory) = (CPUS_MAX.max(cpus), MEMORY_MAX.max(memory));
+    spec.max_cpus = Some(max_cpus);
+    spec.max_memory = Some(max_memory);
+
+    let most_cpus = CPUS_MAX.max(cpus);
     if !(cpus..=most_cpus).contains(&max_cpus) {
         let message = format!("max_cpus must be between the CPU count, {cpus}, and {most_cpus}");
         return Err(Error::invalid("spec.max_cpus", message));
     }
+
+    let most_memory = MEMORY_MAX.max(memory);
     if !(memory..=most_memory).contains(&max_memory) {
         let message =
             format!("max_memory must be between the memory size, {memory}, and {most_memory}");

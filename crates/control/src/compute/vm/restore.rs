@@ -13,7 +13,7 @@ use novacron_store::{Snapshot as StateSnapshot, Txn, object, version};
 use uuid::Uuid;
 
 use super::power::{admit_action, check_node_allows_start, start_task, state_error};
-use super::update::update_spec;
+use super::update::{HotplugLimits, update_spec};
 use super::{ORDERS, is_live, is_stopped};
 use crate::admission::{
     Admitted, ProjectRef, Request, commit_error, finalize, require_unchanged,
@@ -29,7 +29,8 @@ use crate::storage::volume_copy;
 /// A guest whose memory and disks are all replaced has nothing to save.
 const POWER_OFF: StopOptions = StopOptions { timeout: Seconds(0), force: true };
 
-/// The VM must be stopped, or its node stops it, restores it and starts it again.
+/// Admits the restore of a snapshot. The VM must be stopped, or its node stops it, restores it and
+/// starts it again.
 pub fn restore(
     request: &mut Request<'_>,
     vm: &Object<Vm>,
@@ -42,15 +43,18 @@ pub fn restore(
     let snapshot = find_snapshot(request, vm, body)?;
     let mut data = snapshot.status.data.clone().unwrap_or_default();
     let with_memory = body.memory.unwrap_or(data.memory.is_some());
+
     let mut new = vm.clone();
     // The snapshot may be from before BitLocker was suspended.
     new.spec.enroll_certificates = false;
     if body.hardware || with_memory {
-        let hardware = data.hardware.as_mut().ok_or_else(|| lacks(&snapshot, "hardware"))?;
+        let hardware =
+            data.hardware.as_mut().ok_or_else(|| missing_part_error(&snapshot, "hardware"))?;
         update_references(request, &snapshot, vm, hardware)?;
         new.spec.cdroms.clone_from(&hardware.cdroms);
         new.spec.revert_to(hardware);
     }
+
     let mut orders = RequestCounters {
         restore: vm.status.orders.restore + 1,
         restore_from: Some(snapshot.meta.name.clone()),
@@ -59,6 +63,7 @@ pub fn restore(
         stop: vm.spec.stop_options(),
         ..vm.status.orders.clone()
     };
+    let supports_undo = version::active(request.state.state()) >= version::RESTORE_UNDO;
     if with_memory {
         check_node_allows_start(request, vm)?;
         orders.restore_guest = Some(Box::new(saved_guest(&snapshot, &data, vm)?));
@@ -66,14 +71,13 @@ pub fn restore(
 
         // Only older nodes need this. A stop or a restart that follows a refused restore would
         // inherit it.
-        if version::active(request.state.state()) < version::RESTORE_UNDO {
+        if !supports_undo {
             orders.stop = POWER_OFF;
         }
     }
-    if is_live(vm)
-        && new.spec != vm.spec
-        && version::active(request.state.state()) >= version::RESTORE_UNDO
-    {
+
+    // If the node refuses the restore and the guest keeps running, `plan` returns to this spec.
+    if supports_undo && is_live(vm) && new.spec != vm.spec {
         let before = SpecBeforeRestore { hardware: vm.spec.hardware(), desired_state: vm.spec.run };
         orders.before_restore.get_or_insert(Box::new(before));
     }
@@ -81,7 +85,7 @@ pub fn restore(
     let mut admitted = admit(request, vm, new, &orders)?;
     if with_memory {
         // A VM that has released its reservation may now be on another node.
-        let placed = stored_by(request, &admitted.txn, vm)?;
+        let placed = vm_after(request, &admitted.txn, vm)?;
         memory::require_readable(request.state, &mut admitted.txn, &project, &snapshot, &placed)?;
     }
     require_unchanged(&mut admitted.txn, Some(project.uid), &snapshot);
@@ -119,10 +123,10 @@ pub(super) fn check_update(
 pub(super) fn plan(state: &StateSnapshot, vm: &Object<Vm>, now: Time) -> Result<Option<Txn>> {
     let orders = &vm.status.orders;
     let Some(before) = &orders.before_restore else { return Ok(None) };
-    let runtime = vm.status.runtime.as_ref();
-    let Some(runtime) = runtime.filter(|runtime| runtime.done.restore >= orders.restore) else {
+    let Some(runtime) = &vm.status.runtime else { return Ok(None) };
+    if runtime.done.restore < orders.restore {
         return Ok(None);
-    };
+    }
 
     let project = ProjectRef::of(state, vm)?;
     let mut txn = Txn::new();
@@ -138,7 +142,7 @@ pub(super) fn plan(state: &StateSnapshot, vm: &Object<Vm>, now: Time) -> Result<
         let owner = object::expect::<Project>(state, None, project.name.as_str())?;
         let mut no_uid = Uuid::nil;
         let mut request = Request::for_controller(CONTROL, state, now, &owner, &mut no_uid);
-        if let Ok(admitted) = update_spec(&mut request, vm, undone, false)
+        if let Ok(admitted) = update_spec(&mut request, vm, undone, HotplugLimits::AsGiven)
             && finalize(state, &mut admitted.txn.clone(), now).is_ok()
             && state.after(&admitted.txn).is_ok()
         {
@@ -153,7 +157,7 @@ pub(super) fn plan(state: &StateSnapshot, vm: &Object<Vm>, now: Time) -> Result<
     Ok(Some(txn))
 }
 
-/// An update of the spec may have put other orders into the transaction.
+/// Stores the orders in place of any that an update of the spec has put into the transaction.
 fn replace_orders(
     txn: &mut Txn,
     state: &StateSnapshot,
@@ -201,24 +205,20 @@ fn keep_network_rules(saved: &mut [Nic], current: &[Nic]) {
     let mut unmatched: Vec<&Nic> = current.iter().collect();
     let mut changed = Vec::new();
     for nic in saved {
-        match unmatched
-            .iter()
-            .position(|today| today.network == nic.network && today.mac == nic.mac)
-        {
+        let is_same_nic = |today: &&Nic| today.network == nic.network && today.mac == nic.mac;
+        match unmatched.iter().position(is_same_nic) {
             Some(index) => copy_rules(unmatched.remove(index), nic),
             None => changed.push(nic),
         }
     }
 
+    // The NICs whose network or MAC address has changed are paired in their order.
+    let is_restricted = |nic: &Nic| !nic.security_groups.is_empty() || nic.link_down;
     let mut unmatched = unmatched.into_iter();
     for nic in changed {
         match unmatched.next() {
             // Admission refuses the restore if the old network cannot apply these rules.
-            Some(today)
-                if today.network == nic.network
-                    || !today.security_groups.is_empty()
-                    || today.link_down =>
-            {
+            Some(today) if today.network == nic.network || is_restricted(today) => {
                 copy_rules(today, nic);
             }
             _ => nic.ports.clear(),
@@ -244,10 +244,12 @@ fn find_snapshot(
     let name = format!("{}.{}", vm.name(), body.snapshot);
     let snapshot = volume_copy::snapshot_of_vm(request.state, &project, vm, &name)?;
     let snapshot = snapshot.ok_or_else(|| Error::not_found("snapshot", &name).at("snapshot"))?;
+
     if snapshot.status.state != SnapshotState::Ready {
         let message = format!("snapshot \"{name}\" is not ready");
         return Err(Error::conflict(message).at("snapshot"));
     }
+
     if !is_stopped(vm) && !body.stop {
         let reason = match vm.status.state {
             VmState::Running => "is running",
@@ -259,7 +261,7 @@ fn find_snapshot(
     Ok(snapshot)
 }
 
-fn lacks(snapshot: &Object<Snapshot>, part: &str) -> Error {
+fn missing_part_error(snapshot: &Object<Snapshot>, part: &str) -> Error {
     let message = format!("snapshot \"{}\" does not include the VM's {part}", snapshot.name());
     Error::conflict(message).at(part)
 }
@@ -271,57 +273,57 @@ fn saved_guest(
     data: &SnapshotData,
     vm: &Object<Vm>,
 ) -> Result<Hardware> {
-    let saved = data.hardware.as_deref().filter(|_| data.memory.is_some());
-    let saved = saved.ok_or_else(|| lacks(snapshot, "memory"))?;
+    let saved = match data.hardware.as_deref() {
+        Some(hardware) if data.memory.is_some() => hardware,
+        _ => return Err(missing_part_error(snapshot, "memory")),
+    };
+
     // The snapshot's list of volumes follows renames; its hardware does not.
     let is_same = |(index, disk): (usize, &Disk)| {
-        let then = &saved.disks[index];
-        (&disk.name, disk.bus) == (&then.name, then.bus)
+        let saved_disk = &saved.disks[index];
+        disk.name == saved_disk.name
+            && disk.bus == saved_disk.bus
             && disk.volume.as_ref().is_some_and(|volume| data.volumes.contains(volume))
     };
     let disks = &vm.spec.disks;
     if disks.len() == saved.disks.len() && disks.iter().enumerate().all(is_same) {
         return Ok(Hardware { disks: disks.clone(), ..saved.clone() });
     }
+
     let message =
         format!("the disks of VM \"{}\" are not those that its saved memory expects", vm.name());
     let hint = "detach the disks that were added, or restore only the disks with --no-memory";
     Err(Error::conflict(message).at("memory").hint(hint))
 }
 
-/// A changed spec passes the same checks, quotas and reservations as an update.
+/// Stores the restore's spec and orders, and starts its task. A changed spec passes the same
+/// checks, quotas and reservations as an update.
 fn admit(
     request: &mut Request<'_>,
     old: &Object<Vm>,
     new: Object<Vm>,
     orders: &RequestCounters,
 ) -> Result<Admitted> {
+    let order = orders.restore;
     if new.spec == old.spec {
-        return admit_action(
-            request,
-            Txn::new(),
-            old,
-            new,
-            orders,
-            Action::Restore,
-            orders.restore,
-        );
+        return admit_action(request, Txn::new(), old, new, orders, Action::Restore, order);
     }
-    let mut txn = update_spec(request, old, new, false)
-        .map_err(|error| Error {
-            message: format!("the snapshot's hardware cannot be restored: {}", error.message),
-            field: None,
-            ..error
-        })?
-        .txn;
+
+    let updated = update_spec(request, old, new, HotplugLimits::AsGiven).map_err(|error| {
+        let message = format!("the snapshot's hardware cannot be restored: {}", error.message);
+        Error { message, field: None, ..error }
+    })?;
+    let mut txn = updated.txn;
+
     let vm_key = key::object::<Vm>(Some(request.project_ref()?.uid), old.name());
     replace_orders(&mut txn, request.state, &vm_key, orders)?;
-    let new = stored_by(request, &txn, old)?;
-    start_task(request, txn, &new, Action::Restore, orders.restore)
+
+    let new = vm_after(request, &txn, old)?;
+    start_task(request, txn, &new, Action::Restore, order)
 }
 
 /// The VM as it is after `txn`.
-fn stored_by(request: &Request<'_>, txn: &Txn, vm: &Object<Vm>) -> Result<Object<Vm>> {
+fn vm_after(request: &Request<'_>, txn: &Txn, vm: &Object<Vm>) -> Result<Object<Vm>> {
     let after = request.state.after(txn).map_err(|error| commit_error(&error))?;
     object::expect(&after, Some(request.project_ref()?.uid), vm.name())
 }

@@ -14,6 +14,16 @@ use crate::compute::import::{exclusive, lock};
 use crate::conflict::{self, Operation};
 use crate::tenancy::quota;
 
+/// How an update treats `max_cpus` and `max_memory`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum HotplugLimits {
+    /// Fill in omitted limits, and raise unchanged ones that the VM outgrows.
+    Adjust,
+    /// Take them as they are, even if absent, to return to a guest's earlier hardware.
+    AsGiven,
+}
+
+/// Completes the spec of a user's update, and admits it.
 pub(super) fn update(
     request: &mut Request<'_>,
     old: &Object<Vm>,
@@ -23,20 +33,22 @@ pub(super) fn update(
     super::hardware_version::keep_omitted(&old.spec, &mut new.spec);
     super::machine_type::resolve(request.state, Some(&old.spec), &mut new.spec)?;
     super::unattend::seal(request, Some(&old.spec), &mut new.spec)?;
+
     super::restore::check_update(request.state, old, &new)?;
-    update_spec(request, old, new, true)
+    update_spec(request, old, new, HotplugLimits::Adjust)
 }
 
-/// Without `fill_limits`, `max_cpus` and `max_memory` are taken as they are, even if absent.
+/// Validates and stores a changed VM, with the reservation, index rows and ports that it needs.
 pub(super) fn update_spec(
     request: &mut Request<'_>,
     old: &Object<Vm>,
     mut new: Object<Vm>,
-    fill_limits: bool,
+    limits: HotplugLimits,
 ) -> Result<Admitted> {
     if old.spec.driver.is_remote() {
         return super::remote::update(request, old, new);
     }
+
     let mut txn = conflict::admit_vm(request.state, Operation::UpdateVm, old)?;
     lock::check_update(request.state, old, &new)?;
     exclusive::check_update(request.state, old, &new)?;
@@ -45,16 +57,20 @@ pub(super) fn update_spec(
     super::version_gate::check(request.state, &new.spec)?;
     super::machine_type::check_node(request.state, old, &new.spec)?;
     new.spec.check_timeouts()?;
+
+    // The credentials for one registry must never be sent to another.
     new.spec.drop_credentials_of_old_registry(&old.spec);
     let stored_password = old.spec.password_kept_by(&new.spec);
     super::container::check(request, &mut new.spec, stored_password)?;
+
     check::round_memory(&mut new.spec);
     hardware::check(&new.spec)?;
     schedule::check(&new.spec)?;
     check::node_selector(&new.spec)?;
+
     let project = request.project_ref()?;
-    let ha = |spec: &VmSpec| (spec.ha, spec.restart_order, spec.start_delay, spec.tpm);
-    if ha(&old.spec) != ha(&new.spec) {
+    let ha_settings = |spec: &VmSpec| (spec.ha, spec.restart_order, spec.start_delay, spec.tpm);
+    if ha_settings(&old.spec) != ha_settings(&new.spec) {
         ha::check(request.state, &project, &new.spec, &[])?;
     }
     if old.spec.image != new.spec.image {
@@ -63,18 +79,22 @@ pub(super) fn update_spec(
     if let Some(cloud_init) = &mut new.spec.cloud_init {
         check::cloud_init(request, cloud_init, old.spec.cloud_init.as_ref())?;
     }
+
     update_reservation(request, &mut txn, &project, old, &new.spec)?;
-    if fill_limits {
+    if limits == HotplugLimits::Adjust {
         super::max_size::for_update(request.state, &old.spec, &mut new.spec)?;
     }
+
     let rows = hardware::changed_rows(request, &mut txn, &project, old, &mut new)?;
     if old.spec.nics != new.spec.nics {
         let changed = Object { spec: new.spec.clone(), ..old.clone() };
         crate::network::port::sync(request.state, &mut txn, &project, &changed)?;
     }
+
     if old.spec.run != new.spec.run {
         handle_run_change(request, &mut txn, &project, old, &new)?;
     }
+
     request.put_changed(&mut txn, old, &new, rows)?;
     Ok(Admitted::done(txn))
 }
@@ -94,12 +114,17 @@ fn update_reservation(
         check_quota_shrink(request, old, spec)?;
         check_affinity(old, spec)?;
     }
+
     let starts = old.spec.run == Run::Stopped && spec.run != Run::Stopped;
-    let needs_reservation = starts || spec.reserve_when_stopped && !old.spec.reserve_when_stopped;
+    let begins_reserving = spec.reserve_when_stopped && !old.spec.reserve_when_stopped;
+    let needs_reservation = starts || begins_reserving;
+    // `acquire` does not change a reservation that the VM still holds, so that case is resized
+    // below.
     if needs_reservation && (reservation::is_released(old) || !is_resized) {
         let new = Object { spec: spec.clone(), ..old.clone() };
         return reservation::acquire(request.state, txn, project, &new, request.now);
     }
+
     if is_resized {
         reservation::resize_from(request.state, txn, project, old, spec)
     } else {
@@ -107,6 +132,8 @@ fn update_reservation(
     }
 }
 
+/// Refuses to shrink a VM that is under a quota, unless it is stopped.
+///
 /// Quotas count specs, so shrinking the spec of a running guest would release quota that is still
 /// in use.
 pub(super) fn check_quota_shrink(
@@ -114,17 +141,22 @@ pub(super) fn check_quota_shrink(
     old: &Object<Vm>,
     new: &VmSpec,
 ) -> Result<()> {
+    if is_stopped(old) {
+        return Ok(());
+    }
+
     let (cpus, memory) = hardware::size_in_use(old).unwrap_or((old.spec.cpus, old.spec.memory));
     // Per class: a guest that refuses an unplug keeps both the old and the new device reserved.
     let drops_device =
-        old.spec.devices.iter().any(|it| requested(&new.devices, &it.class) < it.count);
-    let shrinks = [
+        old.spec.devices.iter().any(|device| requested(&new.devices, &device.class) < device.count);
+    let resources = [
         (QuotaResource::Cpus, new.cpus < cpus),
         (QuotaResource::Memory, new.memory < memory),
         (QuotaResource::Devices, drops_device),
     ];
-    for (resource, _) in shrinks.into_iter().filter(|(_, shrinks)| *shrinks && !is_stopped(old)) {
-        if quota::is_limited(request.state, old, resource) {
+
+    for (resource, shrinks) in resources {
+        if shrinks && quota::is_limited(request.state, old, resource) {
             let message =
                 format!("VM \"{}\" is under a quota and cannot shrink while it runs", old.name());
             return Err(Error::conflict(message)
@@ -145,6 +177,7 @@ fn check_affinity(old: &Object<Vm>, new: &VmSpec) -> Result<()> {
     if !is_live(old) {
         return Ok(());
     }
+
     let message = format!("{field} cannot change while VM \"{}\" runs", old.name());
     Err(Error::conflict(message).at(field).hint("stop the VM first"))
 }
@@ -160,6 +193,7 @@ pub(super) fn handle_run_change(
     if new.spec.run == Run::Paused && !is_live(old) {
         return Err(Error::invalid("spec.run", "only a running VM can be paused"));
     }
+
     let mut orders = old.status.orders.clone();
     orders.stop = new.spec.stop_options();
     if orders != old.status.orders {
@@ -174,11 +208,14 @@ pub fn revert(request: &mut Request<'_>, vm: &Object<Vm>) -> Result<Admitted> {
     let mut new = vm.clone();
     if let Some(running) = hardware::running_hardware(vm) {
         new.spec.revert_to(&running);
-        new.spec.unattend.take_if(|_| !running.has_unattend);
+        if !running.has_unattend {
+            new.spec.unattend = None;
+        }
     }
+
     if new.spec == vm.spec {
         let message = format!("VM \"{}\" has no pending changes", vm.name());
         return Err(Error::conflict(message));
     }
-    update_spec(request, vm, new, false)
+    update_spec(request, vm, new, HotplugLimits::AsGiven)
 }

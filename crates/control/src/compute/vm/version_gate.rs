@@ -10,6 +10,12 @@ use novacron_store::version::{
 
 use crate::cluster::member::version;
 
+/// The most NICs that a VM can have before [`LARGE_GUESTS`].
+const OLD_NICS_MAX: usize = 8;
+/// The most memory that a VM can grow to by hot-plug before [`LARGE_GUESTS`].
+const OLD_MEMORY_MAX: Bytes = Bytes::gib(896);
+
+/// Refuses the first setting that needs a newer cluster version than the active one.
 pub(super) fn check(state: &Snapshot, spec: &VmSpec) -> Result<()> {
     let settings = [
         ("spec.reserve_when_stopped", spec.reserve_when_stopped),
@@ -20,29 +26,35 @@ pub(super) fn check(state: &Snapshot, spec: &VmSpec) -> Result<()> {
         ("spec.wait_for_agent", spec.wait_for_agent),
     ];
     require(state, VM_ADMINISTRATION, &settings)?;
+
     let settings = [
         ("spec.import_source", spec.import_source.is_some()),
         ("spec.nics", spec.nics.iter().flatten().any(|nic| nic.pci_slot.is_some())),
     ];
     require(state, BULK_IMPORTS, &settings)?;
+
     let settings = [
         ("spec.freeze_timeout", spec.freeze_timeout.is_some()),
         ("spec.shutdown_timeout", spec.shutdown_timeout.is_some()),
     ];
     require(state, GUEST_TIMEOUTS, &settings)?;
+
     let nics = spec.nics.as_ref().map_or(0, Vec::len);
     let settings = [
-        ("spec.nics", nics > 8),
-        ("spec.max_memory", spec.max_memory > Some(spec.memory.max(Bytes::gib(896)))),
+        ("spec.nics", nics > OLD_NICS_MAX),
+        ("spec.max_memory", spec.max_memory > Some(spec.memory.max(OLD_MEMORY_MAX))),
     ];
     require(state, LARGE_GUESTS, &settings)?;
+
     super::hardware_version::check(state, spec)?;
     require(state, WINDOWS_GUESTS, &[("spec.enroll_certificates", spec.enroll_certificates)])?;
+
     let encrypts = spec.disks.iter().any(|disk| disk.encrypted.is_some());
     require(state, ENCRYPTED_VOLUMES, &[("spec.disks", encrypts)])
 }
 
-/// `settings` has fields, each with whether it is set.
+/// Requires a cluster version if any of the fields is set. `settings` has each field's path and
+/// whether it is set.
 fn require(state: &Snapshot, required: u32, settings: &[(&str, bool)]) -> Result<()> {
     let Some((field, _)) = settings.iter().find(|(_, is_set)| *is_set) else { return Ok(()) };
     version::require(state, required, "this setting").map_err(|error| error.at(*field))
