@@ -17,7 +17,7 @@ use crate::index::{self, row};
 use crate::storage::storage_placement::LOCATION;
 use crate::storage::{encryption, volume};
 
-/// The volume is on the VM's node, and is deleted with the VM.
+/// Adds an empty disk to a VM. Its volume is on the VM's node, and is deleted with the VM.
 pub fn add_disk(
     request: &mut Request<'_>,
     vm: &Object<Vm>,
@@ -27,17 +27,26 @@ pub fn add_disk(
     let mut txn = conflict::admit_vm(request.state, Operation::AddDisk, vm)?;
     let state = request.state;
     let project = request.project_ref()?;
+
+    let name = match &body.name {
+        Some(name) => name.clone(),
+        None => free_name(state, &project, vm)?,
+    };
+    // By default, a VM with an encrypted disk does not get an unencrypted one.
     let is_encrypted = encryption::encrypted_volume(state, project.uid, vm).is_some();
+    let default_encryption = is_encrypted.then_some(true);
     let mut disk = Disk {
-        name: body.name.clone().map_or_else(|| free_name(state, &project, vm), Ok)?,
+        name,
         volume: None,
         size: Some(body.size),
         pool: body.pool.clone().or(first_pool(state, &project, vm)?),
         image: None,
-        encrypted: body.encrypted.or(is_encrypted.then_some(true)),
+        encrypted: body.encrypted.or(default_encryption),
         owned: true,
         bus: body.bus,
     };
+
+    // Check the disk's name before the volume's name is derived from it.
     let mut new = vm.clone();
     new.spec.disks.push(disk.clone());
     hardware::check(&new.spec).map_err(|error| error.at("name"))?;
@@ -49,10 +58,12 @@ pub fn add_disk(
     let created = [created];
     ha::check(state, &project, &new.spec, &created).map_err(|error| error.at("pool"))?;
     super::xen::check_disks(state, &project, &new.spec, &created)?;
+
     let [(volume, rows)] = created;
     let volume_key = key::object::<Volume>(Some(project.uid), volume.name());
     object::create(&mut txn, Some(project.uid), &volume, rows)?;
     volume::attach(&mut txn, state, &volume_key, vm)?;
+
     // A VM that has no node yet takes its volumes along when it is placed.
     let vm_key = key::object::<Vm>(Some(project.uid), vm.name());
     require_unchanged_record(&mut txn, state, &key::section(&vm_key, PLACEMENT));
@@ -62,6 +73,7 @@ pub fn add_disk(
         let rows = vec![row(index::NODE, node)];
         object::put_section(&mut txn, state, &volume_key, LOCATION, &location, rows)?;
     }
+
     let new = put_spec(&mut txn, state, vm, new, None)?;
     let text =
         format!("volume \"{}\" was added to {}", volume.name(), display_ref(&vm.reference()));
@@ -78,6 +90,7 @@ fn free_name(state: &Snapshot, project: &ProjectRef, vm: &Object<Vm>) -> Result<
             || vm.spec.cdroms.iter().any(|cdrom| cdrom.name.as_str() == name)
             || state.get(&volume_key).is_some()
     };
+
     let mut number = 1;
     while is_taken(&format!("disk{number}")) {
         number += 1;

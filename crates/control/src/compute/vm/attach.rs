@@ -38,12 +38,14 @@ pub fn attach(
     vm.spec.driver.require(Capability::AttachVolumes)?;
     let mut txn = conflict::admit_vm(request.state, Operation::AddDisk, vm)?;
     let project = request.project_ref()?;
-    if let Some(kept) = kept_by_guest(request.state, &project, vm, &body.volume)? {
-        return cancel_detach(request, vm, body, kept);
+    if let Some((volume, disk)) = kept_by_guest(request.state, &project, vm, &body.volume)? {
+        return cancel_detach(request, vm, body, &volume, disk);
     }
+
     let volume =
         disks::resolve_free_volume(request.state, &mut txn, &project, &body.volume, "volume")?;
     txn.merge(conflict::admit_volume(request.state, Operation::Attach, &volume)?);
+
     let mut new = vm.clone();
     new.spec.disks.push(Disk {
         name: body.disk.clone().unwrap_or_else(|| body.volume.clone()),
@@ -59,6 +61,7 @@ pub fn attach(
     ha::check(request.state, &project, &new.spec, &[]).map_err(|error| error.at("volume"))?;
     super::xen::check_disks(request.state, &project, &new.spec, &[])?;
     let new = put_spec(&mut txn, request.state, vm, new, None)?;
+
     let volume_key = key::object::<Volume>(Some(project.uid), volume.name());
     volume::attach(&mut txn, request.state, &volume_key, vm)?;
     if let Some(node) = node(vm) {
@@ -72,11 +75,13 @@ pub fn attach(
         )?;
         unused_volume::bind_to_node(&mut txn, request.state, project.uid, &new, node)?;
     }
+
     // Neither may be placed concurrently, or they could end up on different nodes.
     let vm_key = key::object::<Vm>(Some(project.uid), vm.name());
     for section in [key::section(&volume_key, LOCATION), key::section(&vm_key, PLACEMENT)] {
         require_unchanged_record(&mut txn, request.state, &section);
     }
+
     let text =
         format!("volume \"{}\" was attached to {}", body.volume, display_ref(&vm.reference()));
     request.record_event(&mut txn, "volume.attached", &vm.reference(), text)?;
@@ -84,6 +89,7 @@ pub fn attach(
 }
 
 /// Finds a volume that is being detached from this VM but stays in the guest until its next start.
+/// Returns it with the disk that the guest has for it.
 fn kept_by_guest(
     state: &StateSnapshot,
     project: &ProjectRef,
@@ -91,23 +97,25 @@ fn kept_by_guest(
     name: &Name,
 ) -> Result<Option<(Object<Volume>, Disk)>> {
     let volume_key = key::object::<Volume>(Some(project.uid), name.as_str());
-    let found_volume = attached_volume(state, &volume_key, vm)?;
-    let leaving = |volume: &Object<Volume>| {
-        volume.status.attachment.as_ref().is_some_and(|attachment| attachment.leaving)
-    };
-    let Some(found_volume) = found_volume.filter(leaving) else { return Ok(None) };
-    let Some(runtime) = vm.status.runtime.as_ref().filter(|_| is_live(vm)) else { return Ok(None) };
-    let disks = runtime.hardware.as_ref().map_or(&[][..], |hardware| &hardware.disks);
-    let Some(disk) = disks.iter().find(|disk| disk.volume.as_ref() == Some(name)) else {
+    let Some(volume) = attached_volume(state, &volume_key, vm)? else { return Ok(None) };
+    let is_leaving = volume.status.attachment.as_ref().is_some_and(|attachment| attachment.leaving);
+    if !is_leaving || !is_live(vm) {
+        return Ok(None);
+    }
+
+    let Some(runtime) = &vm.status.runtime else { return Ok(None) };
+    let Some(hardware) = &runtime.hardware else { return Ok(None) };
+    let Some(disk) = hardware.disks.iter().find(|disk| disk.volume.as_ref() == Some(name)) else {
         return Ok(None);
     };
+
     // A guest may complete a pending unplug at any time, unless unplugging is unsupported.
-    let stays = runtime.refused.iter().any(|refused| {
+    let cannot_unplug = runtime.refused.iter().any(|refused| {
         refused.device == disk.name.as_str()
             && refused.error.code == Code::Unsupported
             && refused.generation == vm.meta.generation
     });
-    Ok(stays.then(|| (found_volume, disk.clone())))
+    if cannot_unplug { Ok(Some((volume, disk.clone()))) } else { Ok(None) }
 }
 
 /// Reverts a pending detach: restores the disk's position and its place in the boot order.
@@ -115,47 +123,62 @@ fn cancel_detach(
     request: &mut Request<'_>,
     vm: &Object<Vm>,
     body: &AttachRequest,
-    (volume, mut disk): (Object<Volume>, Disk),
+    volume: &Object<Volume>,
+    mut disk: Disk,
 ) -> Result<Admitted> {
     if body.disk.as_ref().is_some_and(|name| *name != disk.name) {
         let message = format!("the guest still has the volume as disk \"{}\"", disk.name);
         return Err(Error::conflict(message).at("disk").hint("leave the name out, or stop the VM"));
     }
-    let bus_of = |disk: &Disk| disk.bus.unwrap_or(vm.spec.preset.disk_bus());
-    if body.bus.is_some_and(|bus| bus != bus_of(&disk)) {
+    let current_bus = disk.bus.unwrap_or(vm.spec.preset.disk_bus());
+    if body.bus.is_some_and(|bus| bus != current_bus) {
         let message = format!("the guest still has disk \"{}\" on another bus", disk.name);
         return Err(Error::conflict(message).at("bus").hint("leave the bus out, or stop the VM"));
     }
+
     // A volume that was ever detached is no longer deleted with the VM.
     disk.owned = false;
     let project = request.project_ref()?;
-    let guest_hardware = hardware::running_hardware(vm).unwrap_or_else(|| vm.spec.hardware());
-    let position_of =
-        |name: &str| guest_hardware.disks.iter().position(|disk| disk.name.as_str() == name);
-    let disk_position = position_of(disk.name.as_str());
-    let before = |other: &Disk| {
-        position_of(other.name.as_str()).is_some_and(|position| Some(position) < disk_position)
-    };
     let mut new = vm.clone();
-    let position = new.spec.disks.iter().rposition(before).map_or(0, |last| last + 1);
-    let name = disk.name.to_string();
-    new.spec.disks.insert(position, disk);
-    if let Some(position) = guest_hardware.boot.iter().position(|entry| *entry == name) {
-        new.spec.boot.insert(position.min(new.spec.boot.len()), name);
-    }
+    reinsert_disk(&mut new, disk);
     hardware::check(&new.spec).map_err(|error| error.at("volume"))?;
+
     let mut txn = Txn::new();
     let new = put_spec(&mut txn, request.state, vm, new, None)?;
+
+    // The guest must still have the disk at commit, and the volume must not have been freed.
     let volume_key = key::object::<Volume>(Some(project.uid), volume.name());
     require_unchanged_record(&mut txn, request.state, &key::section(&volume_key, ATTACHMENT));
     let vm_key = key::object::<Vm>(Some(project.uid), vm.name());
     require_unchanged_record(&mut txn, request.state, &key::section(&vm_key, RUNTIME));
+
     let attachment = volume.status.attachment.clone();
-    let stays = attachment.map(|attachment| Attachment { leaving: false, ..attachment });
-    object::put_section(&mut txn, request.state, &volume_key, ATTACHMENT, &stays, Vec::new())?;
+    let kept = attachment.map(|attachment| Attachment { leaving: false, ..attachment });
+    object::put_section(&mut txn, request.state, &volume_key, ATTACHMENT, &kept, Vec::new())?;
+
     let text = format!("volume \"{}\" stays with {}", volume.name(), display_ref(&vm.reference()));
     request.record_event(&mut txn, "volume.attached", &vm.reference(), text)?;
-    start_volume_task(request, txn, Action::Attach, &volume, &new)
+    start_volume_task(request, txn, Action::Attach, volume, &new)
+}
+
+/// Puts a disk back into the spec's disks and boot order, at the places where the guest has it.
+fn reinsert_disk(vm: &mut Object<Vm>, disk: Disk) {
+    let guest_hardware = hardware::running_hardware(vm).unwrap_or_else(|| vm.spec.hardware());
+    let name = disk.name.to_string();
+
+    // Other disks may have been added or removed since, so the guest's index does not apply.
+    let position_of =
+        |name: &str| guest_hardware.disks.iter().position(|disk| disk.name.as_str() == name);
+    let disk_position = position_of(&name);
+    let precedes_disk = |other: &Disk| {
+        position_of(other.name.as_str()).is_some_and(|position| Some(position) < disk_position)
+    };
+    let position = vm.spec.disks.iter().rposition(precedes_disk).map_or(0, |last| last + 1);
+    vm.spec.disks.insert(position, disk);
+
+    if let Some(position) = guest_hardware.boot.iter().position(|entry| *entry == name) {
+        vm.spec.boot.insert(position.min(vm.spec.boot.len()), name);
+    }
 }
 
 /// Detaches a volume from a VM. The volume is kept, even if it was created with the VM.
@@ -167,25 +190,29 @@ pub fn detach(
     vm.spec.driver.require(Capability::AttachVolumes)?;
     let project = request.project_ref()?;
     let volume_key = key::object::<Volume>(Some(project.uid), body.volume.as_str());
-    let Some(found_volume) = attached_volume(request.state, &volume_key, vm)? else {
-        let (vm, volume) = (vm.name(), &body.volume);
-        let message = format!("volume \"{volume}\" is not attached to VM \"{vm}\"");
+    let Some(volume) = attached_volume(request.state, &volume_key, vm)? else {
+        let message = format!("volume \"{}\" is not attached to VM \"{}\"", body.volume, vm.name());
         return Err(Error::conflict(message).at("volume"));
     };
-    let mut txn = conflict::admit_volume(request.state, Operation::Detach, &found_volume)?;
-    check_not_protected(vm, &found_volume)?;
-    check_not_in_snapshot(request.state, vm, &found_volume)?;
+
+    let mut txn = conflict::admit_volume(request.state, Operation::Detach, &volume)?;
+    check_not_protected(vm, &volume)?;
+    check_not_in_snapshot(request.state, vm, &volume)?;
+
     let mut new = vm.clone();
     new.spec.disks.retain(|disk| disk.volume.as_ref() != Some(&body.volume));
     if new.spec.disks.len() == vm.spec.disks.len() {
         // Already detaching: a new generation makes the agent ask the guest again.
         let new = put_spec(&mut txn, request.state, vm, new, None)?;
-        return start_volume_task(request, txn, Action::Detach, &found_volume, &new);
+        return start_volume_task(request, txn, Action::Detach, &volume, &new);
     }
+
+    // The boot order also names CD-ROM drives, which must stay in it.
     let is_removed = |name: &String| new.spec.disks.iter().all(|disk| disk.name.as_str() != name);
-    let was_present = |name: &String| vm.spec.disks.iter().any(|disk| disk.name.as_str() == name);
-    new.spec.boot.retain(|name| !(was_present(name) && is_removed(name)));
+    let was_disk = |name: &String| vm.spec.disks.iter().any(|disk| disk.name.as_str() == name);
+    new.spec.boot.retain(|name| !(was_disk(name) && is_removed(name)));
     let new = put_spec(&mut txn, request.state, vm, new, None)?;
+
     let section = key::section(&volume_key, ATTACHMENT);
     let reference = vm.reference();
     if is_stopped(vm) {
@@ -194,7 +221,9 @@ pub fn detach(
             format!("volume \"{}\" was detached from {}", body.volume, display_ref(&reference));
         request.record_event(&mut txn, "volume.detached", &reference, text)?;
     } else {
-        let attachment = found_volume.status.attachment.clone();
+        // The guest may have the volume open, so it stays attached until `release_detached` frees
+        // it.
+        let attachment = volume.status.attachment.clone();
         let leaving = attachment.map(|attachment| Attachment { leaving: true, ..attachment });
         let rows = vec![row(index::LEAVING, &vm.meta.uid)];
         object::put_section(&mut txn, request.state, &volume_key, ATTACHMENT, &leaving, rows)?;
@@ -205,12 +234,13 @@ pub fn detach(
         );
         request.record_event(&mut txn, "volume.leaving", &reference, text)?;
     }
-    start_volume_task(request, txn, Action::Detach, &found_volume, &new)
+    start_volume_task(request, txn, Action::Detach, &volume, &new)
 }
 
 /// A protected VM keeps its first disk, and the disks that would be deleted with it.
 fn check_not_protected(vm: &Object<Vm>, volume: &Object<Volume>) -> Result<()> {
-    let (name, vm_name) = (volume.name(), vm.name());
+    let name = volume.name();
+    let vm_name = vm.name();
     let is_part_of_vm = vm.spec.disks.iter().enumerate().any(|(position, disk)| {
         disk.volume.as_ref().is_some_and(|own| own.as_str() == name)
             && (disk.owned || position == 0)
@@ -218,6 +248,7 @@ fn check_not_protected(vm: &Object<Vm>, volume: &Object<Volume>) -> Result<()> {
     if !vm.spec.protected || !is_part_of_vm || volume.status.is_read_only() {
         return Ok(());
     }
+
     Err(Error::conflict(format!("volume \"{name}\" belongs to the protected VM \"{vm_name}\""))
         .at("volume")
         .hint(format!("remove the protection with `novacron set {vm_name} --protected false`")))
@@ -243,8 +274,8 @@ fn attached_volume(
     volume_key: &str,
     vm: &Object<Vm>,
 ) -> Result<Option<Object<Volume>>> {
-    let found_volume = object::by_key::<Volume>(state, volume_key)?;
-    Ok(found_volume.filter(|volume| {
+    let volume = object::by_key::<Volume>(state, volume_key)?;
+    Ok(volume.filter(|volume| {
         let attachment = volume.status.attachment.as_ref();
         attachment.is_some_and(|attachment| attachment.vm_uid == vm.meta.uid)
     }))
@@ -258,25 +289,33 @@ pub(super) fn release_detached(
     now: Time,
 ) -> Result<Option<Txn>> {
     let project = ProjectRef::of(state, vm)?;
-    let mut free = detaching_volumes(state, vm);
-    free.retain(|volume| !may_be_open(vm, volume));
-    if free.is_empty() {
+    let mut closed_volumes = detaching_volumes(state, vm);
+    closed_volumes.retain(|volume| !may_be_open(vm, volume));
+    if closed_volumes.is_empty() {
         return Ok(None);
     }
+
     let mut txn = Txn { frees: true, ..Txn::new() };
     // A guest that starts concurrently could open one again.
     let vm_key = key::object::<Vm>(Some(project.uid), vm.name());
     require_unchanged_record(&mut txn, state, &vm_key);
     require_unchanged_record(&mut txn, state, &key::section(&vm_key, RUNTIME));
-    for volume in free {
-        let section =
-            key::section(&key::object::<Volume>(Some(project.uid), volume.name()), ATTACHMENT);
+
+    for volume in closed_volumes {
+        let volume_key = key::object::<Volume>(Some(project.uid), volume.name());
+        let section = key::section(&volume_key, ATTACHMENT);
         require_unchanged_record(&mut txn, state, &section);
         txn.deletes.push(Key::from(section));
-        let object = Some(vm.reference());
+
         let text = format!("volume \"{}\" was detached from VM \"{}\"", volume.name(), vm.name());
-        let (level, kind) = (Level::Info, "volume.detached");
-        events::note(&mut txn, now, EventDraft { actor: CONTROL, level, kind, object, text })?;
+        let event = EventDraft {
+            actor: CONTROL,
+            level: Level::Info,
+            kind: "volume.detached",
+            object: Some(vm.reference()),
+            text,
+        };
+        events::note(&mut txn, now, event)?;
     }
     Ok(Some(txn))
 }
@@ -288,12 +327,17 @@ pub(super) fn detaching_volumes(state: &StateSnapshot, vm: &Object<Vm>) -> Vec<O
 
 /// Whether the guest may have the volume open, according to its node's last report.
 fn may_be_open(vm: &Object<Vm>, volume: &Object<Volume>) -> bool {
-    let Some(runtime) = vm.status.runtime.as_ref().filter(|_| is_live(vm)) else { return false };
-    let same =
+    if !is_live(vm) {
+        return false;
+    }
+    let Some(runtime) = &vm.status.runtime else { return false };
+
+    // A guest whose hardware is unknown may have any volume.
+    let uses_volume =
         |disk: &Disk| disk.volume.as_ref().is_some_and(|name| name.as_str() == volume.name());
     let Runtime { hardware, plugging, .. } = runtime;
-    hardware.as_ref().is_none_or(|hardware| hardware.disks.iter().any(same))
-        || plugging.as_ref().is_some_and(same)
+    hardware.as_ref().is_none_or(|hardware| hardware.disks.iter().any(uses_volume))
+        || plugging.as_ref().is_some_and(uses_volume)
 }
 
 /// Rejects detaching a volume that is part of a snapshot, because a restore needs all its disks.
@@ -305,9 +349,11 @@ fn check_not_in_snapshot(
     let snapshots = object::indexed::<Snapshot>(state, index::VM, &vm.meta.uid.to_string());
     let covers = |snapshot: &&Object<Snapshot>| match &snapshot.status.data {
         Some(data) => data.volumes.iter().any(|name| name.as_str() == volume.name()),
+        // A snapshot that is still being taken has not listed its volumes yet.
         None => true,
     };
     let Some(snapshot) = snapshots.iter().find(covers) else { return Ok(()) };
+
     let message = format!(
         "volume \"{}\" is part of snapshot \"{}\" of VM \"{}\"",
         volume.name(),

@@ -28,10 +28,16 @@ pub(crate) fn attach_backup(
 ) -> Result<Uuid> {
     vm.spec.driver.require(Capability::Backups)?;
     txn.merge(conflict::admit_vm(request.state, Operation::AddDisk, vm)?);
-    let (state, project) = (request.state, request.project_ref()?);
+    let state = request.state;
+    let project = request.project_ref()?;
+
     let (disk_name, default_name) = free_names(state, project.uid, vm);
-    let name = name.cloned().map_or_else(|| Name::new(default_name), Ok)?;
+    let name = match name {
+        Some(name) => name.clone(),
+        None => Name::new(default_name)?,
+    };
     let created = [source.new_volume(request, txn, stored, name.to_string())?];
+
     let mut new = vm.clone();
     new.spec.disks.push(Disk {
         name: Name::new(disk_name)?,
@@ -47,12 +53,16 @@ pub(crate) fn attach_backup(
     hardware::check(&new.spec)?;
     ha::check(state, &project, &new.spec, &created)?;
     let new = put_spec(txn, state, vm, new, None)?;
+
     let [(created, rows)] = created;
     request.put_new(txn, &created, rows)?;
     volume::attach(txn, state, &key::object::<Volume>(Some(project.uid), name.as_str()), vm)?;
-    let (backup, vm_name) = (source.backup.name(), vm.name());
+
+    let backup = source.backup.name();
+    let vm_name = vm.name();
     let text = format!("backup \"{backup}\" was attached to VM \"{vm_name}\" as volume \"{name}\"");
     request.record_event(txn, "backup.attached", &vm.reference(), text)?;
+
     let vm_key = key::object::<Vm>(Some(project.uid), vm_name);
     let watched = Watched { order: new.meta.generation, also: Some(vm_key) };
     let task = task::start_watching(request, txn, Action::Attach, &created, watched)?;
@@ -63,7 +73,8 @@ pub(crate) fn attach_backup(
 /// The first of `backup`, `backup-2` and so on that no disk has, and the volume name for it.
 fn free_names(state: &Snapshot, project: Uuid, vm: &Object<Vm>) -> (String, String) {
     let stem: String = vm.name().chars().take(STEM_MAX).collect();
-    let (mut disk, mut number) = ("backup".to_owned(), 1);
+    let mut disk = "backup".to_owned();
+    let mut number = 1;
     loop {
         let volume = format!("{stem}-{disk}");
         if vm.spec.disks.iter().all(|other| other.name.as_str() != disk)
@@ -71,6 +82,7 @@ fn free_names(state: &Snapshot, project: Uuid, vm: &Object<Vm>) -> (String, Stri
         {
             return (disk, volume);
         }
+
         number += 1;
         disk = format!("backup-{number}");
     }

@@ -19,19 +19,23 @@ pub(super) fn check_disks(
     if spec.driver != Driver::Xen {
         return Ok(());
     }
+
     let refuse = |feature: String| {
         Err(Error::unsupported(format!("driver xen does not support {feature}")).at("spec.disks"))
     };
     for name in spec.disks.iter().filter_map(|disk| disk.volume.as_ref()) {
         let stored = object::get::<Volume>(state, Some(project.uid), name.as_str())?;
-        let new = created.iter().map(|(volume, _)| volume).find(|it| it.name() == name.as_str());
+        let mut new_volumes = created.iter().map(|(volume, _)| volume);
+        let new = new_volumes.find(|volume| volume.name() == name.as_str());
         let Some(volume) = new.or(stored.as_ref()) else { continue };
+
         if volume.spec.limits.is_some() {
             return refuse(format!("I/O limits, which volume \"{name}\" has"));
         }
         if volume.spec.is_encrypted() {
             return refuse(format!("encryption, which volume \"{name}\" has"));
         }
+
         let pool = object::get::<Pool>(state, None, volume.spec.pool.as_str())?;
         if pool.is_some_and(|pool| pool.spec.kind == PoolKind::Rbd) {
             return refuse(format!("RBD pools, which volume \"{name}\" is stored in"));
