@@ -5,7 +5,7 @@
 //! not cloned.
 
 use novacron_model::compute::driver::Capability;
-use novacron_model::compute::vm::{Disk, Run, VmSpec, VmStatus};
+use novacron_model::compute::vm::{Disk, PortForward, Run, VmSpec, VmStatus};
 use novacron_model::request::{CloneRequest, DraftMeta};
 use novacron_model::storage::volume::{VolumeSource, VolumeSpec, VolumeStatus};
 use novacron_model::task::{Action, LogLine};
@@ -26,34 +26,41 @@ pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) ->
     if vm.spec.driver.is_remote() {
         return super::remote::clone(request, vm, body);
     }
+
     let mut txn = conflict::admit_vm(request.state, Operation::CloneVm, vm)?;
     if body.run == Run::Paused {
         return Err(Error::invalid("run", "a new VM must be running or stopped"));
     }
+
     let project = request.project_ref()?;
     let mut labels = vm.meta.labels.clone();
-    let selected =
+    let label_warnings =
         copy_identity::choose_labels(request.state, &project, &mut labels, body.no_labels);
     let mut annotations = vm.meta.annotations.clone();
     annotations.remove(RESTORED_FROM);
     let draft = DraftMeta { name: body.name.to_string(), labels, annotations };
     let meta = request.new_meta::<Vm>(&mut txn, draft).map_err(|error| error.at("name"))?;
+
+    // A guest may be writing to the disks, so they are copied from a snapshot.
     let temporary = match &body.snapshot {
         None if !is_stopped(vm) && !vm.spec.disks.is_empty() => {
             Some(volume_copy::take_temporary_snapshot(request, &mut txn, vm, &meta)?)
         }
         _ => None,
     };
-    let (mut spec, mut log) = spec_from(vm, body.run);
-    log.extend(selected);
-    log.extend(temporary.as_ref().map(|temporary| {
-        format!("temporary snapshot \"{}\" is taken for the clone", temporary.name())
-    }));
+
+    let (mut spec, mut log) = spec_for_clone(vm, body.run);
+    log.extend(label_warnings);
+    if let Some(temporary) = &temporary {
+        log.push(format!("temporary snapshot \"{}\" is taken for the clone", temporary.name()));
+    }
+
     let rows = hardware::rows(request.state, &mut txn, &project, &mut spec, None)?;
     let mut disks = disks::Disks::default();
     for disk in &mut spec.disks {
         disks.created.push(copy_disk(request, &mut txn, &project, body, temporary.as_ref(), disk)?);
     }
+
     let new = Object::<Vm> { meta, spec, status: VmStatus::default() };
     request.put_new(&mut txn, &new, rows)?;
     crate::network::port::sync(request.state, &mut txn, &project, &new)?;
@@ -61,6 +68,7 @@ pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) ->
     if let Some(temporary) = &temporary {
         volume_copy::link_to_clone(&mut txn, request.state, &project, temporary, &new)?;
     }
+
     let task = task::start(request, &mut txn, Action::Create, &new, 0)?;
     if !log.is_empty() {
         let line = |text| LogLine { time: request.now, text };
@@ -72,23 +80,24 @@ pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) ->
 }
 
 /// The clone's spec, and log lines that describe what was not cloned.
-fn spec_from(vm: &Object<Vm>, run: Run) -> (VmSpec, Vec<String>) {
+fn spec_for_clone(vm: &Object<Vm>, run: Run) -> (VmSpec, Vec<String>) {
     let mut spec = VmSpec { run, protected: false, smbios_uuid: None, ..vm.spec.clone() };
     spec.initial_node = None;
     spec.import_source = None;
     if let Some(cloud_init) = &mut spec.cloud_init {
         cloud_init.hostname = None;
     }
+
+    let mut log = Vec::new();
     for nic in spec.nics.iter_mut().flatten() {
-        (nic.ip, nic.mac) = (None, None);
+        nic.ip = None;
+        nic.mac = None;
+        for PortForward { host, guest, .. } in std::mem::take(&mut nic.ports) {
+            let name = vm.name();
+            log.push(format!("host port {host} (to guest port {guest}) stays with VM \"{name}\""));
+        }
     }
-    let ports = spec.nics.iter_mut().flatten().flat_map(|nic| std::mem::take(&mut nic.ports));
-    let mut log: Vec<String> = ports
-        .map(|port| {
-            let (host, guest) = (port.host, port.guest);
-            format!("host port {host} (to guest port {guest}) stays with VM \"{}\"", vm.name())
-        })
-        .collect();
+
     if spec.tpm {
         log.push("the clone starts with an empty TPM".to_owned());
     }
@@ -107,19 +116,25 @@ fn copy_disk(
     let missing = || Error::internal(format!("disk \"{}\" has no volume", disk.name));
     let volume = disk.volume.clone().ok_or_else(missing)?;
     let original = object::expect::<Volume>(request.state, Some(project.uid), volume.as_str())?;
+
+    // A snapshot is stored as `VM.SNAPSHOT`, and a volume's source has only the second part.
     let short_name =
         temporary.and_then(|temporary| Name::new(temporary.name().split_once('.')?.1).ok());
     let snapshot = body.snapshot.clone().or(short_name);
     let source = Some(VolumeSource { volume, snapshot });
     let mut spec = VolumeSpec { source, ..original.spec.clone() };
+
+    // An error must name a field of the clone request, not of the volume.
     let field = body.snapshot.as_ref().map(|_| "snapshot".to_owned());
     let copying = volume_copy::resolve_source(request, txn, project, &mut spec, "", temporary)
         .map_err(|error| Error { field, ..error })?;
     let rows = volume::resolve_spec(request, txn, project, &mut spec, "spec")?;
+
     let name = format!("{}-{}", body.name, disk.name);
     let draft =
         DraftMeta { name, labels: original.meta.labels, annotations: original.meta.annotations };
     let meta = request.new_meta::<Volume>(txn, draft).map_err(|error| error.at("name"))?;
+
     disk.volume = Some(Name::new(meta.name.as_str())?);
     disk.owned = true;
     let status = VolumeStatus { copying, ..VolumeStatus::default() };

@@ -30,6 +30,7 @@ pub(crate) fn create_with_secrets(
     if draft.spec.driver.is_remote() {
         return super::remote::create(request, draft);
     }
+
     let project = request.project_ref()?;
     let mut txn = Txn::new();
     let mut spec = draft.spec;
@@ -38,6 +39,7 @@ pub(crate) fn create_with_secrets(
         return Err(Error::invalid("spec.run", "a new VM must be running or stopped"));
     }
     complete_spec(request, &mut spec, template)?;
+
     let image = resolve_image(request, &mut txn, &project, &mut spec)?;
     if let Some(image) = &image {
         volume::refuse_iso(image, "spec.image")?;
@@ -46,10 +48,16 @@ pub(crate) fn create_with_secrets(
             super::guest_agent::apply_default(request.state, image, cloud_init);
         }
     }
+
     let mut rows = hardware::rows(request.state, &mut txn, &project, &mut spec, None)?;
-    let image_rows = image.iter().map(|image| row(index::IMAGE, &image.meta.uid));
-    let image_rows: Vec<_> = image_rows.filter(|row| !rows.contains(row)).collect();
-    rows.extend(image_rows);
+    if let Some(image) = &image {
+        // An image that this transaction creates is not in the store yet, and so has no row.
+        let image_row = row(index::IMAGE, &image.meta.uid);
+        if !rows.contains(&image_row) {
+            rows.push(image_row);
+        }
+    }
+
     let disks =
         disks::resolve_disks(request, &mut txn, &project, &meta.name, &mut spec, image.as_ref())?;
     hardware::check(&spec)?;
@@ -64,6 +72,7 @@ pub(crate) fn create_with_secrets(
     request.put_new(&mut txn, &vm, rows)?;
     crate::network::port::sync(request.state, &mut txn, &project, &vm)?;
     attach_all(request, &mut txn, &project, &vm, disks)?;
+
     if ha::ports_move_on_failover(&vm.spec) {
         let reference = vm.reference();
         let text = format!(
@@ -72,6 +81,7 @@ pub(crate) fn create_with_secrets(
         );
         request.record_event(&mut txn, "vm.ports_stay", &reference, text)?;
     }
+
     let task = task::start(request, &mut txn, Action::Create, &vm, 0)?;
     Ok(Admitted::task(txn, task))
 }
@@ -84,14 +94,21 @@ fn complete_spec(
 ) -> Result<()> {
     let driver = spec.driver;
     driver::check_available(request.state, driver)?;
+
     // Only the server marks a volume as the VM's own.
-    spec.disks.iter_mut().filter(|disk| disk.volume.is_some()).for_each(|disk| disk.owned = false);
+    for disk in &mut spec.disks {
+        if disk.volume.is_some() {
+            disk.owned = false;
+        }
+    }
     driver::check_spec(spec)?;
     super::version_gate::check(request.state, spec)?;
     spec.check_timeouts()?;
     super::copy_identity::check_smbios_uuid(request.state, spec)?;
+
     let password = template.and_then(VmSpec::password);
     container::check(request, spec, password)?;
+
     check::round_memory(spec);
     if driver.supports(Capability::Tuning) {
         crate::compute::profile::assign_to_new(request.state, spec)?;
@@ -102,6 +119,7 @@ fn complete_spec(
     if driver.supports(Capability::Hotplug) {
         super::max_size::for_new_vm(request.state, spec)?;
     }
+
     // A guest created from an image always gets cloud-init data, at least its host name.
     if spec.image.is_some() && driver.supports(Capability::CloudInit) {
         spec.cloud_init.get_or_insert_default();
@@ -110,8 +128,11 @@ fn complete_spec(
         let stored = CloudInit { password: password.cloned(), ..CloudInit::default() };
         check::cloud_init(request, cloud_init, Some(&stored))?;
     }
-    let default_nic = driver.supports(Capability::UserNetworks).then(Nic::default);
-    spec.nics.get_or_insert_with(|| default_nic.into_iter().collect());
+
+    if spec.nics.is_none() {
+        let has_default_nic = driver.supports(Capability::UserNetworks);
+        spec.nics = Some(if has_default_nic { vec![Nic::default()] } else { Vec::new() });
+    }
     Ok(())
 }
 
@@ -126,10 +147,12 @@ fn resolve_image(
     for (n, disk) in spec.disks.iter_mut().enumerate() {
         catalogue::resolve_entry(request, txn, &mut disk.image, &format!("spec.disks[{n}].image"))?;
     }
+
     let Some(name) = &spec.image else { return Ok(None) };
     reference::ready_or_pending_image(request, txn, project, name, "spec.image").map(Some)
 }
 
+/// Stores the new volumes of a new VM, starts their copies, and attaches all its volumes.
 pub(super) fn attach_all(
     request: &Request<'_>,
     txn: &mut Txn,
@@ -145,6 +168,7 @@ pub(super) fn attach_all(
             volume_copy::start(txn, request.state, project, &created, copying)?;
         }
     }
+
     for volume_key in disks.existing {
         volume::attach(txn, request.state, &volume_key, vm)?;
     }

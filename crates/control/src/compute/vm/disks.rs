@@ -41,10 +41,12 @@ pub(super) fn resolve_disks(
 ) -> Result<Disks> {
     // A container's image is not a disk, and the host mounts its volumes.
     let is_container = spec.driver.is_container();
-    let image = image.filter(|_| !is_container);
-    let format = if is_container { DiskFormat::Raw } else { DiskFormat::Qcow2 };
+    let (image, format) =
+        if is_container { (None, DiskFormat::Raw) } else { (image, DiskFormat::Qcow2) };
+
     add_root(spec, image)?;
     check_names(&spec.disks)?;
+
     let mut disks = Disks::default();
     for (n, disk) in spec.disks.iter_mut().enumerate() {
         let path = format!("spec.disks[{n}]");
@@ -60,6 +62,7 @@ pub(super) fn resolve_disks(
             disks.existing.push(volume_key);
             disk.owned = false;
         } else {
+            // The image fills the first disk. A full-VM image also fills the others that it has.
             let image = image.filter(|image| n == 0 || image_disk_for(image, disk).is_some());
             let volume = VolumeSpec { format, ..volume_spec(disk, image)? };
             disks.created.push(new_volume(request, txn, project, vm, disk, &path, volume)?);
@@ -70,15 +73,17 @@ pub(super) fn resolve_disks(
 
 /// Adds a root disk if the VM's image has a disk, even if the request lists only existing volumes.
 fn add_root(spec: &mut VmSpec, image: Option<&Object<Image>>) -> Result<()> {
-    let has_disk = image.is_some_and(|image| is_awaited(image) || volume::disk_of(image).is_some());
-    let is_full_vm = |image: &Object<Image>| {
-        image.status.content.as_ref().is_some_and(|content| content.machine.is_some())
-    };
+    let Some(image) = image else { return Ok(()) };
+    let has_disk = is_awaited(image) || volume::disk_of(image).is_some();
     // The disks of a full-VM image are already in the spec.
-    let has_disk = has_disk && !image.is_some_and(is_full_vm);
+    let is_full_vm = image.status.content.as_ref().is_some_and(|content| content.machine.is_some());
+    if !has_disk || is_full_vm {
+        return Ok(());
+    }
+
     let root = Name::new("root")?;
-    let given = spec.disks.iter().any(|disk| disk.volume.is_none() || disk.name == root);
-    if has_disk && !given {
+    let has_root = spec.disks.iter().any(|disk| disk.volume.is_none() || disk.name == root);
+    if !has_root {
         let disk = Disk {
             name: root,
             volume: None,
@@ -99,6 +104,7 @@ pub(super) fn check_names(disks: &[Disk]) -> Result<()> {
         let message = format!("a VM has at most {DISKS_MAX} disks");
         return Err(Error::invalid("spec.disks", message));
     }
+
     for (n, disk) in disks.iter().enumerate() {
         let field = format!("spec.disks[{n}].name");
         if disks[..n].iter().any(|other| other.name == disk.name) {
@@ -115,6 +121,7 @@ pub(super) fn check_names(disks: &[Disk]) -> Result<()> {
     Ok(())
 }
 
+/// Refuses the settings of a new volume on a disk that names an existing one.
 fn check_existing(disk: &Disk, path: &str) -> Result<()> {
     let given = [
         ("size", disk.size.is_some()),
@@ -139,22 +146,24 @@ pub(super) fn resolve_free_volume(
     name: &Name,
     field: &str,
 ) -> Result<Object<Volume>> {
-    let Some(found) = object::get::<Volume>(state, Some(project.uid), name.as_str())? else {
+    let Some(volume) = object::get::<Volume>(state, Some(project.uid), name.as_str())? else {
         return Err(Error::invalid(field, format!("volume \"{name}\" does not exist"))
             .hint("list volumes with `novacron volume list`"));
     };
-    let no_conflict = conflict::admit_volume(state, Operation::AttachToNewVm, &found);
+
+    let no_conflict = conflict::admit_volume(state, Operation::AttachToNewVm, &volume);
     txn.merge(no_conflict.map_err(|error| error.at(field))?);
-    if found.meta.annotations.contains_key(MEMORY_OF) {
+
+    if volume.meta.annotations.contains_key(MEMORY_OF) {
         return Err(
             Error::conflict(format!("volume \"{name}\" holds a snapshot's memory")).at(field)
         );
     }
-    if found.status.state == VolumeState::Failed {
+    if volume.status.state == VolumeState::Failed {
         let message = format!("volume \"{name}\" failed to be created and cannot be used");
         return Err(Error::conflict(message).at(field));
     }
-    Ok(found)
+    Ok(volume)
 }
 
 /// Builds the volume for an empty disk that is added to an existing VM.
@@ -169,6 +178,8 @@ pub(super) fn create_empty(
     new_volume(request, txn, project, vm, disk, "disk", spec)
 }
 
+/// Builds the volume `VM-DISK`, and makes the disk refer to it. `path` is the disk's field in
+/// errors.
 fn new_volume(
     request: &mut Request<'_>,
     txn: &mut Txn,
@@ -183,10 +194,13 @@ fn new_volume(
         return Err(Error::invalid(format!("{path}.size"), message));
     }
     let rows = volume::resolve_spec(request, txn, project, &mut spec, path)?;
+
     let name = format!("{vm}-{}", disk.name);
     let draft = DraftMeta { name, ..DraftMeta::default() };
     let meta =
         request.new_meta::<Volume>(txn, draft).map_err(|error| error.at(format!("{path}.name")))?;
+
+    // From here on, only the volume has the size, pool, image and encryption.
     *disk = Disk {
         name: disk.name.clone(),
         volume: Some(Name::new(meta.name.as_str())?),
@@ -206,22 +220,23 @@ fn image_disk_for<'a>(image: &'a Object<Image>, disk: &Disk) -> Option<&'a Image
     machine.disk(disk.name.as_str())
 }
 
-/// `image` is the VM's image, if this disk is created from it.
+/// The spec of a disk's new volume. `image` is the VM's image, if this disk is created from it.
 fn volume_spec(disk: &Disk, image: Option<&Object<Image>>) -> Result<VolumeSpec> {
-    // A size of zero is filled in once the image is imported.
-    let image_disk =
-        image.and_then(|image| image_disk_for(image, disk)).filter(|_| disk.image.is_none());
-    let known = |image| match image_disk {
-        Some(image_disk) => Some(image_disk.size),
-        None => volume::disk_of(image).map(|disk| disk.max(ROOT_DISK)),
-    };
-    let size_of = |image| if is_awaited(image) { Some(Bytes(0)) } else { known(image) };
-    let root = image.and_then(|image| Some((image, size_of(image)?)));
-    let root = root.filter(|_| disk.image.is_none());
-    let (from, default_size) = match root {
-        Some((image, size)) => (Some(Name::new(image.name())?.into()), size),
-        None => (disk.image.clone(), Bytes(0)),
-    };
+    let mut source_image = disk.image.clone();
+    let mut image_disk = None;
+    let mut default_size = Bytes(0);
+
+    // The disk's own image takes precedence over the VM's.
+    if disk.image.is_none()
+        && let Some(image) = image
+    {
+        image_disk = image_disk_for(image, disk);
+        if let Some(size) = default_size_from(image, image_disk) {
+            source_image = Some(Name::new(image.name())?.into());
+            default_size = size;
+        }
+    }
+
     let pool = match &disk.pool {
         Some(pool) => pool.clone(),
         None => Name::new(pool::DEFAULT)?,
@@ -231,11 +246,23 @@ fn volume_spec(disk: &Disk, image: Option<&Object<Image>>) -> Result<VolumeSpec>
         size,
         pool,
         format: DiskFormat::Qcow2,
-        image: from,
+        image: source_image,
         image_disk: image_disk.map(|image_disk| image_disk.name.clone()),
         source: None,
         limits: None,
         encrypted: disk.encrypted,
         cluster_size: None,
     })
+}
+
+/// The default size of a disk that is created from the VM's image; `None` if that has no disk.
+fn default_size_from(image: &Object<Image>, image_disk: Option<&ImageDisk>) -> Option<Bytes> {
+    if is_awaited(image) {
+        // A size of zero is filled in once the image is imported.
+        return Some(Bytes(0));
+    }
+    match image_disk {
+        Some(image_disk) => Some(image_disk.size),
+        None => volume::disk_of(image).map(|size| size.max(ROOT_DISK)),
+    }
 }

@@ -23,6 +23,7 @@ fn fill_from(machine: &ImageMachine, draft: &mut Value) -> Result<()> {
     let defaults = serde_json::to_value(machine)
         .map_err(|error| Error::internal(format!("image machine definition: {error}")))?;
     merge(&mut draft["meta"]["labels"], &defaults["labels"]);
+
     let spec = &mut draft["spec"];
     for field in FIELDS {
         if spec[field].is_null() && !defaults[field].is_null() {
@@ -30,13 +31,15 @@ fn fill_from(machine: &ImageMachine, draft: &mut Value) -> Result<()> {
         }
     }
     merge(&mut spec["cloud_init"], &defaults["cloud_init"]);
+
     let disks = disks(machine, spec["disks"].take());
     spec["disks"] = disks.into();
     if spec["boot"].is_null() {
         // Drop boot entries for drives that the draft has replaced.
-        let drives = [&spec["disks"], &spec["cdroms"]].map(names).concat();
+        let drives = [&spec["disks"], &spec["cdroms"]].map(drive_names).concat();
         spec["boot"] = machine.boot.iter().filter(|name| drives.contains(name)).cloned().collect();
     }
+
     drop_absent(draft);
     Ok(())
 }
@@ -66,26 +69,32 @@ fn merge(into: &mut Value, from: &Value) {
 /// The image's disks with the draft's overrides, followed by the draft's other disks.
 fn disks(machine: &ImageMachine, drafted: Value) -> Vec<Value> {
     let Value::Array(mut others) = drafted else {
-        return machine.disks.iter().map(|disk| disk_of(disk, None)).collect();
+        return machine.disks.iter().map(|disk| merge_disk(disk, None)).collect();
     };
+
     // A client that does not know the image's disks asks for encryption on the one named `root`.
     let root = others.iter().find(|disk| disk["name"] == "root");
     let encrypted = root.map(|root| root["encrypted"].clone()).filter(Value::is_boolean);
+
     let mut all = Vec::new();
     for disk in &machine.disks {
         let position = others.iter().position(|other| other["name"] == disk.name.as_str());
-        let mut disk = disk_of(disk, position.map(|position| others.remove(position)));
-        if let Some(encrypted) = encrypted.as_ref().filter(|_| disk.get("volume").is_none()) {
+        let mut disk = merge_disk(disk, position.map(|position| others.remove(position)));
+        if let Some(encrypted) = &encrypted
+            && disk.get("volume").is_none()
+        {
             merge(&mut disk, &json!({"encrypted": encrypted}));
         }
         all.push(disk);
     }
+
+    // An entry that only asked for encryption is not a disk of its own.
     others.retain(|disk| *disk != json!({"name": "root", "encrypted": encrypted}));
     all.extend(others);
     all
 }
 
-fn disk_of(disk: &ImageDisk, drafted: Option<Value>) -> Value {
+fn merge_disk(disk: &ImageDisk, drafted: Option<Value>) -> Value {
     let mut merged = drafted.unwrap_or_else(|| json!({}));
     let mut defaults = json!({"name": disk.name});
     if let Some(bus) = disk.bus {
@@ -95,9 +104,9 @@ fn disk_of(disk: &ImageDisk, drafted: Option<Value>) -> Value {
     merged
 }
 
-fn names(drives: &Value) -> Vec<String> {
-    let drives = drives.as_array().into_iter().flatten();
-    drives.filter_map(|drive| drive["name"].as_str().map(str::to_owned)).collect()
+fn drive_names(drives: &Value) -> Vec<String> {
+    let Some(drives) = drives.as_array() else { return Vec::new() };
+    drives.iter().filter_map(|drive| drive["name"].as_str().map(str::to_owned)).collect()
 }
 
 #[cfg(test)]

@@ -12,7 +12,8 @@ use crate::cluster::member::version;
 const FIELD: &str = "spec.unattend";
 const LIMITS: Limits = Limits { bytes: 256 << 10, depth: 32, elements: 10_000 };
 
-/// `stored` is the spec whose encrypted file this one may keep.
+/// Checks and encrypts the spec's answer file. `stored` is the spec whose encrypted file this one
+/// may keep.
 pub(crate) fn seal(
     request: &Request<'_>,
     stored: Option<&VmSpec>,
@@ -38,6 +39,7 @@ pub(crate) fn seal(
 fn normalize(text: &str) -> Result<String> {
     let invalid =
         |reason: &str| Error::invalid(FIELD, format!("the answer file is invalid: {reason}"));
+
     let text = text.trim_start_matches('\u{feff}');
     let root: Element =
         novacron_xml::parse(text.as_bytes(), LIMITS).map_err(|error| match error.problem {
@@ -53,7 +55,10 @@ fn normalize(text: &str) -> Result<String> {
     }
 
     let declared = text.trim_start().strip_prefix("<?xml").and_then(|rest| rest.split_once("?>"));
-    let body = declared.map_or(text, |(_, body)| body);
+    let body = match declared {
+        Some((_declaration, body)) => body,
+        None => text,
+    };
     Ok(format!("<?xml version=\"1.0\" encoding=\"utf-8\"?>{body}"))
 }
 
