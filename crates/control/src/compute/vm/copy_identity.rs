@@ -24,9 +24,23 @@ pub(super) fn choose_labels(
     if no_labels {
         labels.clear();
     }
+
+    let matches = selecting_objects(state, project, labels);
+    if matches.is_empty() {
+        return Vec::new();
+    }
+    let matches = matches.join(", ");
+    vec![format!(
+        "the copy has the original's labels, which match {matches}; --no-labels omits them"
+    )]
+}
+
+/// Describes the load balancers and policies that select a VM by these labels.
+fn selecting_objects(state: &Snapshot, project: &ProjectRef, labels: &Labels) -> Vec<String> {
     let selects = |selector: &Labels| {
         !selector.is_empty() && selector.iter().all(|(key, value)| labels.get(key) == Some(value))
     };
+
     let mut matches = Vec::new();
     for balancer in object::list::<LoadBalancer>(state, Some(project.uid)) {
         if balancer.spec.backends.iter().any(|backend| selects(&backend.labels)) {
@@ -38,19 +52,16 @@ pub(super) fn choose_labels(
             matches.push(format!("backup policy \"{}\"", policy.name()));
         }
     }
+
     let is_tiered = object::list::<TieringPolicy>(state, None).iter().any(|policy| {
         let projects = &policy.spec.projects;
         let is_listed = projects.iter().any(|name| name == project.name.as_str());
         selects(&policy.spec.selector) && (projects.is_empty() || is_listed)
     });
-    matches.extend(is_tiered.then(|| "a tiering policy".to_owned()));
-    if matches.is_empty() {
-        return Vec::new();
+    if is_tiered {
+        matches.push("a tiering policy".to_owned());
     }
-    let matches = matches.join(", ");
-    vec![format!(
-        "the copy has the original's labels, which match {matches}; --no-labels omits them"
-    )]
+    matches
 }
 
 /// Checks a new VM that sets `smbios_uuid`.
@@ -76,14 +87,15 @@ pub(super) fn keep(
 ) -> Result<Row> {
     let identity = *spec.smbios_uuid.get_or_insert(original);
     check_smbios_uuid(state, spec)?;
-    let is_own = |vm: &Object<Vm>| vm.meta.project.as_ref() == Some(&project.name);
+
+    let is_in_project = |vm: &Object<Vm>| vm.meta.project.as_ref() == Some(&project.name);
     // Anyone can set any UUID, so in other projects only the original counts.
     let has_identity = |vm: &Object<Vm>| match vm.spec.smbios_uuid {
-        Some(uuid) => uuid == identity && is_own(vm),
+        Some(uuid) => uuid == identity && is_in_project(vm),
         None => vm.meta.uid == identity,
     };
     if let Some(vm) = object::list::<Vm>(state, None).into_iter().find(has_identity) {
-        let holder = if is_own(&vm) {
+        let holder = if is_in_project(&vm) {
             format!("VM \"{}\"", vm.name())
         } else {
             "a VM in another project".to_owned()
@@ -92,9 +104,12 @@ pub(super) fn keep(
             .at("keep_identity")
             .hint("restore the backup with a new identity, or in place"));
     }
+
+    // A default MAC address is derived from the VM's UID, and the copy has another UID.
     for (number, nic) in spec.nics.iter_mut().flatten().enumerate() {
         nic.mac.get_or_insert_with(|| MacAddress::derived(original, number));
     }
+
     let (name, value) = row(index::SMBIOS_UUID, &format!("{}/{identity}", project.uid));
     txn.preconditions.push(Precondition::NoIndex(name.clone(), value.clone()));
     Ok((name, value))

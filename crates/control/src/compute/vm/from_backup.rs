@@ -37,61 +37,85 @@ pub(crate) fn create_from_backup(
     txn: &mut Txn,
     source: &RestoreSource<'_>,
 ) -> Result<Uuid> {
-    let (state, project, backup) = (request.state, request.project_ref()?, source.backup);
+    let state = request.state;
+    let project = request.project_ref()?;
+    let backup = source.backup;
     let backup_key = key::object::<Backup>(Some(project.uid), backup.name());
-    let VmDefinition { mut spec, mut labels } = object::section(state, &backup_key, DEFINITION)?
-        .ok_or_else(|| {
-            Error::internal(format!("backup \"{}\" has no definition", backup.name()))
-        })?;
-    spec.driver.require(Capability::Backups)?;
-    spec.container = None;
-    spec.initial_node = None;
-    spec.import_source = None;
-    spec.unattend = None;
-    // The backup may be from before BitLocker was suspended.
-    spec.enroll_certificates = false;
+    let VmDefinition { mut spec, mut labels } = read_definition(state, &backup_key, backup.name())?;
+
     let mut log = copy_identity::choose_labels(state, &project, &mut labels, source.body.no_labels);
-    let excluded = backup.spec.exclude_disks.iter();
-    log.extend(excluded.map(|disk| format!("disk \"{disk}\" was excluded from the backup")));
+    for disk in &backup.spec.exclude_disks {
+        log.push(format!("disk \"{disk}\" was excluded from the backup"));
+    }
     boot_test::adapt_definition(source.body.purpose, backup.name(), &mut spec, &mut labels);
+
     let name = source.body.name.as_ref().unwrap_or(&backup.spec.vm);
     let annotations = [(RESTORED_FROM.to_owned(), source.data.vm_uid.to_string())].into();
     let draft = DraftMeta { name: name.to_string(), labels, annotations };
     let meta = request
         .new_meta::<Vm>(txn, draft)
         .map_err(|error| error.at("name").hint("choose another name with --name"))?;
+
     spec.run = source.body.run;
     if let Some(cloud_init) = &mut spec.cloud_init {
-        cloud_init.hostname.take_if(|_| *name != backup.spec.vm);
+        if *name != backup.spec.vm {
+            cloud_init.hostname = None;
+        }
         check::cloud_init(request, cloud_init, None)?;
     }
+
     log.extend(update_references(state, &project, &backup_key, &mut spec, source.body)?);
     resolve_boot_image(state, txn, &project, &spec)?;
     connect_nics(&mut spec, source.body)?;
+
+    // Addresses and ports are checked only now that the NICs are on their final networks.
     let mut rows = choose_identity(state, txn, &project, source, &mut spec, &mut log)?;
     log.extend(drop_missing_references(state, &project, &mut spec)?);
     log.extend(drop_unavailable_addresses(state, &project, &mut spec)?);
     log.extend(drop_unavailable_ports(state, &project, &mut spec));
     rows.extend(hardware::rows(state, txn, &project, &mut spec, None)?);
+
     let (disks, targets) = create_volumes(request, txn, source, name, &mut spec)?;
     if spec.ha != Ha::None && ha::check(state, &project, &spec, &disks.created).is_err() {
         spec.ha = Ha::None;
         log.push("high availability is off, because the disks are not on shared storage".into());
     }
+
     log.extend(super::hardware_version::lower_to_supported(state, &mut spec));
     log.extend(super::machine_type::replace_unavailable(state, &mut spec));
     super::max_size::for_new_vm(state, &mut spec)?;
     check_spec(state, &project, &spec, &disks)?;
+
     let vm = Object::<Vm> { meta, spec, status: VmStatus::default() };
     request.put_new(txn, &vm, rows)?;
     crate::network::port::sync(state, txn, &project, &vm)?;
     attach_all(request, txn, &project, &vm, disks)?;
+
     let task = task::start(request, txn, Action::Create, &vm, 0)?;
     source.start_restore(request, txn, task, &targets)?;
+
     let log: Vec<_> = log.into_iter().map(|text| LogLine { time: request.now, text }).collect();
     let task_key = key::object::<Task>(Some(project.uid), &task.to_string());
     object::put_section(txn, state, &task_key, "log", &log, Vec::new())?;
     Ok(task)
+}
+
+/// Reads the VM's definition from a backup, without the settings that a restore never takes over.
+fn read_definition(state: &Snapshot, backup_key: &str, backup_name: &str) -> Result<VmDefinition> {
+    let Some(mut definition) = object::section::<VmDefinition>(state, backup_key, DEFINITION)?
+    else {
+        return Err(Error::internal(format!("backup \"{backup_name}\" has no definition")));
+    };
+    definition.spec.driver.require(Capability::Backups)?;
+
+    let spec = &mut definition.spec;
+    spec.container = None;
+    spec.initial_node = None;
+    spec.import_source = None;
+    spec.unattend = None;
+    // The backup may be from before BitLocker was suspended.
+    spec.enroll_certificates = false;
+    Ok(definition)
 }
 
 /// Sets the SMBIOS UUID and the MAC addresses, and returns the index rows that claim the former.
@@ -117,12 +141,14 @@ fn choose_identity(
     }
 
     // Only with a new UUID does cloud-init configure the network for new MAC addresses.
-    let new_macs = drop_unavailable_macs(state, project, spec);
-    if rows.is_empty() || (new_macs.is_some() && spec.cloud_init.is_some()) {
+    let mac_warning = drop_unavailable_macs(state, project, spec);
+    let needs_network_setup = mac_warning.is_some() && spec.cloud_init.is_some();
+    let has_new_identity = rows.is_empty();
+    if has_new_identity || needs_network_setup {
         rows.clear();
         spec.smbios_uuid = None;
     }
-    log.extend(new_macs);
+    log.extend(mac_warning);
     Ok(rows)
 }
 
@@ -135,27 +161,44 @@ fn create_volumes(
     vm: &Name,
     spec: &mut VmSpec,
 ) -> Result<(disks::Disks, Vec<(Name, Name)>)> {
-    let (state, scope) = (request.state, request.scope::<Volume>());
+    let state = request.state;
+    let scope = request.scope::<Volume>();
+
     let mut disks = disks::Disks::default();
     let mut targets: Vec<(Name, Name)> = Vec::new();
     for disk in &mut spec.disks {
-        let stem = format!("{vm}-{}", disk.name);
-        let is_taken = |name: &String| {
+        let is_taken = |name: &str| {
             state.get(&key::object::<Volume>(scope, name)).is_some()
                 || targets.iter().any(|(_, volume)| volume.as_str() == name)
         };
-        let mut names = (2..SUFFIX_MAX).map(|number| format!("{stem}-{number}"));
-        let other = is_taken(&stem).then(|| names.find(|name| !is_taken(name))).flatten();
-        let name =
-            Name::new(other.unwrap_or_else(|| stem.clone())).map_err(|error| error.at("name"))?;
+        let name = free_name(format!("{vm}-{}", disk.name), is_taken);
+        let name = Name::new(name).map_err(|error| error.at("name"))?;
+
         let stored = source.disk(&disk.name)?;
         disks.created.push(source.new_volume(request, txn, stored, name.to_string())?);
         targets.push((disk.name.clone(), name.clone()));
+
+        // A test must leave no volumes behind.
         let owned = disk.owned || source.body.purpose == Some(RestorePurpose::Test);
         *disk =
             Disk { volume: Some(name), owned, size: None, pool: None, image: None, ..disk.clone() };
     }
     Ok((disks, targets))
+}
+
+/// The first of `stem`, `stem-2` and so on that is not taken, or `stem` if all are.
+fn free_name(stem: String, is_taken: impl Fn(&str) -> bool) -> String {
+    if !is_taken(&stem) {
+        return stem;
+    }
+
+    for number in 2..SUFFIX_MAX {
+        let name = format!("{stem}-{number}");
+        if !is_taken(&name) {
+            return name;
+        }
+    }
+    stem
 }
 
 fn check_spec(
@@ -209,12 +252,15 @@ fn resolve_boot_image(
     })
 }
 
+/// Moves the NICs to the networks that the request maps theirs to, or removes them all for a
+/// disconnected restore.
 fn connect_nics(spec: &mut VmSpec, body: &BackupRestoreRequest) -> Result<()> {
     let nics = spec.nics.get_or_insert_default();
     let originals: Vec<String> = nics
         .iter()
         .map(|nic| nic.network.as_ref().map_or(network::DEFAULT, Name::as_str).to_owned())
         .collect();
+
     for (n, mapping) in body.networks.iter().enumerate() {
         if body.networks[..n].iter().any(|earlier| earlier.from == mapping.from) {
             let message = format!("network \"{}\" is mapped twice", mapping.from);
@@ -226,18 +272,22 @@ fn connect_nics(spec: &mut VmSpec, body: &BackupRestoreRequest) -> Result<()> {
             return Err(Error::invalid(format!("networks[{n}].from"), message));
         }
     }
+
     for (nic, original) in nics.iter_mut().zip(&originals) {
-        if let Some(mapping) = body.networks.iter().find(|it| it.from.as_str() == original) {
+        let mapping = body.networks.iter().find(|mapping| mapping.from.as_str() == original);
+        if let Some(mapping) = mapping {
             nic.network = Some(mapping.to.clone());
         }
     }
+
     if body.disconnected {
         nics.clear();
     }
     Ok(())
 }
 
-/// Returns a log line for each reference that it drops.
+/// Drops the groups, device classes and CD-ROM images that do not exist, and relaxes a node
+/// selector that no node matches. Returns a log line for each change.
 fn drop_missing_references(
     state: &Snapshot,
     project: &ProjectRef,
@@ -250,6 +300,7 @@ fn drop_missing_references(
             None => log.push(format!("group \"{name}\" does not exist; the VM does not join it")),
         }
     }
+
     for request in std::mem::take(&mut spec.devices) {
         let class = &request.class;
         if object::get::<DeviceClass>(state, None, class.as_str())?.is_some() {
@@ -258,10 +309,15 @@ fn drop_missing_references(
             log.push(format!("device class \"{class}\" does not exist; its devices are left out"));
         }
     }
-    if let Some(selector) = spec.on.as_mut().filter(|it| !it.preferred && !has_node(state, it)) {
+
+    if let Some(selector) = &mut spec.on
+        && !selector.preferred
+        && !matches_any_node(state, selector)
+    {
         selector.preferred = true;
         log.push("no node has the VM's zone and node labels; they are now only preferred".into());
     }
+
     for cdrom in &mut spec.cdroms {
         let Some(name) = cdrom.image.take() else { continue };
         match object::get::<Image>(state, Some(project.uid), name.as_str())? {
@@ -280,15 +336,17 @@ fn drop_unavailable_addresses(
 ) -> Result<Vec<String>> {
     let mut log = Vec::new();
     for nic in spec.nics.iter_mut().flatten() {
-        let Some((ip, name)) = nic.ip.zip(nic.network.as_ref()) else { continue };
-        let Some(found) = object::get::<Network>(state, Some(project.uid), name.as_str())? else {
+        let Some(ip) = nic.ip else { continue };
+        let Some(name) = &nic.network else { continue };
+        let Some(network) = object::get::<Network>(state, Some(project.uid), name.as_str())? else {
             continue;
         };
-        let (index, value) = address_row(found.meta.uid, ip);
-        if !found.spec.is_filtered()
-            || found.spec.subnet.is_some_and(|subnet| !subnet.contains(ip))
-            || !state.indexed(&index, &value, "").is_empty()
-        {
+
+        let fits_network = network.spec.is_filtered()
+            && network.spec.subnet.is_none_or(|subnet| subnet.contains(ip));
+        let (index, value) = address_row(network.meta.uid, ip);
+        let is_available = fits_network && state.indexed(&index, &value, "").is_empty();
+        if !is_available {
             log.push(format!("{ip} is not available on network \"{name}\"; the NIC gets another"));
             nic.ip = None;
         }
@@ -296,7 +354,7 @@ fn drop_unavailable_addresses(
     Ok(log)
 }
 
-fn has_node(state: &Snapshot, selector: &VmNodeSelector) -> bool {
+fn matches_any_node(state: &Snapshot, selector: &VmNodeSelector) -> bool {
     object::list::<Node>(state, None).iter().any(|node| {
         (selector.zone.is_none() || selector.zone == node.spec.zone)
             && selector.labels.iter().all(|(key, value)| node.meta.labels.get(key) == Some(value))
@@ -309,9 +367,15 @@ fn drop_unavailable_ports(
     project: &ProjectRef,
     spec: &mut VmSpec,
 ) -> Option<String> {
-    let nics = spec.nics.as_mut().filter(|nics| nics.iter().any(|nic| !nic.ports.is_empty()))?;
+    let nics = spec.nics.as_mut()?;
+    if nics.iter().all(|nic| nic.ports.is_empty()) {
+        return None;
+    }
+
+    // This is a dry run, so its transaction is discarded.
     let error =
         ports::resolve_ports(state, &mut Txn::new(), project, Driver::Qemu, nics, None).err()?;
+
     for nic in nics {
         nic.ports.clear();
     }
@@ -324,15 +388,24 @@ fn drop_unavailable_macs(
     project: &ProjectRef,
     spec: &mut VmSpec,
 ) -> Option<String> {
-    let nics = spec.nics.as_mut().filter(|nics| nics.iter().any(|nic| nic.mac.is_some()))?;
+    let nics = spec.nics.as_mut()?;
+    if nics.iter().all(|nic| nic.mac.is_none()) {
+        return None;
+    }
+
+    // The dry run has no ports, because an error about a port could hide one about an address.
     let mut probe = nics.clone();
     for nic in &mut probe {
         nic.ports.clear();
     }
-    let error =
-        ports::resolve_ports(state, &mut Txn::new(), project, Driver::Qemu, &mut probe, None).err();
-    let error =
-        error.filter(|it| it.field.as_ref().is_some_and(|field| field.ends_with("].mac")))?;
+    let dry_run =
+        ports::resolve_ports(state, &mut Txn::new(), project, Driver::Qemu, &mut probe, None);
+    let error = dry_run.err()?;
+    let is_about_mac = error.field.as_ref().is_some_and(|field| field.ends_with("].mac"));
+    if !is_about_mac {
+        return None;
+    }
+
     for nic in nics {
         nic.mac = None;
     }
