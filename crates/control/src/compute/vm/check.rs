@@ -33,36 +33,50 @@ pub(super) fn size(state: &Snapshot, spec: &VmSpec) -> Result<()> {
         let message = format!("a VM has between 1 and {most_cpus} CPUs");
         return Err(Error::invalid("spec.cpus", message));
     }
+
     Measure::Memory.check_unitless(spec.memory.0).map_err(|error| error.at("spec.memory"))?;
     if spec.memory < MEMORY_MIN {
         let message = format!("{} of memory is below the minimum of {MEMORY_MIN}", spec.memory);
         return Err(Error::invalid("spec.memory", message));
     }
-    if spec.pinned {
-        pinned(state, spec)?;
-    }
 
-    if some_node_has(state, spec) {
+    if spec.pinned {
+        check_pinned_cpus(state, spec)?;
+    }
+    check_fits_a_node(state, spec)
+}
+
+/// Refuses more CPUs or more memory than any node has. Passes while no node has reported.
+fn check_fits_a_node(state: &Snapshot, spec: &VmSpec) -> Result<()> {
+    if any_node_fits(state, spec) {
         return Ok(());
     }
+
     let nodes = object::list::<Node>(state, None);
-    let known: Vec<_> =
+    let capacities: Vec<_> =
         nodes.iter().filter_map(|node| Some((node, capacity_for_guest(node, spec)?))).collect();
-    largest(&known, |capacity| capacity.cpu.0, u64::from(spec.cpus) * 1000).map_or(
-        Ok(()),
-        |(node, max)| {
-            let (requested, max) = (spec.cpus, MilliCpu(max).0 / 1000);
-            let message =
-                format!("{requested} CPUs are more than any node has (\"{node}\": {max})");
-            Err(Error::invalid("spec.cpus", message))
-        },
-    )?;
-    largest(&known, |capacity| capacity.memory.0, spec.memory.0).map_or(Ok(()), |(node, max)| {
-        let (requested, max) = (spec.memory, Bytes(max));
+
+    let most_cpu = capacities.iter().max_by_key(|(_, capacity)| capacity.cpu.0);
+    if let Some((node, capacity)) = most_cpu
+        && capacity.cpu.0 < u64::from(spec.cpus) * 1000
+    {
+        let node = node.name();
+        let max = capacity.cpu.0 / 1000;
+        let message = format!("{} CPUs are more than any node has (\"{node}\": {max})", spec.cpus);
+        return Err(Error::invalid("spec.cpus", message));
+    }
+
+    let most_memory = capacities.iter().max_by_key(|(_, capacity)| capacity.memory.0);
+    if let Some((node, capacity)) = most_memory
+        && capacity.memory < spec.memory
+    {
+        let node = node.name();
+        let max = capacity.memory;
         let message =
-            format!("{requested} of memory is more than any node has (\"{node}\": {max})");
-        Err(Error::invalid("spec.memory", message))
-    })
+            format!("{} of memory is more than any node has (\"{node}\": {max})", spec.memory);
+        return Err(Error::invalid("spec.memory", message));
+    }
+    Ok(())
 }
 
 /// A node's capacity without the overhead that this VM would have there.
@@ -72,13 +86,15 @@ fn capacity_for_guest(node: &Object<Node>, spec: &VmSpec) -> Option<Capacity> {
     Some(Capacity { memory: Bytes(total.memory.0.saturating_sub(overhead.0)), ..total })
 }
 
-/// Stops at the first match, because a cluster may have thousands of nodes.
-fn some_node_has(state: &Snapshot, spec: &VmSpec) -> bool {
+/// Whether an empty node could run the VM. Stops at the first match, because a cluster may have
+/// thousands of nodes.
+fn any_node_fits(state: &Snapshot, spec: &VmSpec) -> bool {
     let cpu = MilliCpu(u64::from(spec.cpus) * 1000);
     let prefix = key::prefix::<Node>(None);
     let keys = state.scan(&prefix, &prefix).map(|record| &record.key);
     let keys = keys.filter(|key| key.section().is_none());
     let mut nodes = keys.filter_map(|key| object::by_key::<Node>(state, key.as_str()).ok()?);
+
     nodes.any(|node| {
         capacity_for_guest(&node, spec)
             .is_some_and(|total| total.cpu >= cpu && total.memory >= spec.memory)
@@ -86,17 +102,20 @@ fn some_node_has(state: &Snapshot, spec: &VmSpec) -> bool {
 }
 
 /// Requires a node with enough CPUs for pinning.
-fn pinned(state: &Snapshot, spec: &VmSpec) -> Result<()> {
+fn check_pinned_cpus(state: &Snapshot, spec: &VmSpec) -> Result<()> {
     let nodes = object::list::<Node>(state, None);
-    let max = nodes.iter().rev().filter_map(|node| {
+    let pinnable_cpus = nodes.iter().rev().filter_map(|node| {
         let cells = &node.status.report.as_ref()?.cells;
-        Some((cells.iter().map(|cell| pinnable(&cell.cpus).count()).sum::<u32>(), node.name()))
+        let cpus = cells.iter().map(|cell| pinnable(&cell.cpus).count()).sum::<u32>();
+        Some((cpus, node.name()))
     });
-    // Ties go to the first node by name.
-    let largest = max.max_by_key(|(cpus, _)| *cpus);
-    let Some((max, node)) = largest.filter(|(max, _)| *max < spec.cpus) else {
+
+    // Ties go to the first node by name, because `max_by_key` takes the last of the reversed list.
+    let Some((max, node)) = pinnable_cpus.max_by_key(|(cpus, _)| *cpus) else { return Ok(()) };
+    if max >= spec.cpus {
         return Ok(());
-    };
+    }
+
     let message =
         format!("{} pinned CPUs are more than any node can provide (\"{node}\": {max})", spec.cpus);
     Err(Error::invalid("spec.pinned", message).hint("request fewer, or share CPUs with other VMs"))
@@ -119,16 +138,6 @@ pub(super) fn initial_node(state: &Snapshot, spec: &VmSpec) -> Result<()> {
         .hint("`novacron node list` shows the nodes"))
 }
 
-/// The node with the most of a resource, if even that is less than `requested`.
-fn largest(
-    known: &[(&Object<Node>, Capacity)],
-    of: impl Fn(&Capacity) -> u64,
-    requested: u64,
-) -> Option<(String, u64)> {
-    let (node, capacity) = known.iter().max_by_key(|(_, capacity)| of(capacity))?;
-    (of(capacity) < requested).then(|| (node.name().to_owned(), of(capacity)))
-}
-
 /// Normalizes and validates the cloud-init settings, and encrypts the password; `{set: true}` keeps
 /// the old one.
 pub(super) fn cloud_init(
@@ -136,50 +145,74 @@ pub(super) fn cloud_init(
     new: &mut CloudInit,
     old: Option<&CloudInit>,
 ) -> Result<()> {
-    hostname(new.hostname.as_deref())?;
+    check_hostname(new.hostname.as_deref())?;
     if new.guest_agent.is_some() && new.guest_agent != old.and_then(|old| old.guest_agent) {
         super::guest_agent::require_version(request.state)?;
     }
     if old.is_none_or(|old| old.ssh_keys != new.ssh_keys) {
-        new.ssh_keys = ssh_keys(&new.ssh_keys)?;
+        new.ssh_keys = parse_ssh_keys(&new.ssh_keys)?;
     }
-    let old_text =
-        |field: fn(&CloudInit) -> &Option<String>| old.and_then(|it| field(it).as_deref());
-    let previous = old_text(|it| &it.user_data);
-    document("user_data", &mut new.user_data, previous, user_data::normalize, user_data::check)?;
-    let previous = old_text(|it| &it.meta_data);
-    document("meta_data", &mut new.meta_data, previous, text::normalize, mapping)?;
-    new.meta_data.as_deref().filter(|text| Some(*text) != previous).map_or(Ok(()), check_names)?;
-    let previous = old_text(|it| &it.network_config);
-    document("network_config", &mut new.network_config, previous, text::normalize, mapping)?;
-    if let Some(Secret::Plain(password)) = &new.password
-        && password.contains(['\n', '\r', '\0'])
+
+    let previous = old.and_then(|old| old.user_data.as_deref());
+    check_document(
+        "user_data",
+        &mut new.user_data,
+        previous,
+        user_data::normalize,
+        user_data::check,
+    )?;
+
+    let previous = old.and_then(|old| old.meta_data.as_deref());
+    check_document("meta_data", &mut new.meta_data, previous, text::normalize, check_mapping)?;
+    if let Some(meta_data) = new.meta_data.as_deref()
+        && Some(meta_data) != previous
     {
+        check_names(meta_data)?;
+    }
+
+    let previous = old.and_then(|old| old.network_config.as_deref());
+    check_document(
+        "network_config",
+        &mut new.network_config,
+        previous,
+        text::normalize,
+        check_mapping,
+    )?;
+
+    if let Some(Secret::Plain(password)) = &new.password {
+        check_password(password)?;
+    }
+    let stored = old.and_then(|old| old.password.clone());
+    new.password = request.secret("spec.cloud_init.password", new.password.take(), stored)?;
+    Ok(())
+}
+
+fn check_password(password: &str) -> Result<()> {
+    if password.contains(['\n', '\r', '\0']) {
         return Err(Error::invalid("spec.cloud_init.password", "the password must be one line"));
     }
-    if matches!(&new.password, Some(Secret::Plain(text)) if text == "R" || text == "RANDOM") {
+    if password == "R" || password == "RANDOM" {
         let message = "cloud-init would replace this password with a random one";
         return Err(Error::invalid("spec.cloud_init.password", message).hint("choose another"));
     }
-    new.password = request.secret(
-        "spec.cloud_init.password",
-        new.password.take(),
-        old.and_then(|old| old.password.clone()),
-    )?;
     Ok(())
 }
 
 /// Checks a cloud-init document. An unchanged one passes, so that a VM that an older version stored
 /// with an invalid document can still be updated.
-fn document(
+fn check_document(
     name: &str,
     new: &mut Option<String>,
     old: Option<&str>,
     normalize: fn(&str) -> String,
     check: fn(&str) -> Result<(), YamlError>,
 ) -> Result<()> {
-    let Some(text) = new.as_mut().filter(|text| Some(text.as_str()) != old) else { return Ok(()) };
+    let Some(text) = new else { return Ok(()) };
+    if Some(text.as_str()) == old {
+        return Ok(());
+    }
     *text = normalize(text);
+
     let field = format!("spec.cloud_init.{name}");
     if text.len() > TEXT_BYTES_MAX {
         let message = format!("{field} is longer than {TEXT_BYTES_MAX} bytes");
@@ -201,25 +234,29 @@ fn check_names(meta_data: &str) -> Result<()> {
 }
 
 /// Requires a mapping without duplicate keys that fits on the `cidata` disk when it is written.
-fn mapping(text: &str) -> Result<(), YamlError> {
+fn check_mapping(text: &str) -> Result<(), YamlError> {
     let document = yaml::parse(text)?;
     if !document.is_object() && !document.is_null() {
         return Err(YamlError::NotMapping);
     }
-    let others = KEYS_MAX * KEY_BYTES_MAX * 2 + 4 * TEXT_BYTES_MAX;
-    if yaml::to_quoted(&document).len() + others > yaml::MAX_BYTES {
+
+    let other_files_bytes = KEYS_MAX * KEY_BYTES_MAX * 2 + 4 * TEXT_BYTES_MAX;
+    if yaml::to_quoted(&document).len() + other_files_bytes > yaml::MAX_BYTES {
         return Err(YamlError::TooLarge);
     }
     Ok(())
 }
 
-fn hostname(name: Option<&str>) -> Result<()> {
+fn check_hostname(name: Option<&str>) -> Result<()> {
     let Some(name) = name else { return Ok(()) };
-    let label = |label: &str| {
-        let plain = label.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-');
-        plain && (1..=63).contains(&label.len()) && !label.starts_with('-') && !label.ends_with('-')
+    let is_valid_label = |label: &str| {
+        label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+            && (1..=63).contains(&label.len())
+            && !label.starts_with('-')
+            && !label.ends_with('-')
     };
-    if name.len() > 253 || !name.split('.').all(label) {
+
+    if name.len() > 253 || !name.split('.').all(is_valid_label) {
         let field = "spec.cloud_init.hostname";
         return Err(Error::invalid(field, "this is not a host name")
             .hint("use letters, digits and -, in parts joined by dots"));
@@ -228,13 +265,14 @@ fn hostname(name: Option<&str>) -> Result<()> {
 }
 
 /// Converts each entry, which may be a whole key file, to lines of `authorized_keys`.
-fn ssh_keys(entries: &[String]) -> Result<Vec<String>> {
+fn parse_ssh_keys(entries: &[String]) -> Result<Vec<String>> {
     let mut keys = Vec::new();
     for (position, entry) in entries.iter().enumerate() {
         let field = format!("spec.cloud_init.ssh_keys[{position}]");
         let invalid = |problem: String| Error::invalid(field.as_str(), problem);
         let parsed =
             ssh_key::parse(entry).map_err(|error| invalid(format!("SSH keys: {error}")))?;
+
         if parsed.is_empty() {
             return Err(invalid(format!("{field} contains no SSH public key")));
         }
@@ -243,6 +281,7 @@ fn ssh_keys(entries: &[String]) -> Result<Vec<String>> {
         }
         keys.extend(parsed);
     }
+
     if keys.len() > KEYS_MAX {
         let message = format!("more than {KEYS_MAX} SSH keys");
         return Err(Error::invalid("spec.cloud_init.ssh_keys", message));

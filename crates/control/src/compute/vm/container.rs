@@ -26,11 +26,14 @@ pub(super) fn check(
 ) -> Result<()> {
     let driver = spec.driver;
     if !driver.is_container() {
+        if spec.container.is_none() {
+            return Ok(());
+        }
         let message = format!("driver {driver} does not run containers");
-        let error = Error::invalid("spec.container", message).hint("use containerd or docker");
-        return if spec.container.is_some() { Err(error) } else { Ok(()) };
+        return Err(Error::invalid("spec.container", message).hint("use containerd or docker"));
     }
     check_disks(spec)?;
+
     let container = spec.container.get_or_insert_default();
     if container.image.is_some() == spec.image.is_some() {
         let message = "a container needs either an image in a registry or an imported image";
@@ -40,22 +43,28 @@ pub(super) fn check(
         let reference = image.parse::<ImageReference>();
         *image = reference.map_err(|error| error.at("spec.container.image"))?.to_string();
     }
+
     check_strings("spec.container.command", &container.command)?;
     check_overrides(container)?;
     check_strings("spec.container.env", &container.env)?;
-    if let Some(n) = container.env.iter().position(|pair| pair.find('=').unwrap_or(0) == 0) {
+    let lacks_name = |pair: &String| !pair.contains('=') || pair.starts_with('=');
+    if let Some(n) = container.env.iter().position(lacks_name) {
         let field = format!("spec.container.env[{n}]");
         return Err(Error::invalid(field, "write an environment variable as NAME=value"));
     }
-    let (password, stored) = (container.password.take(), stored_password.cloned());
+
+    let password = container.password.take();
+    let stored = stored_password.cloned();
     container.password = request.secret("spec.container.password", password, stored)?;
     check_credentials(container)
 }
 
 /// Checks that an imported image is of the kind that the driver runs.
 pub(super) fn check_image(driver: Driver, image: &Object<Image>) -> Result<()> {
-    let content = image.status.content.as_ref().filter(|_| image.status.state == ImageState::Ready);
-    let is_container = content.is_some_and(|content| content.kind == ImageKind::Container);
+    let content = image.status.content.as_ref();
+    let is_container = image.status.state == ImageState::Ready
+        && content.is_some_and(|content| content.kind == ImageKind::Container);
+
     let (problem, hint) = match (driver.is_container(), is_container) {
         (true, false) => ("is not a container image", "import the output of `docker save`"),
         (false, true) => ("is a container image", "use --driver containerd or --driver docker"),
@@ -74,7 +83,10 @@ fn check_overrides(container: &ContainerSpec) -> Result<()> {
         let message = format!("/dev/shm has between {} and {}", SHM_SIZES.start(), SHM_SIZES.end());
         return Err(Error::invalid("spec.container.shm_size", message));
     }
-    container.user.as_deref().map_or(Ok(()), |user| check_user("spec.container.user", user))
+    if let Some(user) = container.user.as_deref() {
+        check_user("spec.container.user", user)?;
+    }
+    Ok(())
 }
 
 /// Checks the imported image that an update gives a container. A running container would keep
@@ -93,6 +105,7 @@ pub(super) fn check_new_image(
             .at("spec.image")
             .hint(format!("run `novacron stop {name}`")));
     }
+
     let Some(name) = &spec.image else { return Ok(()) };
     let name = Name::new(name.as_str()).map_err(|error| error.at("spec.image"))?;
     let image = reference::image(request.state, txn, &request.project_ref()?, &name, "spec.image")?;
@@ -125,9 +138,12 @@ fn check_strings(field: &str, strings: &[String]) -> Result<()> {
     Ok(())
 }
 
+/// Requires that each disk has one valid mount point, and is not created from an image.
+///
 /// The host's kernel mounts the disks, so their content must never come from a user.
 fn check_disks(spec: &VmSpec) -> Result<()> {
     let mounts = spec.container.as_ref().map_or(&[][..], |container| &container.mounts);
+
     for (n, disk) in spec.disks.iter().enumerate() {
         let message = if disk.image.is_some() {
             format!("driver {} cannot create disk \"{}\" from an image", spec.driver, disk.name)
@@ -138,6 +154,7 @@ fn check_disks(spec: &VmSpec) -> Result<()> {
         };
         return Err(Error::invalid(format!("spec.disks[{n}]"), message));
     }
+
     for (n, mount) in mounts.iter().enumerate() {
         let message = if spec.disks.iter().all(|disk| disk.name != mount.disk) {
             format!("the VM has no disk \"{}\"", mount.disk)

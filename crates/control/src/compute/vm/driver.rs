@@ -15,9 +15,12 @@ pub(super) fn check_available(state: &Snapshot, driver: Driver) -> Result<()> {
         return Ok(());
     }
     version::require(state, DRIVERS, "a driver other than qemu")?;
+
     let has_driver = |node: &Object<Node>| {
         let report = node.status.report.as_ref();
-        report.is_some_and(|report| report.hypervisors.iter().any(|it| it.serves(driver)))
+        report.is_some_and(|report| {
+            report.hypervisors.iter().any(|hypervisor| hypervisor.serves(driver))
+        })
     };
     if object::list::<Node>(state, None).iter().any(has_driver) {
         return Ok(());
@@ -32,7 +35,9 @@ pub(super) fn check_spec(spec: &VmSpec) -> Result<()> {
         let message = format!("driver {} does not use a remote hypervisor", spec.driver);
         return Err(Error::invalid("spec.remote", message).hint("use vsphere or hyperv"));
     }
-    let attaches = spec.disks.iter().any(|disk| disk.volume.is_some() && !disk.owned);
+
+    let attaches_volumes = spec.disks.iter().any(|disk| disk.volume.is_some() && !disk.owned);
+    // Each field, whether the spec uses it, and the capability that it needs.
     let needs = [
         ("run", spec.run == Run::Paused, Capability::Pause),
         ("max_cpus", spec.max_cpus.is_some(), Capability::Hotplug),
@@ -42,7 +47,7 @@ pub(super) fn check_spec(spec: &VmSpec) -> Result<()> {
         ("numa", spec.numa != NumaPolicy::default(), Capability::Tuning),
         ("image", spec.image.is_some(), Capability::Images),
         ("disks", !spec.disks.is_empty(), Capability::Volumes),
-        ("disks", attaches, Capability::AttachVolumes),
+        ("disks", attaches_volumes, Capability::AttachVolumes),
         ("cloud_init", spec.cloud_init.is_some(), Capability::CloudInit),
         ("ha", spec.ha == Ha::Restart, Capability::Failover),
         ("wait_for_agent", spec.wait_for_agent, Capability::Exec),
@@ -54,8 +59,11 @@ pub(super) fn check_spec(spec: &VmSpec) -> Result<()> {
         ("devices", !spec.devices.is_empty(), Capability::HostDevices),
         ("snapshots", spec.snapshots.is_some(), Capability::Snapshots),
     ];
-    for (field, _, capability) in needs.into_iter().filter(|(_, is_used, _)| *is_used) {
-        spec.driver.require(capability).map_err(|error| error.at(format!("spec.{field}")))?;
+
+    for (field, is_used, capability) in needs {
+        if is_used {
+            spec.driver.require(capability).map_err(|error| error.at(format!("spec.{field}")))?;
+        }
     }
     Ok(())
 }

@@ -15,7 +15,8 @@ const MAC: &str = "mac";
 /// The start of the addresses of a managed network's routers.
 const ROUTER_PREFIX: [u8; 3] = [0x02, 0x6e, 0x63];
 
-/// Adds the row of an address to `rows`. `vm_key` is the VM's key, if it already exists.
+/// Claims a MAC address on a network, and adds its index row to `rows`. `vm_key` is the VM's key,
+/// if it already exists.
 pub(super) fn claim(
     state: &Snapshot,
     txn: &mut Txn,
@@ -26,6 +27,7 @@ pub(super) fn claim(
 ) -> Result<()> {
     version::require(state, MAC_ADDRESSES, "setting a MAC address")?;
     let name = network.name();
+
     // The filter would let the guest use the address of any other machine on the bridge.
     if network.spec.filter {
         let message = format!("network \"{name}\" blocks spoofing, so NICs cannot set an address");
@@ -34,10 +36,12 @@ pub(super) fn claim(
     if address.octets().starts_with(&ROUTER_PREFIX) {
         return Err(Error::invalid("", format!("{address} is reserved for routers")));
     }
+
     // Each NIC on such a network has a segment of its own.
     if network.spec.kind == NetworkKind::User {
         return Ok(());
     }
+
     let claimed = row(MAC, &format!("{}/{address}", network.meta.uid));
     let mut holders = state.indexed(&claimed.0, &claimed.1, "");
     holders.retain(|holder| Some(holder.as_str()) != vm_key);
@@ -46,6 +50,8 @@ pub(super) fn claim(
         let message = format!("{address} on network \"{name}\" is used by {holder}");
         return Err(Error::conflict(message).hint("leave it out to get a new address"));
     }
+
+    // Another VM may claim the address before this transaction commits.
     let (index, value) = claimed.clone();
     txn.preconditions.push(match vm_key {
         None => Precondition::NoIndex(index, value),

@@ -29,25 +29,28 @@ pub(super) fn resolve_ports(
     if nics.len() > NICS_MAX {
         return Err(Error::invalid("spec.nics", format!("a VM has at most {NICS_MAX} NICs")));
     }
+
     let mut rows: Vec<Row> = Vec::new();
     for (n, nic) in nics.iter_mut().enumerate() {
-        let network = match nic.network.take() {
-            Some(network) => network,
+        let network_name = match nic.network.take() {
+            Some(name) => name,
             None => crate::network::default_of(state, project)?,
         };
-        let found =
-            reference::network(state, txn, project, &network, &format!("spec.nics[{n}].network"))?;
-        nic.network = Some(network);
-        super::driver::check_network(driver, &found)
-            .map_err(|error| error.at(format!("spec.nics[{n}].network")))?;
-        crate::network::nic::check(&found, nic, &format!("spec.nics[{n}]"))?;
-        add_row(&mut rows, row(index::NETWORK, &found.meta.uid));
+        let field = format!("spec.nics[{n}].network");
+        let network = reference::network(state, txn, project, &network_name, &field)?;
+        nic.network = Some(network_name);
+        super::driver::check_network(driver, &network).map_err(|error| error.at(field))?;
+        crate::network::nic::check(&network, nic, &format!("spec.nics[{n}]"))?;
+        add_row(&mut rows, row(index::NETWORK, &network.meta.uid));
+
         if let Some(address) = nic.mac {
-            super::mac::claim(state, txn, &found, address, &mut rows, vm_key)
+            super::mac::claim(state, txn, &network, address, &mut rows, vm_key)
                 .map_err(|error| error.at(format!("spec.nics[{n}].mac")))?;
         }
-        if found.spec.kind == NetworkKind::Bridge && !nic.ports.is_empty() {
-            let message = format!("network \"{}\" is a bridge: it forwards no ports", found.name());
+
+        if network.spec.kind == NetworkKind::Bridge && !nic.ports.is_empty() {
+            let message =
+                format!("network \"{}\" is a bridge: it forwards no ports", network.name());
             return Err(Error::invalid(format!("spec.nics[{n}].ports"), message)
                 .hint("leave them out; the guest is reached at its own address"));
         }
@@ -55,16 +58,18 @@ pub(super) fn resolve_ports(
             let message = format!("a NIC has at most {PORTS_MAX} ports");
             return Err(Error::invalid(format!("spec.nics[{n}].ports"), message));
         }
-        for (p, port) in nic.ports.iter().enumerate() {
+        for (position, port) in nic.ports.iter().enumerate() {
             claim_port(state, txn, project, port, &mut rows, vm_key).map_err(|error| {
                 let field = error.field.clone().unwrap_or_default();
-                error.at(format!("spec.nics[{n}].ports[{p}]{field}"))
+                error.at(format!("spec.nics[{n}].ports[{position}]{field}"))
             })?;
         }
     }
     Ok(rows)
 }
 
+/// Claims a host port for a VM or load balancer, and adds its index rows to `rows`. `vm_key` is the
+/// owner's key, if it already exists. The field of an error is relative to the port.
 pub(crate) fn claim_port(
     state: &Snapshot,
     txn: &mut Txn,
@@ -77,23 +82,20 @@ pub(crate) fn claim_port(
         let field = if port.host == 0 { ".host" } else { ".guest" };
         return Err(Error::invalid(field, "a port must be between 1 and 65535"));
     }
-    let (host, address) = (port.host, port.address);
+    let PortForward { host, address, .. } = *port;
     check_outside_pools(state, address)?;
-    let [(name, value), _] = port_rows(port);
-    let is_kept = state.indexed(&name, &value, "").iter().any(|key| Some(key.as_str()) == vm_key);
-    // `0.0.0.0` and `::` have the same rows. Only a load balancer can have the second.
-    let is_widened = |key: &str| {
-        let stored = state.read::<Value>(key).ok().flatten();
-        stored.is_some_and(|stored| stored["spec"]["address"] != "::")
-    };
-    if !is_kept || (address == Ipv6Addr::UNSPECIFIED && vm_key.is_some_and(is_widened)) {
+
+    // An owner keeps a port that it has, even if the nodes' policy would refuse it now.
+    if !holds_port(state, vm_key, port) {
         crate::network::host_ports::check(state, project, port)?;
     }
+
     for conflict in port_conflicts(port) {
         if rows.contains(&conflict) {
             let message = format!("port {host} on {address} is forwarded twice");
             return Err(Error::invalid("", message));
         }
+
         let (name, value) = conflict.clone();
         let mut holders = state.indexed(&name, &value, "");
         holders.retain(|holder| Some(holder.as_str()) != vm_key);
@@ -104,15 +106,32 @@ pub(crate) fn claim_port(
             let message = format!("port {host} on {address} is used{by}{}", display_keys(&holders));
             return Err(Error::conflict(message).at("").hint("choose another host port"));
         }
+
+        // Another owner may claim the port before this transaction commits.
         txn.preconditions.push(match vm_key {
             None => Precondition::NoIndex(name, value),
             Some(object_key) => Precondition::NoIndexBeside(name, value, object_key.into()),
         });
     }
+
     for row in port_rows(port) {
         add_row(rows, row);
     }
     Ok(())
+}
+
+/// Whether the VM or load balancer already forwards this port on this address.
+fn holds_port(state: &Snapshot, owner_key: Option<&str>, port: &PortForward) -> bool {
+    let Some(owner_key) = owner_key else { return false };
+    let [(name, value), _] = port_rows(port);
+    let has_row = state.indexed(&name, &value, "").iter().any(|key| key.as_str() == owner_key);
+    if !has_row || port.address != Ipv6Addr::UNSPECIFIED {
+        return has_row;
+    }
+
+    // `0.0.0.0` and `::` have the same rows. Only a load balancer can have the second.
+    let stored = state.read::<Value>(owner_key).ok().flatten();
+    stored.is_none_or(|stored| stored["spec"]["address"] == "::")
 }
 
 /// Rejects an address that is, or may become, some project's floating IP.
@@ -129,10 +148,13 @@ pub(crate) fn check_outside_pools(state: &Snapshot, address: IpAddr) -> Result<(
 
 /// The node of the VM that forwards this port on all addresses, if there is one.
 pub(crate) fn wildcard_node(state: &Snapshot, port: &PortForward) -> Option<Name> {
-    let ((name, value), prefix) = (port_row("*", port), key::prefix::<Vm>(None));
+    let (name, value) = port_row("*", port);
+    let prefix = key::prefix::<Vm>(None);
     let holders = state.indexed(&name, &value, "");
     let holder = holders.iter().find(|holder| holder.as_str().starts_with(&prefix))?;
-    object::by_key::<Vm>(state, holder.as_str()).ok()??.status.placement?.node
+
+    let vm = object::by_key::<Vm>(state, holder.as_str()).ok()??;
+    vm.status.placement?.node
 }
 
 /// The index rows that mark this port as taken.
