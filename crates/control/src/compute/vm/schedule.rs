@@ -66,6 +66,7 @@ enum RunAction {
     Remove(Box<Object<Snapshot>>),
 }
 
+/// Advances the VM's scheduled runs, or prunes one snapshot, or waits until a run is due.
 pub(super) fn plan(
     state: &StateSnapshot,
     vm_key: &str,
@@ -81,6 +82,7 @@ pub(super) fn plan(
     if node(vm).is_none() || vm.status.runtime.is_none() {
         return Ok(Plan::default());
     }
+
     let snapshots = object::indexed::<Snapshot>(state, index::VM, &vm.meta.uid.to_string());
     let project = ProjectRef::of(state, vm)?;
     let context = ScheduleContext { state, vm_key, vm, project, now, schedule, snapshots };
@@ -90,9 +92,11 @@ pub(super) fn plan(
     if let Some(txn) = context.prune()? {
         return Ok(Plan::commit(txn));
     }
+
     let runs = vm.status.schedule.iter().flat_map(|status| &status.runs);
-    let times = runs.flat_map(|run| [Some(run.next), run.retry_at]).flatten();
-    let wake = times.filter(|time| *time > now).min();
+    let due_times = runs.clone().map(|run| run.next);
+    let retry_times = runs.filter_map(|run| run.retry_at);
+    let wake = due_times.chain(retry_times).filter(|time| *time > now).min();
     Ok(wake.map(Plan::wake).unwrap_or_default())
 }
 
@@ -105,22 +109,27 @@ impl ScheduleContext<'_> {
         for cadence in Cadence::ALL.into_iter().filter(|cadence| self.schedule.keep(*cadence) > 0) {
             let old = before.runs.iter().find(|run| run.cadence == cadence).cloned();
             if txn.is_some() {
+                // This transaction has its action, so the remaining runs stay as they are.
                 runs.extend(old);
                 continue;
             }
+
             let mut run = old.unwrap_or_else(|| self.first_run(cadence));
-            match self.step(&mut run) {
+            match self.advance_run(&mut run) {
                 RunAction::Wait => {}
-                RunAction::Take(name) => txn = Some(self.take(&mut run, &name)?),
-                RunAction::Remove(snapshot) => txn = Some(self.remove(&snapshot)?),
+                RunAction::Take(name) => txn = Some(self.take_snapshot(&mut run, &name)?),
+                RunAction::Remove(snapshot) => txn = Some(self.remove_snapshot(&snapshot)?),
             }
             runs.push(run);
         }
+
         let status = ScheduleStatus { runs };
         if self.vm.status.schedule.as_ref() == Some(&status) && txn.is_none() {
             return Ok(None);
         }
+
         let mut txn = txn.unwrap_or_default();
+        // The action and the run's new state commit together, so a crash cannot repeat the action.
         require_unchanged(&mut txn, Some(self.project.uid), self.vm);
         require_unchanged_record(&mut txn, self.state, &key::section(self.vm_key, SECTION));
         self.note_failures(&mut txn, &before, &status)?;
@@ -145,57 +154,70 @@ impl ScheduleContext<'_> {
         }
     }
 
-    /// Advances one run and returns the action to take, without taking it.
-    fn step(&self, run: &mut ScheduledRun) -> RunAction {
-        let (cadence, time_of_day) = (run.cadence, self.schedule.at);
+    /// Moves a run to the current period, and opens it if a snapshot has become due.
+    fn update_due_time(&self, run: &mut ScheduledRun) {
+        let cadence = run.cadence;
+        let time_of_day = self.schedule.at;
         let newest = cadence.due(time_of_day, self.now);
         if cadence.due(time_of_day, run.due) > cadence.after(time_of_day, newest) {
             // The clock was far ahead; a due time from then must not delay the current one.
             run.due = newest;
         }
+
         if newest > run.due {
             run.due = newest;
             // If the time of day was changed, a period already past under the new time was not
             // missed.
-            let changed = self.now < run.next;
+            let is_rescheduled = self.now < run.next;
             // A snapshot still in progress also covers the missed periods.
-            if run.taking.is_none() && !changed {
-                (run.open, run.attempts, run.retry_at) = (true, 0, None);
+            if run.taking.is_none() && !is_rescheduled {
+                run.open = true;
+                run.attempts = 0;
+                run.retry_at = None;
             }
         }
+
         run.next = cadence.after(time_of_day, run.due);
+    }
+
+    /// Advances one run and returns the action to take, without taking it.
+    fn advance_run(&self, run: &mut ScheduledRun) -> RunAction {
+        self.update_due_time(run);
         if !run.open {
             return RunAction::Wait;
         }
+
         let Some(name) = run.taking.clone() else { return self.start_run(run) };
-        let found = self.find(&name);
-        match found.map(|snapshot| (snapshot, snapshot.status.state)) {
-            Some((_, SnapshotState::Creating | SnapshotState::Deleting)) => RunAction::Wait,
-            Some((snapshot, SnapshotState::Ready)) => {
+        let Some(snapshot) = self.find_snapshot(&name) else {
+            // A user deleted the snapshot.
+            Self::close_run(run);
+            return RunAction::Wait;
+        };
+
+        match snapshot.status.state {
+            SnapshotState::Creating | SnapshotState::Deleting => RunAction::Wait,
+            SnapshotState::Ready => {
                 self.record_success(run, snapshot);
-                Self::close(run);
+                Self::close_run(run);
                 RunAction::Wait
             }
-            Some((snapshot, SnapshotState::Failed)) => {
+            SnapshotState::Failed => {
                 let error = snapshot.status.data.as_ref().and_then(|data| data.error.clone());
                 let error = error.unwrap_or_else(|| Error::unavailable("it failed"));
-                self.fail(run, error);
+                self.record_failure(run, error);
                 RunAction::Remove(Box::new(snapshot.clone()))
-            }
-            // A user deleted the snapshot.
-            None => {
-                Self::close(run);
-                RunAction::Wait
             }
         }
     }
 
+    /// Decides how an open run gets its snapshot, once any retry delay has passed.
     fn start_run(&self, run: &mut ScheduledRun) -> RunAction {
         // Ignore a retry time beyond the longest delay; it was set while the clock was ahead.
         let latest = self.now.plus(RETRY_DELAYS[RETRY_DELAYS.len() - 1]);
         if run.retry_at.is_some_and(|retry| self.now < retry && retry <= latest) {
             return RunAction::Wait;
         }
+
         let in_progress = |snapshot: &&Object<Snapshot>| {
             is_scheduled(snapshot, run.cadence) && snapshot.status.state == SnapshotState::Creating
         };
@@ -204,12 +226,13 @@ impl ScheduleContext<'_> {
             run.taking = Some(snapshot.meta.name.clone());
             return RunAction::Wait;
         }
+
         let name = run.cadence.snapshot_name(run.due);
-        match self.find(&format!("{}.{name}", self.vm.name())) {
+        match self.find_snapshot(&format!("{}.{name}", self.vm.name())) {
             None => RunAction::Take(name),
             Some(existing) if existing.meta.deleting.is_some() => RunAction::Wait,
             // It failed unobserved while the schedule was different.
-            Some(existing) if is_scheduled(existing, run.cadence) && failed(existing) => {
+            Some(existing) if is_scheduled(existing, run.cadence) && has_failed(existing) => {
                 RunAction::Remove(Box::new(existing.clone()))
             }
             // This period already has a snapshot.
@@ -217,7 +240,7 @@ impl ScheduleContext<'_> {
                 if is_scheduled(existing, run.cadence) {
                     self.record_success(run, existing);
                 }
-                Self::close(run);
+                Self::close_run(run);
                 RunAction::Wait
             }
         }
@@ -229,74 +252,87 @@ impl ScheduleContext<'_> {
         run.last = Some(snapshot.meta.name.clone());
     }
 
-    fn close(run: &mut ScheduledRun) {
-        (run.open, run.taking, run.error) = (false, None, None);
-        (run.attempts, run.retry_at) = (0, None);
+    fn close_run(run: &mut ScheduledRun) {
+        run.open = false;
+        run.taking = None;
+        run.error = None;
+        run.attempts = 0;
+        run.retry_at = None;
     }
 
     /// Records a failure and schedules a retry, unless the error is permanent.
-    fn fail(&self, run: &mut ScheduledRun, error: Error) {
+    fn record_failure(&self, run: &mut ScheduledRun, error: Error) {
         run.taking = None;
         let is_permanent = matches!(error.code, Code::Unsupported | Code::Invalid);
         run.error = Some(error);
         run.open = !is_permanent;
-        let tries = usize::try_from(run.attempts.max(1) - 1).unwrap_or(usize::MAX);
-        let delay = RETRY_DELAYS[tries.min(RETRY_DELAYS.len() - 1)];
+
+        let retries = usize::try_from(run.attempts.max(1) - 1).unwrap_or(usize::MAX);
+        let delay = RETRY_DELAYS[retries.min(RETRY_DELAYS.len() - 1)];
         run.retry_at = run.open.then(|| self.now.plus(delay));
     }
 
-    fn find(&self, name: &str) -> Option<&Object<Snapshot>> {
+    fn find_snapshot(&self, name: &str) -> Option<&Object<Snapshot>> {
         self.snapshots.iter().find(|snapshot| snapshot.meta.name == name)
     }
 
     /// Creates the snapshot and its task. If admission rejects it, marks the run as failed instead.
-    fn take(&self, run: &mut ScheduledRun, name: &str) -> Result<Txn> {
+    fn take_snapshot(&self, run: &mut ScheduledRun, name: &str) -> Result<Txn> {
         let project = object::expect::<Project>(self.state, None, self.project.name.as_str())?;
         run.attempts = run.attempts.saturating_add(1);
+
         let mut count = 0;
         let mut fresh_uid = || {
             count += 1;
-            self.uid(run, count)
+            self.derive_uid(run, count)
         };
         let mut request =
             Request::for_controller(SCHEDULE, self.state, self.now, &project, &mut fresh_uid);
+
         let meta = DraftMeta {
             name: format!("{}.{name}", self.vm.name()),
             labels: [(LABEL.to_owned(), run.cadence.to_string())].into(),
             ..DraftMeta::default()
         };
         let spec = SnapshotSpec::of(Name::new(self.vm.name())?);
-        let full = meta.name.clone();
+
+        let full_name = meta.name.clone();
         match Snapshot::create(&mut request, Draft { meta, spec }) {
             Ok(admitted) => {
-                (run.taking, run.retry_at) = (Some(full), None);
+                run.taking = Some(full_name);
+                run.retry_at = None;
                 Ok(admitted.txn)
             }
             Err(error) => {
-                self.fail(run, error);
+                self.record_failure(run, error);
                 Ok(Txn::new())
             }
         }
     }
 
     /// Derives a uid that is unique to this attempt, because planners may not use randomness.
-    fn uid(&self, run: &ScheduledRun, count: u8) -> Uuid {
+    fn derive_uid(&self, run: &ScheduledRun, count: u8) -> Uuid {
         let mut tail = [0; 10];
         let attempts = run.attempts.to_be_bytes();
         tail[0] = ((run.cadence as u8) << 2) | (count & 0b11);
         tail[1] = attempts[3];
         tail[2..].copy_from_slice(&self.vm.meta.uid.as_bytes()[8..]);
+
         // Mix in the due time: two runs may start in the same millisecond.
         let minutes = (run.due.0 / 60_000).to_be_bytes();
-        tail[6..].iter_mut().zip(&minutes[4..]).for_each(|(byte, minute)| *byte ^= minute);
+        for (byte, minute) in tail[6..].iter_mut().zip(&minutes[4..]) {
+            *byte ^= minute;
+        }
+
         let millis = u64::try_from(self.now.0).unwrap_or(0);
         uuid::Builder::from_unix_timestamp_millis(millis, &tail).into_uuid()
     }
 
-    fn remove(&self, snapshot: &Object<Snapshot>) -> Result<Txn> {
+    fn remove_snapshot(&self, snapshot: &Object<Snapshot>) -> Result<Txn> {
         let project = object::expect::<Project>(self.state, None, self.project.name.as_str())?;
-        let mut none = Uuid::nil;
-        let request = Request::for_controller(SCHEDULE, self.state, self.now, &project, &mut none);
+        let mut no_uid = Uuid::nil;
+        let request =
+            Request::for_controller(SCHEDULE, self.state, self.now, &project, &mut no_uid);
         let mut txn = Txn::new();
         storage_placement::mark_for_deletion(&request, &mut txn, snapshot)?;
         Ok(txn)
@@ -306,31 +342,19 @@ impl ScheduleContext<'_> {
     fn prune(&self) -> Result<Option<Txn>> {
         for cadence in Cadence::ALL {
             let keep = usize::try_from(self.schedule.keep(cadence)).unwrap_or(usize::MAX);
+            // A disabled cadence keeps the snapshots that it has.
             if keep == 0 {
                 continue;
             }
-            let ready = |snapshot: &&Object<Snapshot>| {
-                is_scheduled(snapshot, cadence) && snapshot.status.state == SnapshotState::Ready
-            };
-            let mut scheduled: Vec<_> = self.snapshots.iter().filter(ready).collect();
-            scheduled.sort_by_key(|snapshot| snapshot.name());
-            // A snapshot dated after the current period predates a clock correction.
-            let next = cadence.after(self.schedule.at, self.now);
-            let period_end = Time(next.0 - 1);
-            let retention = Retention::newest(keep);
-            let expired =
-                retention.expired(scheduled, |snapshot| snapshot.meta.created, period_end);
-            let expired = expired.into_iter().find(|snapshot| !self.is_in_use(snapshot));
-            let Some(expired) = expired else { continue };
-            let mut txn = self.remove(expired)?;
+            let Some(expired) = self.oldest_expired(cadence, keep) else { continue };
+
+            let mut txn = self.remove_snapshot(expired)?;
             volume_copy::require_no_copies(self.state, &mut txn, expired)?;
             require_unchanged(&mut txn, Some(self.project.uid), self.vm);
             // A concurrent restore request must keep the snapshot.
-            require_unchanged_record(
-                &mut txn,
-                self.state,
-                &key::section(self.vm_key, super::ORDERS),
-            );
+            let orders_key = key::section(self.vm_key, super::ORDERS);
+            require_unchanged_record(&mut txn, self.state, &orders_key);
+
             let text = format!(
                 "{} expired: VM \"{}\" keeps {keep} {cadence} snapshots",
                 display_ref(&expired.reference()),
@@ -342,9 +366,26 @@ impl ScheduleContext<'_> {
         Ok(None)
     }
 
+    /// The oldest snapshot of a cadence that is neither among the newest `keep` nor in use.
+    fn oldest_expired(&self, cadence: Cadence, keep: usize) -> Option<&Object<Snapshot>> {
+        // Only ready snapshots count, so that a failed one never displaces a good one.
+        let is_candidate = |snapshot: &&Object<Snapshot>| {
+            is_scheduled(snapshot, cadence) && snapshot.status.state == SnapshotState::Ready
+        };
+        let mut scheduled: Vec<_> = self.snapshots.iter().filter(is_candidate).collect();
+        scheduled.sort_by_key(|snapshot| snapshot.name());
+
+        // A snapshot dated after the current period predates a clock correction.
+        let next = cadence.after(self.schedule.at, self.now);
+        let period_end = Time(next.0 - 1);
+        let retention = Retention::newest(keep);
+        let expired = retention.expired(scheduled, |snapshot| snapshot.meta.created, period_end);
+        expired.into_iter().find(|snapshot| !self.is_in_use(snapshot))
+    }
+
     fn is_in_use(&self, snapshot: &Object<Snapshot>) -> bool {
-        let copied = volume_copy::check_no_copies(self.state, snapshot).is_err();
-        copied || self.is_being_restored(snapshot)
+        let is_being_copied = volume_copy::check_no_copies(self.state, snapshot).is_err();
+        is_being_copied || self.is_being_restored(snapshot)
     }
 
     fn is_being_restored(&self, snapshot: &Object<Snapshot>) -> bool {
@@ -361,9 +402,14 @@ impl ScheduleContext<'_> {
         after: &ScheduleStatus,
     ) -> Result<()> {
         for run in &after.runs {
+            let Some(error) = &run.error else { continue };
             let old = before.runs.iter().find(|old| old.cadence == run.cadence);
-            let new = run.attempts == 1 && old.is_none_or(|old| old.error != run.error);
-            let Some(error) = run.error.as_ref().filter(|_| new) else { continue };
+            let is_first_failure =
+                run.attempts == 1 && old.is_none_or(|old| old.error != run.error);
+            if !is_first_failure {
+                continue;
+            }
+
             let retry_note = match run.retry_at {
                 Some(_) => "it will be retried",
                 None => "the next one is tried when it is due",
@@ -398,6 +444,6 @@ fn is_scheduled(snapshot: &Object<Snapshot>, cadence: Cadence) -> bool {
     snapshot.meta.owner == SCHEDULE && label.is_some_and(|label| label == cadence.as_str())
 }
 
-fn failed(snapshot: &Object<Snapshot>) -> bool {
+fn has_failed(snapshot: &Object<Snapshot>) -> bool {
     snapshot.status.state == SnapshotState::Failed
 }
