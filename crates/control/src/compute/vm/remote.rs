@@ -32,18 +32,22 @@ pub use decide::{ManagedVm, Observation, Operation, Step};
 /// Status section with a requested migration.
 const RELOCATION: &str = "relocation";
 const CPUS_MAX: u32 = 1024;
+const MEMORY_MIN: Bytes = Bytes::mib(16);
+const MEMORY_MAX: Bytes = Bytes::gib(64 << 10);
 
 /// The name of a VM's hypervisor.
 pub fn hypervisor_of(vm: &Object<Vm>) -> Option<&Name> {
     vm.spec.remote.as_ref()?.hypervisor.as_ref()
 }
 
+/// Admits a change of a remote VM. Its gateway applies the new spec.
 pub(super) fn update(
     request: &Request<'_>,
     old: &Object<Vm>,
     mut new: Object<Vm>,
 ) -> Result<Admitted> {
     check_not_deleting(old)?;
+
     let mut txn = Txn::new();
     if old.spec != new.spec {
         txn = conflict::admit_vm(request.state, conflict::Operation::UpdateVm, old)?;
@@ -55,6 +59,7 @@ pub(super) fn update(
             return Err(Error::invalid("spec.run", "only a running VM can be paused"));
         }
     }
+
     if old.spec.run != new.spec.run {
         super::update::handle_run_change(request, &mut txn, &request.project_ref()?, old, &new)?;
     }
@@ -69,6 +74,7 @@ fn check_settings(spec: &mut VmSpec, base: &VmSpec) -> Result<()> {
         let capability = novacron_model::compute::driver::Capability::Snapshots;
         base.driver.require(capability).map_err(|error| error.at("spec.snapshots"))?;
     }
+
     let supported = VmSpec {
         run: spec.run,
         cpus: spec.cpus,
@@ -79,26 +85,39 @@ fn check_settings(spec: &mut VmSpec, base: &VmSpec) -> Result<()> {
         ..base.clone()
     };
     if supported != *spec {
-        let (given, supported) = (serde_json::json!(spec), serde_json::json!(supported));
-        let mut fields = [&given, &supported].into_iter().filter_map(Value::as_object).flatten();
-        let field = fields.find(|(name, _)| given[name.as_str()] != supported[name.as_str()]);
-        let field = format!("spec.{}", field.map_or("", |(name, _)| name.as_str()));
+        let field = format!("spec.{}", first_differing_field(spec, &supported));
         let message = format!("driver {} does not support setting {field}", base.driver);
         return Err(Error::unsupported(message).at(field).hint("see docs/compute/hypervisors.md"));
     }
+
     if !(1..=CPUS_MAX).contains(&spec.cpus) {
         let message = format!("a VM has between 1 and {CPUS_MAX} CPUs");
         return Err(Error::invalid("spec.cpus", message));
     }
-    let (min, max) = (Bytes::mib(16), Bytes::gib(64 << 10));
-    if !(min..=max).contains(&spec.memory) {
-        let message = format!("a VM has between {min} and {max} of memory");
+    if !(MEMORY_MIN..=MEMORY_MAX).contains(&spec.memory) {
+        let message = format!("a VM has between {MEMORY_MIN} and {MEMORY_MAX} of memory");
         return Err(Error::invalid("spec.memory", message));
     }
     if spec.notes.chars().count() > 8192 {
         return Err(Error::invalid("spec.notes", "the notes are longer than 8192 characters"));
     }
     schedule::check(spec)
+}
+
+/// The name of the first serialized field in which two specs differ, or an empty string.
+fn first_differing_field(given: &VmSpec, supported: &VmSpec) -> String {
+    let given = serde_json::json!(given);
+    let supported = serde_json::json!(supported);
+
+    // Either spec may omit a field that the other has.
+    for fields in [&given, &supported].into_iter().filter_map(Value::as_object) {
+        for name in fields.keys() {
+            if given[name.as_str()] != supported[name.as_str()] {
+                return name.clone();
+            }
+        }
+    }
+    String::new()
 }
 
 /// The connected host that is large enough for the VM and has the most unallocated memory.
@@ -113,12 +132,14 @@ fn choose_host(
         let fits = remote.host.cpus >= spec.cpus && remote.host.memory >= spec.memory;
         fits && node.status.state == NodeState::Ready && is_allowed(node)
     });
-    let free = |(node, remote): &(Object<Node>, RemoteHost)| {
+
+    let free_memory = |(node, remote): &(Object<Node>, RemoteHost)| {
         let allocated = capacity::allocated(state, node.name()).memory;
         i128::from(remote.host.memory.0) - i128::from(allocated.0)
     };
-    hosts.into_iter().rev().max_by_key(free).ok_or_else(|| {
-        let (cpus, memory) = (spec.cpus, spec.memory);
+    // Ties go to the first host, because `max_by_key` takes the last of the reversed list.
+    hosts.into_iter().rev().max_by_key(free_memory).ok_or_else(|| {
+        let VmSpec { cpus, memory, .. } = *spec;
         let message = format!(
             "hypervisor \"{hypervisor}\" has no eligible host with {} and {memory}",
             count(cpus, "CPU")
@@ -134,33 +155,31 @@ pub(super) fn migrate(
     body: &MigrateRequest,
 ) -> Result<Admitted> {
     let mut txn = conflict::admit_vm(request.state, conflict::Operation::MigrateLive, vm)?;
+
     let mode =
         body.mode.filter(|mode| matches!(mode, MigrationMode::Auto | MigrationMode::PreCopy));
-    if *body != (MigrateRequest { to: body.to.clone(), mode, ..MigrateRequest::default() }) {
+    let supported = MigrateRequest { to: body.to.clone(), mode, ..MigrateRequest::default() };
+    if *body != supported {
         let message =
             format!("driver {} supports no migration option but the target", vm.spec.driver);
         return Err(Error::unsupported(message));
     }
-    let exists = vm.status.remote.as_ref().is_some_and(|remote| remote.vm.is_some());
-    let Some(hypervisor) = hypervisor_of(vm).filter(|_| exists) else {
-        return Err(Error::conflict(format!("VM \"{}\" has not been created yet", vm.name())));
-    };
-    if let Some(to) = &body.to {
-        let target = object::expect::<Node>(request.state, None, to.as_str())?;
-        if node(vm) == Some(to) {
-            return Err(Error::conflict(format!("VM \"{}\" is on \"{to}\" already", vm.name())));
-        }
-        if target.status.remote.is_none_or(|remote| remote.hypervisor != *hypervisor) {
-            let message = format!("node \"{to}\" is not a host of hypervisor \"{hypervisor}\"");
-            return Err(Error::invalid("to", message)
-                .hint(format!("to move the VM to QEMU, stop it and run `novacron import --from {hypervisor} {} NAME`", vm.name())));
-        }
+
+    let is_created = vm.status.remote.as_ref().is_some_and(|remote| remote.vm.is_some());
+    if !is_created {
+        return Err(not_created(vm));
     }
+    let hypervisor = hypervisor_of(vm).ok_or_else(|| not_created(vm))?;
+    if let Some(to) = &body.to {
+        check_target(request.state, vm, hypervisor, to)?;
+    }
+
     let is_allowed = |target: &Object<Node>| {
         node(vm).is_none_or(|from| from.as_str() != target.name())
             && body.to.as_ref().is_none_or(|to| to.as_str() == target.name())
     };
     let (target, remote) = choose_host(request.state, hypervisor, &vm.spec, is_allowed)?;
+
     let relocation = Relocation { to: Name::new(target.name())?, host: remote.host.id };
     let new = put_spec(&mut txn, request.state, vm, vm.clone(), None)?;
     let vm_key = key::object::<Vm>(Some(request.project_ref()?.uid), vm.name());
@@ -169,16 +188,40 @@ pub(super) fn migrate(
     Ok(Admitted::task(txn, task))
 }
 
+/// Requires that the target of a migration is another host of the VM's hypervisor.
+fn check_target(state: &Snapshot, vm: &Object<Vm>, hypervisor: &Name, to: &Name) -> Result<()> {
+    let name = vm.name();
+    let target = object::expect::<Node>(state, None, to.as_str())?;
+    if node(vm) == Some(to) {
+        return Err(Error::conflict(format!("VM \"{name}\" is on \"{to}\" already")));
+    }
+
+    if target.status.remote.is_none_or(|remote| remote.hypervisor != *hypervisor) {
+        let message = format!("node \"{to}\" is not a host of hypervisor \"{hypervisor}\"");
+        let command = format!("novacron import --from {hypervisor} {name} NAME");
+        let hint = format!("to move the VM to QEMU, stop it and run `{command}`");
+        return Err(Error::invalid("to", message).hint(hint));
+    }
+    Ok(())
+}
+
+fn not_created(vm: &Object<Vm>) -> Error {
+    Error::conflict(format!("VM \"{}\" has not been created yet", vm.name()))
+}
+
 /// A task is done once the gateway has carried out all of the task's generation.
 pub(crate) fn evaluate_task(task: &Object<Task>, vm: &Object<Vm>) -> Verdict {
     let Some(runtime) = &vm.status.runtime else { return Verdict::Wait };
     let generation = task.spec.generation;
-    if let Some(failure) = runtime.failure.as_ref().filter(|it| it.generation >= generation) {
+    if let Some(failure) = &runtime.failure
+        && failure.generation >= generation
+    {
         return Verdict::Failed(failure.error.clone());
     }
     if runtime.observed_generation < generation {
         return Verdict::Wait;
     }
+
     let wanted = match task.spec.action {
         Action::Start | Action::Resume => Run::Running,
         Action::Stop => Run::Stopped,
@@ -188,6 +231,7 @@ pub(crate) fn evaluate_task(task: &Object<Task>, vm: &Object<Vm>) -> Verdict {
     if wanted == vm.spec.run {
         return Verdict::Done;
     }
+
     let message = format!("a later change of VM \"{}\" superseded the request", vm.name());
     Verdict::Cancelled(Some(Error::conflict(message)))
 }

@@ -15,7 +15,7 @@ use novacron_model::{Bytes, Error, Hypervisor, MilliCpu, Name, Node, Object, Res
 use novacron_store::{Key, Precondition, Snapshot, Txn, object};
 
 use super::super::{PLACEMENT, node};
-use super::{check_settings, choose_host};
+use super::{check_settings, choose_host, not_created};
 use crate::admission::{Admitted, Request, require_unchanged};
 use crate::compute::capacity::{self, VmAllocation};
 use crate::compute::hypervisor::{REMOTE, VMS_INDEX, inventory};
@@ -27,9 +27,11 @@ const DISKS_MAX: usize = 15;
 const NICS_MAX: usize = 10;
 const DISK_SIZE_MAX: Bytes = Bytes::gib(62 << 10);
 
+/// Admits a new VM, empty or from a template, and places it on a host of its hypervisor.
 pub fn create(request: &mut Request<'_>, draft: Draft<Vm>) -> Result<Admitted> {
     let mut spec = draft.spec;
     let mut remote = spec.remote.take().unwrap_or_default();
+
     let base = VmSpec {
         driver: spec.driver,
         firmware: spec.firmware,
@@ -40,6 +42,7 @@ pub fn create(request: &mut Request<'_>, draft: Draft<Vm>) -> Result<Admitted> {
     // Every remote driver has UEFI, but the firmware cannot be changed later.
     super::super::driver::check_spec(&VmSpec { firmware: Firmware::Bios, ..spec.clone() })?;
     check_settings(&mut spec, &base)?;
+
     let hypervisor = usable_hypervisor(request, &spec, remote.hypervisor.as_ref())?;
     let name = Name::new(hypervisor.name())?;
     let template = find_template(request.state, &spec, &name, &remote)?;
@@ -47,6 +50,7 @@ pub fn create(request: &mut Request<'_>, draft: Draft<Vm>) -> Result<Admitted> {
         Some(template) => copy_devices(template, &mut spec, &mut remote),
         None => fill_devices(&hypervisor, &mut remote)?,
     }
+
     // A template's disks may be on storage that only its own host can read.
     let holds_template = |node: &Object<Node>| {
         let host = node.status.remote.as_ref().map(|remote| &remote.host.id);
@@ -54,6 +58,7 @@ pub fn create(request: &mut Request<'_>, draft: Draft<Vm>) -> Result<Admitted> {
     };
     let (host, _) = choose_host(request.state, &name, &spec, holds_template)
         .or_else(|_| choose_host(request.state, &name, &spec, |_| true))?;
+
     spec.remote = Some(RemoteSpec { hypervisor: Some(name), ..remote });
     let source = template.map(|template| template.id);
     admit(request, &hypervisor, &host, Draft { meta: draft.meta, spec }, source)
@@ -66,18 +71,21 @@ pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) ->
         let message = format!("driver {} does not support cloning a snapshot", vm.spec.driver);
         return Err(Error::unsupported(message).at("snapshot"));
     }
+
     let source = vm.status.remote.as_ref().and_then(|remote| remote.vm.as_ref());
-    let (Some(source), Some(mut remote), Some(host)) = (source, vm.spec.remote.clone(), node(vm))
-    else {
-        return Err(Error::conflict(format!("VM \"{}\" has not been created yet", vm.name())));
-    };
+    let source = source.ok_or_else(|| not_created(vm))?;
+    let mut remote = vm.spec.remote.clone().ok_or_else(|| not_created(vm))?;
+    let host = node(vm).ok_or_else(|| not_created(vm))?;
+
     // Its ID may now be that of a VM which NovaCron does not manage.
     if vm.status.state == VmState::Failed {
         let message = format!("VM \"{}\" no longer exists on its hypervisor", vm.name());
         return Err(Error::conflict(message));
     }
+
     let hypervisor = usable_hypervisor(request, &vm.spec, remote.hypervisor.as_ref())?;
     let host = object::expect::<Node>(request.state, None, host.as_str())?;
+
     let mut spec = VmSpec { run: body.run, protected: false, ..vm.spec.clone() };
     copy_devices(source, &mut spec, &mut remote);
     spec.remote = Some(remote);
@@ -86,12 +94,15 @@ pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) ->
         labels: if body.no_labels { BTreeMap::new() } else { vm.meta.labels.clone() },
         annotations: vm.meta.annotations.clone(),
     };
+
     let draft = Draft { meta, spec };
     let mut admitted = admit(request, &hypervisor, &host, draft, Some(source.id.clone()))?;
     admitted.txn.merge(no_conflict);
     Ok(admitted)
 }
 
+/// Stores a new VM on a host, and starts its task. `source` is the hypervisor's ID of the template
+/// or VM to copy.
 fn admit(
     request: &mut Request<'_>,
     hypervisor: &Object<Hypervisor>,
@@ -102,11 +113,13 @@ fn admit(
     if draft.spec.run == Run::Paused {
         return Err(Error::invalid("spec.run", "a new VM must be running or stopped"));
     }
+
     let mut txn = Txn::new();
     let meta = request.new_meta::<Vm>(&mut txn, draft.meta)?;
     // The random end of the UID lets a gateway recognize a VM whose creation was not recorded.
     let name = format!("{}-{}", meta.name, &meta.uid.simple().to_string()[20..]);
     let vm = Object::<Vm> { meta, spec: draft.spec, status: VmStatus::default() };
+
     let vm_key = put_placed(request, &mut txn, hypervisor, host, &vm)?;
     let status = RemoteStatus { name, source, adopted: false, vm: None };
     object::put_section(&mut txn, request.state, &vm_key, REMOTE, &status, Vec::new())?;
@@ -137,9 +150,15 @@ pub(super) fn place(
     vm: &Object<Vm>,
     host: &Object<Node>,
 ) -> Result<()> {
-    let (old, node) = (vm.status.placement.as_ref(), Some(Name::new(host.name())?));
+    let old = vm.status.placement.as_ref();
+    let node = Some(Name::new(host.name())?);
+    let epoch = match old {
+        Some(old) if old.node == node => old.epoch,
+        Some(old) => old.epoch + 1,
+        None => 1,
+    };
     let placement = Placement {
-        epoch: old.map_or(1, |old| old.epoch + u64::from(old.node != node)),
+        epoch,
         node,
         cpu: MilliCpu(u64::from(vm.spec.cpus) * 1000),
         memory: vm.spec.memory,
@@ -148,10 +167,14 @@ pub(super) fn place(
     if old == Some(&placement) {
         return Ok(());
     }
-    txn.preconditions
-        .push(Precondition::Present(Key::from(key::object::<Node>(None, host.name()))));
-    txn.counters.extend(old.into_iter().flat_map(capacity::release));
+
+    let host_key = key::object::<Node>(None, host.name());
+    txn.preconditions.push(Precondition::Present(Key::from(host_key)));
+    if let Some(old) = old {
+        txn.counters.extend(capacity::release(old));
+    }
     txn.counters.extend(capacity::allocate(host, &VmAllocation::of(&placement)));
+
     let rows = vec![row(index::NODE, host.name())];
     object::put_section(txn, state, vm_key, PLACEMENT, &placement, rows)
 }
@@ -162,13 +185,15 @@ fn usable_hypervisor(
     spec: &VmSpec,
     name: Option<&Name>,
 ) -> Result<Object<Hypervisor>> {
-    let (project, driver) = (request.project_ref()?.name, spec.driver);
+    let project = request.project_ref()?.name;
+    let driver = spec.driver;
     let mut usable = object::list::<Hypervisor>(request.state, None);
-    usable.retain(|it| {
-        it.spec.kind == driver
-            && it.spec.projects.contains(&project)
-            && name.is_none_or(|name| name.as_str() == it.name())
+    usable.retain(|hypervisor| {
+        hypervisor.spec.kind == driver
+            && hypervisor.spec.projects.contains(&project)
+            && name.is_none_or(|name| name.as_str() == hypervisor.name())
     });
+
     let field = "spec.remote.hypervisor";
     if usable.len() > 1 {
         let names: Vec<&str> = usable.iter().map(Object::name).collect();
@@ -183,6 +208,7 @@ fn usable_hypervisor(
             "an administrator can add one, or allow the project; see docs/compute/hypervisors.md",
         ));
     };
+
     require_ready(&hypervisor)?;
     Ok(hypervisor)
 }
@@ -196,7 +222,8 @@ pub(super) fn require_ready(hypervisor: &Object<Hypervisor>) -> Result<()> {
         .hint(format!("`novacron hypervisor show {name}` shows the reason")))
 }
 
-/// Only templates are searched, so that a tenant can neither copy nor probe other VMs.
+/// Finds the template that the spec names, if any. Only templates are searched, so that a tenant
+/// can neither copy nor probe other VMs.
 fn find_template(
     state: &Snapshot,
     spec: &VmSpec,
@@ -206,25 +233,29 @@ fn find_template(
     let Some(name) = &remote.template else { return Ok(None) };
     let field = "spec.remote.template";
     spec.driver.require(Capability::Clone).map_err(|error| error.at(field))?;
+
     let mut templates = inventory::stored_vms(state, hypervisor.as_str());
     templates.retain(|vm| vm.template);
     let template = discovered::find(&templates, hypervisor.as_str(), name).map_err(|error| {
         Error::invalid(field, error.message.replacen(" VM", " template", 1))
             .hint("give the name or ID of a VM that is marked as a template there")
     })?;
+
     let (disks, networks) = devices(template);
-    if !(remote.disks.is_empty() || remote.disks == disks)
-        || !(remote.networks.is_empty() || remote.networks == networks)
-    {
+    let has_other_disks = !remote.disks.is_empty() && remote.disks != disks;
+    let has_other_networks = !remote.networks.is_empty() && remote.networks != networks;
+    if has_other_disks || has_other_networks {
         let message = "a VM gets the disks and networks of its template; they cannot be set";
         return Err(Error::invalid(field, message));
     }
     Ok(Some(template.clone()))
 }
 
+/// The sizes of a VM's disks, and the networks of its NICs.
 fn devices(vm: &VmInfo) -> (Vec<Bytes>, Vec<String>) {
+    let disks = vm.disks.iter().map(|disk| disk.size).collect();
     let networks = vm.nics.iter().map(|nic| nic.network.clone()).collect();
-    (vm.disks.iter().map(|disk| disk.size).collect(), networks)
+    (disks, networks)
 }
 
 pub(super) fn copy_devices(source: &VmInfo, spec: &mut VmSpec, remote: &mut RemoteSpec) {
@@ -241,6 +272,7 @@ fn fill_devices(hypervisor: &Object<Hypervisor>, remote: &mut RemoteSpec) -> Res
     if remote.networks.is_empty() {
         remote.networks.extend(allowed.first().cloned());
     }
+
     let sizes = Bytes::mib(1)..=DISK_SIZE_MAX;
     if remote.disks.len() > DISKS_MAX || !remote.disks.iter().all(|size| sizes.contains(size)) {
         let message = format!("a VM has at most {DISKS_MAX} disks of 1 MiB to {DISK_SIZE_MAX}");
@@ -249,17 +281,20 @@ fn fill_devices(hypervisor: &Object<Hypervisor>, remote: &mut RemoteSpec) -> Res
     for size in &mut remote.disks {
         *size = size.round_up(Bytes::MIB);
     }
+
     let field = "spec.remote.networks";
     if remote.networks.len() > NICS_MAX {
         return Err(Error::invalid(field, format!("a VM has at most {NICS_MAX} NICs")));
     }
-    let Some(other) = remote.networks.iter().find(|name| !allowed.contains(name)) else {
-        return Ok(());
-    };
-    let (name, other) = (hypervisor.name(), excerpt(other));
-    Err(Error::invalid(field, format!("hypervisor \"{name}\" offers no network \"{other}\"")).hint(
-        format!(
+
+    // A tenant must not reach the hypervisor's other networks.
+    if let Some(network) = remote.networks.iter().find(|name| !allowed.contains(name)) {
+        let name = hypervisor.name();
+        let message = format!("hypervisor \"{name}\" offers no network \"{}\"", excerpt(network));
+        let hint = format!(
             "`novacron hypervisor show {name}` lists the networks that an administrator has offered"
-        ),
-    ))
+        );
+        return Err(Error::invalid(field, message).hint(hint));
+    }
+    Ok(())
 }
