@@ -12,6 +12,7 @@ use novacron_model::{Bytes, Code, Error, Object, Result, Seconds, Snapshot, Time
 use novacron_store::{Snapshot as StateSnapshot, Txn, object};
 use uuid::Uuid;
 
+use super::report::Revert;
 use crate::admission::ProjectRef;
 use crate::index;
 
@@ -76,64 +77,85 @@ impl<'a> ManagedVm<'a> {
     pub fn load(state: &'a StateSnapshot, key: &'a str, now: Time) -> Result<Option<Self>> {
         let Some(vm) = object::by_key::<Vm>(state, key)? else { return Ok(None) };
         let is_cleaned = state.get(&key::section(key, key::CLEANED)).is_some();
-        let Some(remote) = vm.status.remote.clone().filter(|_| !is_cleaned) else {
+        if is_cleaned {
             return Ok(None);
-        };
+        }
+        let Some(remote) = vm.status.remote.clone() else { return Ok(None) };
+
         let runtime = vm.status.runtime.clone().unwrap_or_default();
         let snapshots = object::indexed::<Snapshot>(state, index::VM, &vm.meta.uid.to_string());
         let project = ProjectRef::of(state, &vm)?.uid;
         Ok(Some(Self { vm, remote, snapshots, runtime, state, key, project, now }))
     }
 
+    /// Decides what the gateway does next, given the VM's state on the hypervisor.
     pub fn next_step(&self, observation: &Observation) -> Result<Step> {
         let hypervisor = self.hypervisor();
-        let is_same = |info: &VmInfo| {
-            // An inaccessible VM reports no UUID.
-            let is_other = |known: &VmInfo| known.uuid != info.uuid && !info.uuid.is_empty();
-            !self.remote.vm.as_ref().is_some_and(is_other)
-        };
         let info: &VmInfo = match observation {
             Observation::Unreachable => {
                 return self.report_unknown(format!("hypervisor \"{hypervisor}\" is unreachable"));
             }
-            Observation::Present(info) if is_same(info) => info,
+            Observation::Present(info) if self.is_same_vm(info) => info,
             _ => return self.step_for_absent(),
         };
         let Some(run) = run_state(info) else {
             return self.report_unknown(format!("hypervisor \"{hypervisor}\" reports no state"));
         };
+
         let Some(known) = &self.remote.vm else { return self.report_created(info) };
         if self.vm.meta.deleting.is_some() {
             let is_off = run == Run::Stopped;
             return Ok(Step::Run(if is_off { Operation::Delete } else { Operation::PowerOff }));
         }
+
+        // Outside changes come first. They would otherwise look like requests, and be undone.
         if let Some(step) = self.follow_outside_changes(known, info, run)? {
             return Ok(step);
         }
         if let Some(step) = self.step_for_request(info, run)? {
             return Ok(step);
         }
-        Ok(match (self.report_settled(info)?, self.snapshot_operation()) {
-            (Step::Idle, Some(operation)) => Step::Run(operation),
-            (step, _) => step,
-        })
+
+        // Snapshots wait until the VM's state is recorded.
+        let report = self.report_settled(info)?;
+        if matches!(report, Step::Idle)
+            && let Some(operation) = self.snapshot_operation()
+        {
+            return Ok(Step::Run(operation));
+        }
+        Ok(report)
     }
 
+    /// Whether `info` can be the recorded VM, and not another one that now has its ID.
+    fn is_same_vm(&self, info: &VmInfo) -> bool {
+        let Some(known) = &self.remote.vm else { return true };
+        // An inaccessible VM reports no UUID.
+        info.uuid.is_empty() || info.uuid == known.uuid
+    }
+
+    /// The next step for a VM that the hypervisor does not have.
     fn step_for_absent(&self) -> Result<Step> {
         if self.vm.meta.deleting.is_some() {
             return self.report_cleaned();
         }
+
+        // A VM that has existed is never created again, which would hide the loss of its disks.
         let is_request = self.runtime.observed_generation < self.vm.meta.generation;
         if self.remote.vm.is_none() && is_request {
             return Ok(Step::Run(Operation::Create));
         }
-        let error = if let (None, Some(failure)) = (&self.remote.vm, &self.runtime.failure) {
+
+        let error = if self.remote.vm.is_none()
+            && let Some(failure) = &self.runtime.failure
+        {
             failure.error.clone()
         } else {
-            let (name, hypervisor) = (self.vm.name(), self.hypervisor());
+            let name = self.vm.name();
+            let hypervisor = self.hypervisor();
             let message = format!("VM \"{name}\" no longer exists on \"{hypervisor}\"");
             Error::conflict(message).hint("it was removed outside NovaCron; delete it here too")
         };
+
         match self.snapshot_operation() {
             Some(Operation::DeleteSnapshot(uid)) => self.snapshot_deleted(uid).map(Step::Commit),
             Some(Operation::CreateSnapshot(uid)) => {
@@ -143,18 +165,23 @@ impl<'a> ManagedVm<'a> {
         }
     }
 
+    /// The next step towards the spec and the open orders, if any. `run` is the VM's actual state.
     fn step_for_request(&self, info: &VmInfo, run: Run) -> Result<Option<Step>> {
-        let (spec, orders, done) = (&self.vm.spec, &self.vm.status.orders, self.runtime.done);
-        if run != Run::Stopped && (spec.run == Run::Stopped || self.must_stop()) {
+        let spec = &self.vm.spec;
+        let orders = &self.vm.status.orders;
+        let done = self.runtime.done;
+        let live = run != Run::Stopped;
+
+        if live && (spec.run == Run::Stopped || self.must_stop()) {
             return self.step_to_stop(run).map(Some);
         }
+
         if orders.restore > done.restore {
             let name = orders.restore_from.as_deref().unwrap_or_default();
-            let Some(snapshot) = self.snapshots.iter().find(|it| it.name() == name) else {
-                return self
-                    .fail(Error::not_found("snapshot", name), false)
-                    .map(Step::Commit)
-                    .map(Some);
+            let Some(snapshot) = self.snapshots.iter().find(|snapshot| snapshot.name() == name)
+            else {
+                let txn = self.fail(Error::not_found("snapshot", name), Revert::RunState)?;
+                return Ok(Some(Step::Commit(txn)));
             };
             let operation = Operation::RestoreSnapshot(snapshot.meta.uid, orders.restore);
             return Ok(Some(Step::Run(operation)));
@@ -162,12 +189,18 @@ impl<'a> ManagedVm<'a> {
         if orders.restart > done.restart {
             return self.report_stopped_for_restart(info).map(Some);
         }
-        let is_refused = run != Run::Stopped
-            && self.runtime.refused.iter().any(|it| it.generation == self.vm.meta.generation);
-        let relocation = self.vm.status.relocation.as_ref().filter(|it| it.host != info.host);
-        let operation = if (spec.cpus, spec.memory) != (info.cpus, info.memory) && !is_refused {
-            Operation::Resize { cpus: spec.cpus, memory: spec.memory, live: run != Run::Stopped }
-        } else if let Some(relocation) = relocation {
+
+        // A refused live resize is tried again only once the VM has stopped or changed.
+        let generation = self.vm.meta.generation;
+        let is_refused =
+            live && self.runtime.refused.iter().any(|change| change.generation == generation);
+        let needs_resize = spec.cpus != info.cpus || spec.memory != info.memory;
+
+        let operation = if needs_resize && !is_refused {
+            Operation::Resize { cpus: spec.cpus, memory: spec.memory, live }
+        } else if let Some(relocation) = &self.vm.status.relocation
+            && relocation.host != info.host
+        {
             Operation::Migrate(relocation.host.clone())
         } else if spec.run == Run::Paused && run == Run::Running {
             Operation::Pause
@@ -181,20 +214,25 @@ impl<'a> ManagedVm<'a> {
         Ok(Some(Step::Run(operation)))
     }
 
+    /// The next step of a shutdown. Only a forced stop ever cuts the power.
     fn step_to_stop(&self, run: Run) -> Result<Step> {
         let stop = self.vm.status.orders.stop;
         let is_stopping = self.runtime.state == VmState::Stopping;
         let deadline = self.runtime.since.plus(stop.timeout);
         let is_late = is_stopping && self.now >= deadline;
-        if stop.force && (is_late || stop.timeout == Seconds(0) || run == Run::Paused) {
+
+        let skips_shutdown = stop.timeout == Seconds(0) || run == Run::Paused;
+        if stop.force && (is_late || skips_shutdown) {
             return Ok(Step::Run(Operation::PowerOff));
         }
         if is_late {
-            let (name, seconds) = (self.vm.name(), stop.timeout.0);
+            let name = self.vm.name();
+            let seconds = stop.timeout.0;
             let message = format!("VM \"{name}\" did not shut down within {seconds} s");
             let error = Error::new(Code::Timeout, message).hint("use --force to cut its power");
-            return self.fail(error, false).map(Step::Commit);
+            return self.fail(error, Revert::RunState).map(Step::Commit);
         }
+
         Ok(match run {
             // Only a running guest can shut down.
             Run::Paused => Step::Run(Operation::PowerOn),
@@ -205,11 +243,13 @@ impl<'a> ManagedVm<'a> {
 
     /// Whether a restart or a restore needs the VM to be stopped.
     pub(super) fn must_stop(&self) -> bool {
-        let (orders, done) = (&self.vm.status.orders, self.runtime.done);
+        let orders = &self.vm.status.orders;
+        let done = self.runtime.done;
         orders.restart > done.restart || orders.restore > done.restore
     }
 
-    /// Creations come first, because a refused deletion is retried without end.
+    /// The next snapshot to create or delete. Creations come first, because a refused deletion is
+    /// retried without end.
     fn snapshot_operation(&self) -> Option<Operation> {
         let find = |wanted: SnapshotState| {
             self.snapshots.iter().find_map(|snapshot| {
@@ -218,8 +258,11 @@ impl<'a> ManagedVm<'a> {
                 is_due.then_some(snapshot.meta.uid)
             })
         };
-        let deletion = find(SnapshotState::Deleting).map(Operation::DeleteSnapshot);
-        find(SnapshotState::Creating).map(Operation::CreateSnapshot).or(deletion)
+
+        if let Some(uid) = find(SnapshotState::Creating) {
+            return Some(Operation::CreateSnapshot(uid));
+        }
+        find(SnapshotState::Deleting).map(Operation::DeleteSnapshot)
     }
 
     pub(super) fn snapshot_key(&self, snapshot: &Object<Snapshot>) -> String {
