@@ -13,7 +13,8 @@ use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 use novacron_model::Time;
-use serde_json::Value;
+use serde::Serialize;
+use serde_json::{Value, json};
 use tokio::sync::Mutex;
 
 use crate::failure::{Failure, Result};
@@ -76,8 +77,13 @@ impl ApiRequest {
         Self::new(Method::GET, path)
     }
 
-    pub fn post(path: impl Into<String>, value: &Value) -> Self {
+    pub fn post(path: impl Into<String>, value: &impl Serialize) -> Self {
         Self::new(Method::POST, path).json(value)
+    }
+
+    /// A POST of `{}`, for a verb without parameters.
+    pub fn post_empty(path: impl Into<String>) -> Self {
+        Self::post(path, &json!({}))
     }
 
     pub fn delete(path: impl Into<String>) -> Self {
@@ -85,15 +91,15 @@ impl ApiRequest {
     }
 
     /// A merge patch (RFC 7396).
-    pub fn patch(path: impl Into<String>, value: &Value) -> Self {
-        let bytes = Bytes::from(value.to_string());
+    pub fn patch(path: impl Into<String>, value: &impl Serialize) -> Self {
+        let bytes = Bytes::from(json!(value).to_string());
         Self::new(Method::PATCH, path)
             .header(CONTENT_TYPE, "application/merge-patch+json")
             .body(Full::new(bytes).map_err(|never| match never {}).boxed_unsync())
     }
 
-    pub fn json(self, value: &Value) -> Self {
-        let bytes = Bytes::from(value.to_string());
+    pub fn json(self, value: &impl Serialize) -> Self {
+        let bytes = Bytes::from(json!(value).to_string());
         self.header(CONTENT_TYPE, "application/json")
             .body(Full::new(bytes).map_err(|never| match never {}).boxed_unsync())
     }

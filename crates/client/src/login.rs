@@ -1,7 +1,7 @@
 //! Request credentials: an API token, or a login session that is refreshed before it expires.
 
-use novacron_model::identity::session::{Session, SessionTokens};
-use serde_json::{Value, json};
+use novacron_model::identity::session::{RefreshSession, Session, SessionTokens};
+use serde_json::Value;
 use tokio::sync::Mutex;
 
 use crate::contexts::Contexts;
@@ -59,11 +59,14 @@ impl Login {
         if is_fresh(&newest) {
             return Ok(newest);
         }
-        let call = ApiRequest::post("/v1/session/refresh", &json!({"refresh": newest.refresh}));
+
+        let body = RefreshSession { refresh: newest.refresh };
+        let call = ApiRequest::post("/v1/session/refresh", &body);
         let response = send_plain(endpoint, call).await;
         let response = response
             .map_err(|failure| if failure.exit == DENIED { session_ended() } else { failure })?;
         let refreshed = tokens(response.value)?;
+
         let mut contexts = Contexts::load()?;
         if let Some(context) = contexts.contexts.get_mut(&self.context) {
             context.session = Some(refreshed.clone());
