@@ -34,6 +34,8 @@ mod local_api;
 mod monitoring;
 mod network;
 mod output;
+#[allow(dead_code, reason = "not all commands use it yet")]
+mod partial;
 mod prompt;
 mod reference;
 mod resource_kind;

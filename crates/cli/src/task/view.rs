@@ -2,92 +2,79 @@
 //! an error code that only a newer server knows.
 
 use novacron_model::task::{Live, TaskState};
-use novacron_model::{Code, Meta, ObjectRef};
-use serde::Deserialize;
+use novacron_model::{Code, Error, Meta, Object, ObjectRef, Task};
 use serde_json::Value;
 
 use super::format_target;
-use crate::decode::{decode, decode_field};
+use crate::decode::decode;
 use crate::failure::{Failure, Result, reported};
+use crate::partial::field;
 
 pub struct TaskView {
     /// The task as the API sent it.
     pub json: Value,
     pub meta: Meta,
-    spec: Spec,
-    status: Status,
-}
-
-#[derive(Deserialize)]
-struct Spec {
     action: String,
     target: ObjectRef,
-}
-
-#[derive(Deserialize)]
-struct Status {
     state: TaskState,
     live: Option<Live>,
-    outcome: Option<Outcome>,
-}
-
-#[derive(Deserialize)]
-struct Outcome {
-    error: Option<TaskError>,
-}
-
-#[derive(Deserialize)]
-struct TaskError {
-    code: Value,
-    message: String,
-    field: Option<String>,
-    hint: Option<String>,
 }
 
 impl TaskView {
     pub fn new(json: Value) -> Result<Self> {
         Ok(Self {
-            meta: decode_field(&json, "meta")?,
-            spec: decode_field(&json, "spec")?,
-            status: decode_field(&json, "status")?,
+            meta: field!(Object<Task>, meta).decode(&json)?,
+            action: decode(field!(Object<Task>, spec.action).get(&json))?,
+            target: field!(Object<Task>, spec.target).decode(&json)?,
+            state: field!(Object<Task>, status.state).decode(&json)?,
+            live: field!(Object<Task>, status.live).decode(&json)?,
             json,
         })
     }
 
     pub fn is_finished(&self) -> bool {
-        self.status.state != TaskState::Running
+        self.state != TaskState::Running
     }
 
     pub fn live(&self) -> Option<&Live> {
-        self.status.live.as_ref()
+        self.live.as_ref()
     }
 
     /// `start VM "web"`
     pub fn description(&self) -> String {
-        let verb = match self.spec.action.as_str() {
+        let verb = match self.action.as_str() {
             "snapshot" => "take",
             "backup" => "create",
             "verify" | "prune" | "scan" | "sync" => "run",
             other => other,
         };
-        format!("{verb} {}", format_target(&self.spec.target))
+        format!("{verb} {}", format_target(&self.target))
     }
 
     /// Returns a finished task if it succeeded, and otherwise its error.
     pub fn into_result(self) -> Result<Self> {
         let description = self.description();
-        match self.status.state {
+        match self.state {
             TaskState::Succeeded => return Ok(self),
             TaskState::Cancelled => {
                 return Err(Failure::failed(format!("{description}: cancelled")));
             }
             TaskState::Running | TaskState::Failed => {}
         }
-        let error = self.status.outcome.and_then(|outcome| outcome.error);
-        let Some(TaskError { code, message, field, hint }) = error else {
+
+        let error = field!(Object<Task>, status.outcome?.error).get(&self.json);
+        if error.is_null() {
             return Err(Failure::failed(format!("{description} failed")));
-        };
-        let code = decode(&code).unwrap_or(Code::Internal);
-        Err(reported(novacron_model::Error { code, message, field, hint }))
+        }
+        Err(reported(decode_error(error)?))
     }
+}
+
+/// Decodes what the user is shown of an error. An unknown code counts as an internal error.
+fn decode_error(json: &Value) -> Result<Error> {
+    let code = field!(Error, code).decode(json).unwrap_or(Code::Internal);
+    let mut error = Error::new(code, field!(Error, message).decode(json)?);
+    error.field = field!(Error, field).decode(json)?;
+    error.hint = field!(Error, hint).decode(json)?;
+    Ok(error)
 }
