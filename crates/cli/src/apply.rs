@@ -8,14 +8,17 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::Args;
-use novacron_model::Scope;
 use novacron_model::kind::KindId;
+use novacron_model::request::NewToken;
+use novacron_model::{Meta, Scope};
 use serde_json::{Value, json};
 use similar::TextDiff;
 
 use crate::args::WaitArgs;
+use crate::decode::object_meta;
 use crate::failure::{CONFLICT, Failure, NOT_FOUND, Result, USAGE};
 use crate::globals::Globals;
+use crate::partial::field;
 use crate::session::Session;
 use crate::verbs::batch::BatchResult;
 use crate::verbs::edit::editable;
@@ -115,7 +118,8 @@ impl Applier<'_> {
         // The names of the objects that a dry run would have created.
         let mut planned: Vec<String> = Vec::new();
         loop {
-            let (mut rejected, mut progressed) = (Vec::new(), false);
+            let mut rejected = Vec::new();
+            let mut progressed = false;
             for document in pending {
                 let outcome = match self.send(document, &planned).await {
                     Ok(outcome) => outcome,
@@ -125,14 +129,19 @@ impl Applier<'_> {
                         continue;
                     }
                 };
-                self.applied.extend(outcome.after["meta"]["uid"].as_str().map(str::to_owned));
+
+                let uid = field!(Meta, uid).get(object_meta(&outcome.after));
+                self.applied.extend(uid.as_str().map(str::to_owned));
                 progressed |= outcome.action != Action::Unchanged;
                 if self.args.dry_run && outcome.action == Action::Created {
                     planned.push(document.name.clone());
                 }
+
                 let finished = self.finish(document, &outcome).await;
                 self.batch.take(finished.map_err(|failure| locate(document, failure)))?;
             }
+
+            // A rejected document may have lacked an object that this round has applied.
             pending = Vec::new();
             for (document, failure) in rejected {
                 if progressed && matches!(failure.exit, USAGE | NOT_FOUND | CONFLICT) {
@@ -164,6 +173,7 @@ impl Applier<'_> {
         if let Some(id) = outcome.task.as_deref().filter(|_| !self.args.wait.no_wait) {
             task::done(&self.session, id, self.args.wait.timeout).await?;
         }
+
         let action = match outcome.action {
             Action::Created => "created",
             Action::Changed => "changed",
@@ -177,6 +187,7 @@ impl Applier<'_> {
             }));
             return Ok(());
         }
+
         let remark = match (self.args.dry_run, outcome.after.is_null()) {
             (true, true) => " (dry run, not validated)",
             (true, false) => " (dry run)",
@@ -186,8 +197,9 @@ impl Applier<'_> {
         if self.args.dry_run || outcome.action == Action::Changed {
             output::bytes(diff.as_bytes())?;
         }
+
         // A new token's secret is returned only once.
-        if let Some(secret) = outcome.after["secret"].as_str() {
+        if let Some(secret) = field!(NewToken, secret).get(&outcome.after).as_str() {
             output::line(format!("  secret: {secret}"))?;
         }
         if !self.args.dry_run && outcome.action == Action::Changed {
@@ -198,6 +210,9 @@ impl Applier<'_> {
 }
 
 /// Whether a dry run failed only because it did not create one of the `planned` objects.
+///
+/// Only the message names the missing object. The code and the field are the same for a mistyped
+/// name, which must stay an error.
 fn is_missing(failure: &Failure, planned: &[String]) -> bool {
     planned.iter().any(|name| failure.message.contains(&format!("\"{name}\" does not exist")))
 }

@@ -6,6 +6,7 @@ use std::str::FromStr;
 use clap::Args;
 use novacron_model::units::Measure;
 use novacron_model::{Bytes, Error, Seconds};
+use serde::Serialize;
 use serde_json::{Value, json};
 
 /// A clap value parser that appends the error's hint to its message.
@@ -46,13 +47,13 @@ impl NewSize {
 }
 
 /// Rounds a VM's memory up to a whole MiB, and says so if that changes it.
-pub fn whole_mib(memory: Bytes) -> u64 {
+pub fn whole_mib(memory: Bytes) -> Bytes {
     let rounded = memory.round_up(Bytes::MIB);
     if rounded != memory && memory.0 > Bytes::MIB {
         let mib = rounded.0 / Bytes::MIB;
         crate::output::note(format!("memory is rounded up to {mib} MiB"));
     }
-    rounded.0
+    rounded
 }
 
 /// Whether and how long to wait for a task.
@@ -77,10 +78,16 @@ pub struct LabelArgs {
 
 impl LabelArgs {
     /// The labels as a merge patch of `meta.labels`, or `None` if no label was given.
-    pub fn patch(&self) -> Option<Value> {
-        let labels: BTreeMap<&str, Option<&str>> =
-            self.labels.iter().map(|(key, value)| (key.as_str(), value.as_deref())).collect();
-        (!labels.is_empty()).then(|| json!(labels))
+    pub fn patch(&self) -> Option<BTreeMap<String, Option<String>>> {
+        if self.labels.is_empty() {
+            return None;
+        }
+        Some(self.labels.iter().cloned().collect())
+    }
+
+    /// The labels of a new object, which has none to remove.
+    pub fn values(&self) -> BTreeMap<String, String> {
+        self.labels.iter().filter_map(|(key, value)| Some((key.clone(), value.clone()?))).collect()
     }
 }
 
@@ -93,12 +100,8 @@ fn label(text: &str) -> Result<(String, Option<String>), String> {
 }
 
 /// Builds the request body that creates an object with the given name, labels and spec.
-pub fn draft(name: &str, labels: &LabelArgs, spec: &Value) -> Value {
-    let labels: BTreeMap<&str, &str> = labels
-        .labels
-        .iter()
-        .filter_map(|(key, value)| Some((key.as_str(), value.as_deref()?)))
-        .collect();
+pub fn draft(name: &str, labels: &LabelArgs, spec: &impl Serialize) -> Value {
+    let labels = labels.values();
     if labels.is_empty() {
         return json!({"meta": {"name": name}, "spec": spec});
     }
@@ -106,9 +109,9 @@ pub fn draft(name: &str, labels: &LabelArgs, spec: &Value) -> Value {
 }
 
 /// Sets `object[key]` if `value` is `Some`.
-pub fn put<T: Into<Value>>(object: &mut Value, key: &str, value: Option<T>) {
+pub fn put<T: Serialize>(object: &mut Value, key: &str, value: Option<T>) {
     if let Some(value) = value {
-        object[key] = value.into();
+        object[key] = json!(value);
     }
 }
 
@@ -125,7 +128,7 @@ mod tests {
             assert!(label(bad).is_err(), "{bad}");
         }
         let args = LabelArgs { labels: vec![("a".into(), Some("1".into())), ("b".into(), None)] };
-        assert_eq!(args.patch(), Some(json!({"a": "1", "b": null})));
+        assert_eq!(json!(args.patch()), json!({"a": "1", "b": null}));
         let draft = draft("web", &args, &json!({}));
         assert_eq!(draft, json!({"meta": {"name": "web", "labels": {"a": "1"}}, "spec": {}}));
     }

@@ -3,11 +3,12 @@
 //! A response stays JSON until a command reads it, so `-o json`, `-o yaml` and `edit` keep the
 //! fields that this version does not know, and work even if the response does not decode.
 
-use novacron_model::json;
+use novacron_model::{Meta, Object, Vm, json};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::failure::{Failure, Result};
+use crate::partial::field;
 
 /// Decodes a response. Unknown fields are ignored; an unknown enum value is an error.
 pub fn decode<T: DeserializeOwned>(value: &Value) -> Result<T> {
@@ -25,14 +26,20 @@ pub fn decode_field<T: DeserializeOwned>(value: &Value, field: &str) -> Result<T
     decode(&value[field])
 }
 
+/// The metadata of an object of any kind, even one that does not decode.
+pub fn object_meta(object: &Value) -> &Value {
+    // All kinds have the same metadata.
+    field!(Object<Vm>, meta).get(object)
+}
+
 /// The name of an object of any kind, even one that does not decode.
 pub fn object_name(object: &Value) -> Option<&str> {
-    object["meta"]["name"].as_str()
+    field!(Meta, name).get(object_meta(object)).as_str()
 }
 
 /// Decodes an object for a test, adding the metadata that `object` leaves out.
 #[cfg(test)]
-pub fn fixture<K: novacron_model::Kind>(mut object: Value) -> novacron_model::Object<K> {
+pub fn fixture<K: novacron_model::Kind>(mut object: Value) -> Object<K> {
     for (field, default) in [
         ("name", Value::from("test")),
         ("uid", uuid::Uuid::nil().to_string().into()),

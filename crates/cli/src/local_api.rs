@@ -6,6 +6,7 @@ use novacron_model::{KindId, Vm};
 use serde_json::Value;
 
 use crate::client::path::collection_of;
+use crate::decode::object_name;
 use crate::failure::Result;
 use crate::globals::Globals;
 use crate::resource_kind::ResourceKind;
@@ -36,11 +37,7 @@ impl LocalApi {
 
     async fn names(&self, collection: &str) -> Result<Vec<String>> {
         let items = self.list(collection).await?;
-        Ok(items
-            .iter()
-            .filter_map(|item| item["meta"]["name"].as_str())
-            .map(str::to_owned)
-            .collect())
+        Ok(items.iter().filter_map(object_name).map(str::to_owned).collect())
     }
 
     async fn list(&self, collection: &str) -> Result<Vec<Value>> {

@@ -1,16 +1,17 @@
 //! `novacron task …`, and the shared code that waits for a command's task and prints its result.
 
 use clap::Subcommand;
-use novacron_model::compute::vm::{MigrationMethod, MigrationStats};
+use novacron_model::compute::vm::{MigrationMethod, MigrationStats, Run, VmState};
 use novacron_model::key::display_kind;
 use novacron_model::task::TaskState;
 use novacron_model::{Kind, Object, ObjectRef, Seconds, Task, Vm};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::args::WaitArgs;
 use crate::client::{ApiRequest, ApiResponse};
 use crate::failure::Result;
 use crate::output;
+use crate::partial::field;
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, NONE, duration, lines, seconds, text};
@@ -116,7 +117,7 @@ pub async fn run(session: &Session, command: TaskCommand) -> Result<()> {
         }
         TaskCommand::Cancel { id } => {
             let path = format!("{}/cancel", NOUN.path(&session.project, &id));
-            let response = session.client.call(ApiRequest::post(path, &json!({}))).await?;
+            let response = session.client.call(ApiRequest::post_empty(path)).await?;
             session.report(&format!("cancellation of task {id} requested"), &response.value)
         }
     }
@@ -140,12 +141,14 @@ pub async fn wait_and_report(
         }
         return session.report("", &session.read(&NOUN, &id).await?);
     }
+
     let task = wait::until_done(session, &id, args.timeout).await?;
+    let is_for_vm = field!(Object<Task>, spec.target.kind).equals(&task.json, Vm::KIND);
     match target {
         Some(path) if !session.is_table() => {
             session.report(sentence, &session.client.get(&path).await?)
         }
-        Some(path) if task.json["spec"]["target"]["kind"] == Vm::KIND => {
+        Some(path) if is_for_vm => {
             session.report(sentence, &task.json)?;
             // The task has succeeded, so a failure to read the VM is no failure of the command.
             let vm = session.client.get(&path).await.unwrap_or_default();
@@ -158,9 +161,13 @@ pub async fn wait_and_report(
 
 /// A task also succeeds if an I/O error has paused the guest that it has started.
 fn pause_warning(vm: &Value) -> Option<String> {
-    let runtime = &vm["status"]["runtime"];
-    let is_unrequested = vm["spec"]["run"] == "running" && runtime["state"] == "paused";
-    let reason = runtime["reason"].as_str().filter(|_| is_unrequested)?;
+    let should_run = field!(Object<Vm>, spec.run).equals(vm, Run::Running);
+    let is_paused = field!(Object<Vm>, status.runtime?.state).equals(vm, VmState::Paused);
+    if !(should_run && is_paused) {
+        return None;
+    }
+
+    let reason = field!(Object<Vm>, status.runtime?.reason).get(vm).as_str()?;
     Some(format!("warning: the VM is paused: {}", reason.trim_start_matches("paused: ")))
 }
 
@@ -241,6 +248,8 @@ fn error(task: &Object<Task>) -> Option<&novacron_model::Error> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]

@@ -1,6 +1,7 @@
 //! Combines a document with the stored object. Fields that the document omits keep their values, so
 //! the server's defaults do not count as changes.
 
+use novacron_model::Secret;
 use serde_json::{Value, json};
 
 /// `stored` with the fields of `given`. `null` removes a field.
@@ -43,7 +44,7 @@ pub fn contains(stored: &Value, given: &Value) -> bool {
 /// Whether `patch` replaces a secret. Secrets cannot be read back, so no diff shows the change.
 pub fn replaces_secret(stored: &Value, patch: &Value) -> bool {
     match patch {
-        Value::String(_) => *stored == json!({"set": true}),
+        Value::String(_) => *stored == json!(Secret::Set { set: true }),
         Value::Object(fields) => {
             fields.iter().any(|(name, value)| replaces_secret(&stored[name], value))
         }

@@ -14,7 +14,7 @@ use super::document::Document;
 use super::{Applier, target};
 use crate::client::path::{collection_of, query};
 use crate::client::{ApiRequest, segment};
-use crate::decode::{decode, decode_field};
+use crate::decode::{decode, object_meta};
 use crate::failure::{CONFLICT, DENIED, Failure, NOT_FOUND, Result};
 use crate::verbs::{ListArgs, delete, list};
 use crate::{output, prompt, task};
@@ -113,6 +113,7 @@ impl Applier<'_> {
         if projects.is_empty() {
             projects.insert(project);
         }
+
         let selected = ListArgs { labels: self.args.prune.labels.clone(), ..ListArgs::default() };
         let mut orphans = Vec::new();
         for kind in KindId::all().filter(|kind| is_prunable(*kind)) {
@@ -126,8 +127,9 @@ impl Applier<'_> {
                         Err(failure) if matches!(failure.exit, DENIED | NOT_FOUND) => continue,
                         objects => objects?,
                     };
+
                 for object in objects {
-                    let orphan = Orphan { kind, meta: decode_field(&object, "meta")? };
+                    let orphan = Orphan { kind, meta: decode(object_meta(&object))? };
                     if !self.applied.contains(&orphan.meta.uid.to_string())
                         && !is_named(&orphan, documents)
                         && !is_controlled(&orphan.meta)
@@ -137,6 +139,7 @@ impl Applier<'_> {
                 }
             }
         }
+
         // The reverse of the order of creation.
         orphans.sort_by_key(|orphan| (orphan.meta.project.is_some(), orphan.kind == KindId::Vm));
         orphans.reverse();
@@ -170,13 +173,15 @@ impl Applier<'_> {
     async fn delete(&mut self, orphan: &Orphan) -> Result<()> {
         let default = novacron_model::tenancy::project::DEFAULT;
         orphan.project().unwrap_or(default).clone_into(&mut self.session.project);
+
         // An earlier deletion may have changed or deleted it.
         let Some(now) = target::read(&self.session, &orphan.path()).await? else { return Ok(()) };
-        let current = Orphan { kind: orphan.kind, meta: decode_field(&now.value, "meta")? };
+        let current = Orphan { kind: orphan.kind, meta: decode(object_meta(&now.value))? };
         if (current.meta.uid, &current.meta.labels) != (orphan.meta.uid, &orphan.meta.labels) {
             let message = format!("{} has changed since the preview", orphan.display_name());
             return Err(Failure::new(CONFLICT, message));
         }
+
         let request = current.delete_request(self.args.prune.force, false);
         let task = self.session.client.call(request).await?.task;
         let Some(id) = task else { return Ok(()) };

@@ -1,29 +1,34 @@
 //! The kinds whose stored form differs from the form that creates them. All other kinds need no
 //! code here.
 
-use novacron_model::Bytes;
+use novacron_model::compute::vm::{Disk, VmSpec};
 use novacron_model::kind::KindId;
 use novacron_model::storage::catalogue::{image_name, is_entry};
+use novacron_model::storage::image::ImageSpec;
+use novacron_model::storage::volume::VolumeSpec;
+use novacron_model::{Bytes, Object, Volume};
 use serde_json::Value;
 
 use super::target::{Target, read};
 use crate::client::path::collection_of;
 use crate::client::segment;
+use crate::decode::object_name;
 use crate::failure::{Failure, Result};
+use crate::partial::field;
 
 /// Adapts the spec of an object that does not exist yet.
 pub async fn before_create(target: &Target<'_>, spec: &mut Value) -> Result<()> {
     let name = &target.document.name;
     match target.document.kind {
-        KindId::Image if spec["source"].get("upload").is_some() => {
+        KindId::Image if field!(ImageSpec, source).get(spec).get("upload").is_some() => {
             Err(Failure::usage("an uploaded image cannot be created without its content")
                 .hint(format!("run `novacron image import FILE --name {name}` first")))
         }
         KindId::Vm => {
             // A printed VM names the volumes that were created with it. Create those that are gone.
-            for disk in disks(spec).filter(|disk| disk["owned"] == true) {
+            for disk in disks(spec).filter(|disk| is_owned(disk)) {
                 if volume_of(target, disk).await?.is_none() {
-                    remove(disk, "volume");
+                    field!(Disk, volume).remove(disk);
                 }
             }
             Ok(())
@@ -34,78 +39,105 @@ pub async fn before_create(target: &Target<'_>, spec: &mut Value) -> Result<()> 
 
 /// Translates the fields of `spec` that only apply at creation into their `stored` form.
 pub async fn before_update(target: &Target<'_>, spec: &mut Value, stored: &Value) -> Result<()> {
-    if let Some(entry) = spec["image"].as_str().filter(|image| is_entry(image)) {
-        spec["image"] = image_name(entry).into();
-    }
-    let (KindId::Vm, Some(stored)) = (target.document.kind, stored["disks"].as_array()) else {
-        return Ok(());
-    };
-    for disk in disks(spec) {
-        if let Some(old) = stored.iter().find(|old| old["name"] == disk["name"]) {
-            if let Some(volume) = volume_of(target, old).await? {
-                check_volume(disk, &volume)?;
-            }
-            // `owned` is decided by the server.
-            for field in ["size", "pool", "image", "encrypted", "owned"] {
-                remove(disk, field);
-            }
-        }
-    }
-    // The server adds the root disk of an image.
-    if let Some(root) =
-        stored.first().filter(|disk| disk["name"] == "root" && disk["owned"] == true)
-        && let Some(given) = spec.get_mut("disks").and_then(Value::as_array_mut)
-        && given.iter().all(|disk| disk["name"] != "root")
+    // A volume's spec has this field too.
+    let image = field!(VmSpec, image);
+    if let Some(entry) = image.get(spec).as_str()
+        && is_entry(entry)
     {
-        given.insert(0, root.clone());
+        let imported = image_name(entry);
+        image.set(spec, imported);
+    }
+
+    if target.document.kind != KindId::Vm {
+        return Ok(());
+    }
+    let Some(stored) = field!(VmSpec, disks).get(stored).as_array() else { return Ok(()) };
+
+    let name = field!(Disk, name);
+    for disk in disks(spec) {
+        let Some(old) = stored.iter().find(|old| name.get(old) == name.get(disk)) else { continue };
+        if let Some(volume) = volume_of(target, old).await? {
+            check_volume(disk, &volume)?;
+        }
+
+        field!(Disk, size).remove(disk);
+        field!(Disk, pool).remove(disk);
+        field!(Disk, image).remove(disk);
+        field!(Disk, encrypted).remove(disk);
+        // `owned` is decided by the server.
+        field!(Disk, owned).remove(disk);
+    }
+
+    // The server adds the root disk of an image.
+    let is_root = |disk: &Value| name.equals(disk, "root");
+    if let Some(first) = stored.first()
+        && is_root(first)
+        && is_owned(first)
+        && let Some(given) = disk_list(spec)
+        && !given.iter().any(is_root)
+    {
+        given.insert(0, first.clone());
     }
     Ok(())
 }
 
 /// Rejects a disk whose size, pool, image or encryption differs from that of its existing volume.
 fn check_volume(disk: &Value, volume: &Value) -> Result<()> {
-    let (name, spec) = (volume["meta"]["name"].as_str().unwrap_or_default(), &volume["spec"]);
-    let mebibytes = |size: &Value| {
-        let size = serde_json::from_value::<Bytes>(size.clone()).ok();
-        size.map(|size| size.0.div_ceil(1 << 20))
-    };
+    let disk_name = field!(Disk, name).get(disk);
+    let name = object_name(volume).unwrap_or_default();
+    let spec = field!(Object<Volume>, spec).get(volume);
+
+    let given_size = field!(Disk, size).get(disk);
+    let stored_size = field!(VolumeSpec, size).get(spec);
     // The size is zero while the volume waits for its image.
-    if !disk["size"].is_null()
-        && spec["size"] != 0
-        && mebibytes(&disk["size"]) != mebibytes(&spec["size"])
-    {
-        let message = format!("the size of disk {} differs from that of its volume", disk["name"]);
-        let size = mebibytes(&disk["size"]).unwrap_or_default();
+    let has_both_sizes = !given_size.is_null() && *stored_size != 0;
+    if has_both_sizes && mebibytes(given_size) != mebibytes(stored_size) {
+        let message = format!("the size of disk {disk_name} differs from that of its volume");
+        let size = mebibytes(given_size).unwrap_or_default();
         return Err(Failure::usage(message)
             .hint(format!("run `novacron volume resize {name} {size}MiB`, or correct the file")));
     }
-    if disk["encrypted"].as_bool().is_some_and(|wanted| wanted != (spec["encrypted"] == true)) {
-        let message = format!("the encryption of disk {} cannot be changed", disk["name"]);
-        return Err(Failure::usage(message).hint(format!("see `novacron volume show {name}`")));
+
+    let immutable = |setting: &str| {
+        Failure::usage(format!("the {setting} of disk {disk_name} cannot be changed"))
+            .hint(format!("see `novacron volume show {name}`"))
+    };
+    if let Some(wanted) = field!(Disk, encrypted).get(disk).as_bool()
+        && wanted != field!(VolumeSpec, encrypted).equals(spec, true)
+    {
+        return Err(immutable("encryption"));
     }
-    for field in ["pool", "image"] {
-        let Some(given) = disk[field].as_str() else { continue };
-        if spec[field] != image_name(given) {
-            let message = format!("the {field} of disk {} cannot be changed", disk["name"]);
-            return Err(Failure::usage(message).hint(format!("see `novacron volume show {name}`")));
+    for (setting, given, stored) in [
+        ("pool", field!(Disk, pool).get(disk), field!(VolumeSpec, pool).get(spec)),
+        ("image", field!(Disk, image).get(disk), field!(VolumeSpec, image).get(spec)),
+    ] {
+        if given.as_str().is_some_and(|given| *stored != image_name(given)) {
+            return Err(immutable(setting));
         }
     }
     Ok(())
 }
 
+fn mebibytes(size: &Value) -> Option<u64> {
+    let size = serde_json::from_value::<Bytes>(size.clone()).ok()?;
+    Some(size.0.div_ceil(Bytes::MIB))
+}
+
 async fn volume_of(target: &Target<'_>, disk: &Value) -> Result<Option<Value>> {
-    let Some(name) = disk["volume"].as_str() else { return Ok(None) };
+    let Some(name) = field!(Disk, volume).get(disk).as_str() else { return Ok(None) };
     let path =
         format!("{}/{}", collection_of(KindId::Volume, &target.session.project), segment(name));
     Ok(read(target.session, &path).await?.map(|response| response.value))
 }
 
 fn disks(spec: &mut Value) -> impl Iterator<Item = &mut Value> {
-    spec.get_mut("disks").and_then(Value::as_array_mut).into_iter().flatten()
+    disk_list(spec).into_iter().flatten()
 }
 
-fn remove(object: &mut Value, field: &str) {
-    if let Some(fields) = object.as_object_mut() {
-        fields.remove(field);
-    }
+fn disk_list(spec: &mut Value) -> Option<&mut Vec<Value>> {
+    spec.get_mut(field!(VmSpec, disks).name())?.as_array_mut()
+}
+
+fn is_owned(disk: &Value) -> bool {
+    field!(Disk, owned).equals(disk, true)
 }

@@ -1,14 +1,18 @@
 //! Applies one document: creates the object or patches it.
 
 use http::header::IF_MATCH;
+use novacron_model::Meta;
 use novacron_model::kind::KindId;
+use novacron_model::request::DraftMeta;
 use serde_json::{Value, json};
 
 use super::document::Document;
 use super::{merge, special};
 use crate::client::path::collection_of;
 use crate::client::{ApiRequest, ApiResponse, segment};
+use crate::decode::object_meta;
 use crate::failure::{Failure, NOT_FOUND, Result};
+use crate::partial::field;
 use crate::session::Session;
 use crate::verbs::edit::{difference, editable};
 use crate::verbs::{ListArgs, list};
@@ -99,11 +103,13 @@ impl Target<'_> {
         if !kind.descriptor().allows.create {
             return Err(Failure::new(NOT_FOUND, "it does not exist and cannot be created"));
         }
+
         let mut draft = without_nulls(body);
         if !name.is_empty() {
-            draft["meta"]["name"] = name.as_str().into();
+            field!(DraftMeta, name).set(&mut draft["meta"], name);
         }
         special::before_create(self, &mut draft["spec"]).await?;
+
         let request = ApiRequest::post(self.collection() + self.query(), &draft);
         match self.session.client.call(request).await {
             Ok(ApiResponse { value, task, .. }) => {
@@ -120,21 +126,26 @@ impl Target<'_> {
         let before = editable(&stored.value);
         let mut given = self.document.body.clone();
         special::before_update(self, &mut given["spec"], &before["spec"]).await?;
+
         let mut wanted = merge::overlay(&before, &given);
-        if self.document.uid.as_ref() == Some(&stored.value["meta"]["uid"]) {
+        let stored_uid = field!(Meta, uid).get(object_meta(&stored.value));
+        if self.document.uid.as_ref() == Some(stored_uid) {
             // The document was printed from this object, so a missing field was deleted from it.
             wanted = editable(&self.document.body);
         }
+
         let patch = difference(&before, &wanted);
         if patch == json!({}) {
             return Ok(Outcome::unchanged(stored.value));
         }
         check_updatable(self.document.kind)?;
+
         let mut request = ApiRequest::patch(self.path() + self.query(), &patch);
         if let Some(etag) = stored.etag {
             request = request.header(IF_MATCH, etag);
         }
         let ApiResponse { value: after, task, .. } = self.session.client.call(request).await?;
+
         // The patch may only spell a value differently, such as `4GiB` for a number of bytes.
         let is_changed = editable(&after) != before || merge::replaces_secret(&before, &patch);
         let action = if is_changed { Action::Changed } else { Action::Unchanged };

@@ -2,11 +2,13 @@
 
 use clap::{Args, Subcommand};
 use novacron_model::Kind;
-use serde_json::json;
+use novacron_model::request::RenameRequest;
 
 use super::{Resource, StandardCommand};
 use crate::client::ApiRequest;
+use crate::decode::object_name;
 use crate::failure::Result;
+use crate::partial::{Partial, field};
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 
@@ -42,9 +44,10 @@ pub async fn rename<K: Kind>(
     args: &RenameArgs,
 ) -> Result<()> {
     let path = noun.path(&session.project, &args.name) + "/rename";
-    let call = ApiRequest::post(path, &json!({"name": args.new_name}));
-    let renamed = session.client.call(call).await?.value;
-    let new_name = renamed["meta"]["name"].as_str().unwrap_or(&args.new_name);
+    let body = Partial::<RenameRequest>::new().with(field!(name), &args.new_name);
+    let renamed = session.client.call(ApiRequest::post(path, &body)).await?.value;
+
+    let new_name = object_name(&renamed).unwrap_or(&args.new_name);
     let sentence = format!("{} renamed to \"{new_name}\"", noun.display_name(&args.name));
     session.report(&sentence, &renamed)
 }

@@ -1,14 +1,13 @@
 //! `set`: changes fields and labels with a merge patch.
 
-use novacron_model::Kind;
-use novacron_model::compute::vm::Pending;
-use serde_json::{Value, json};
+use novacron_model::{Kind, Object, Vm};
+use serde_json::Value;
 
 use crate::args::LabelArgs;
 use crate::client::ApiRequest;
-use crate::decode::decode_field;
 use crate::failure::{Failure, Result};
 use crate::output;
+use crate::partial::{Partial, field};
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 
@@ -18,7 +17,7 @@ pub async fn set<K: Kind>(
     noun: &ResourceKind<K>,
     name: &str,
     labels: &LabelArgs,
-    spec: Value,
+    spec: impl serde::Serialize,
 ) -> Result<()> {
     let object = patch(session, noun, name, labels, spec).await?;
     report(session, noun, name, &object)
@@ -30,20 +29,17 @@ pub async fn patch<K: Kind>(
     noun: &ResourceKind<K>,
     name: &str,
     labels: &LabelArgs,
-    spec: Value,
+    spec: impl serde::Serialize,
 ) -> Result<Value> {
-    let mut patch = json!({});
-    if let Some(labels) = labels.patch() {
-        patch["meta"] = json!({"labels": labels});
-    }
-    if spec.as_object().is_some_and(|spec| !spec.is_empty()) {
-        patch["spec"] = spec;
-    }
-    if patch == json!({}) {
+    let mut patch = Partial::<Object<K>>::new();
+    patch.set_some(field!(meta.labels), labels.patch());
+    patch.set_nonempty(field!(spec), Partial::<K::Spec>::from_json(serde_json::json!(spec)));
+    if patch.is_empty() {
         return Err(
             Failure::usage("nothing to set").hint("add an option, such as --label KEY=VALUE")
         );
     }
+
     let call = ApiRequest::patch(noun.path(&session.project, name), &patch);
     Ok(session.client.call(call).await?.value)
 }
@@ -63,7 +59,7 @@ pub fn report<K: Kind>(
 /// Prints the changes that take effect only after the guest restarts.
 pub fn print_pending_changes(session: &Session, object: &Value) {
     // Only a VM's status has `pending`; for other kinds the list is empty.
-    let pending: Vec<Pending> = decode_field(&object["status"], "pending").unwrap_or_default();
+    let pending = field!(Object<Vm>, status.pending).decode(object).unwrap_or_default();
     let pending = crate::compute::vm::format_pending(&pending);
     if session.is_table() && !pending.is_empty() {
         output::note(pending);

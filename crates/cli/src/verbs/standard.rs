@@ -114,7 +114,7 @@ pub async fn create<K: Kind>(
     noun: &ResourceKind<K>,
     name: &str,
     labels: &LabelArgs,
-    spec: &Value,
+    spec: &impl Serialize,
     wait: &WaitArgs,
 ) -> Result<()> {
     let response = session.create(noun, &draft(name, labels, spec)).await?;
