@@ -12,14 +12,14 @@ pub mod repository;
 pub(crate) mod restore;
 
 use clap::{Args, Subcommand};
-use novacron_model::backup::{BackupData, BackupDisk};
+use novacron_model::backup::{BackupData, BackupDisk, BackupSpec};
 use novacron_model::{Backup, Bytes, Object, Repository};
-use serde_json::json;
 
-use crate::args::{LabelArgs, WaitArgs, bandwidth, draft, put, storage_size};
+use crate::args::{LabelArgs, WaitArgs, bandwidth, draft, storage_size};
 use crate::client::now;
 use crate::decode::{decode, object_name};
 use crate::failure::{Failure, Result};
+use crate::partial::{Partial, field};
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, duration, lines, seconds, size, text};
@@ -169,17 +169,23 @@ pub async fn run(session: &Session, command: BackupCommand) -> Result<()> {
 async fn create(session: &Session, args: CreateArgs) -> Result<()> {
     let repository = choose_repository(session, args.repository).await?;
     let name = args.name.unwrap_or_else(|| timestamped(&args.vm));
-    let mut spec = json!({"vm": args.vm, "repository": repository, "rescan": args.rescan});
-    put(&mut spec, "key", args.key);
-    put(&mut spec, "exclude_disks", Some(args.exclude_disks).filter(|disks| !disks.is_empty()));
-    put(&mut spec, "pinned", args.pin.then_some(true));
-    put(&mut spec, "bandwidth", args.bandwidth.map(|limit| limit.0));
-    put(&mut spec, "scratch_limit", args.scratch_limit.map(|limit| limit.0));
+
+    let mut spec = Partial::<BackupSpec>::new();
+    spec.set(field!(vm), args.vm);
+    spec.set(field!(repository), repository);
+    spec.set(field!(rescan), args.rescan);
+    spec.set_some(field!(key), args.key);
+    spec.set_nonempty(field!(exclude_disks), args.exclude_disks);
+    spec.set_if_true(field!(pinned), args.pin);
+    spec.set_some(field!(bandwidth), args.bandwidth);
+    spec.set_some(field!(scratch_limit), args.scratch_limit);
+
     let response = session.create(&NOUN, &draft(&name, &args.labels, &spec)).await?;
     let Some(id) = response.task.as_ref().filter(|_| !args.wait.no_wait) else {
         return task::wait_and_report(session, response, &args.wait, "", None).await;
     };
     task::done(session, id, args.wait.timeout).await?;
+
     let created = session.read(&NOUN, &name).await?;
     session.print(&created, summary)?;
     if session.is_table() {

@@ -184,6 +184,13 @@ pub async fn finish(session: &Session, response: ApiResponse) -> Result<()> {
     }
 }
 
+/// Prints what the server logged when it admitted the task.
+pub fn note_log(task: &Value) {
+    for line in field!(Object<Task>, status.log).decode(task).unwrap_or_default() {
+        output::note(line.text);
+    }
+}
+
 /// Prints a line to stderr while a wait may be drawing its progress there.
 pub fn note_above_progress(line: &String) {
     let erase = if std::io::IsTerminal::is_terminal(&std::io::stderr()) { "\r\x1b[K" } else { "" };

@@ -1,15 +1,15 @@
 //! `backup attach` and `backup detach`
 
 use clap::Args;
-use novacron_model::task::TaskSpec;
-use novacron_model::{Vm, Volume};
-use serde_json::json;
+use novacron_model::backup::restore::BackupAttachRequest;
+use novacron_model::request::DetachRequest;
+use novacron_model::{Object, Task, Vm, Volume};
 
 use super::NOUN;
-use crate::args::{WaitArgs, put};
+use crate::args::WaitArgs;
 use crate::client::ApiRequest;
-use crate::decode::decode_field;
 use crate::failure::{Failure, Result};
+use crate::partial::{Partial, field};
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::task;
@@ -43,20 +43,25 @@ pub struct DetachArgs {
 }
 
 pub async fn attach(session: &Session, args: AttachArgs) -> Result<()> {
-    let mut body = json!({});
-    put(&mut body, "vm", args.to.clone());
+    let mut body = Partial::<BackupAttachRequest>::new();
+    body.set_some(field!(vm), args.to.as_ref());
+    body.set_some(field!(disk), args.disk);
+    body.set_some(field!(name), args.name);
+
     let vm = match args.to {
         Some(vm) => vm,
         None => session.get(&NOUN, &args.backup).await?.spec.vm.to_string(),
     };
-    put(&mut body, "disk", args.disk);
-    put(&mut body, "name", args.name);
+
     let path = NOUN.path(&session.project, &args.backup) + "/attach";
     let response = session.client.call(ApiRequest::post(path, &body)).await?;
-    let volume = decode_field::<TaskSpec>(&response.value, "spec")?.target.name;
+
+    let volume = field!(Object<Task>, spec.target.name).decode(&response.value)?;
     let disks = session.get(&VM, &vm).await?.spec.disks;
-    let disk = disks.iter().find(|it| it.volume.as_ref().is_some_and(|it| it.as_str() == volume));
+    let disk =
+        disks.iter().find(|disk| disk.volume.as_ref().is_some_and(|name| name.as_str() == volume));
     let serial = disk.map(|disk| format!(", with serial number \"{}\"", disk.name));
+
     let sentence = format!(
         "{} attached read-only to {} as {}{}",
         NOUN.display_name(&args.backup),
@@ -75,13 +80,16 @@ pub async fn detach(session: &Session, args: DetachArgs) -> Result<()> {
         return Err(Failure::usage(format!("{shown} is not an attached backup"))
             .hint("`novacron volume list` shows its VM, and `novacron volume detach --help` how to detach it"));
     }
+
     if let Some(attachment) = &status.attachment {
         let path = VM.path(&session.project, attachment.vm.as_str()) + "/detach";
-        let request = ApiRequest::post(path, &json!({"volume": args.volume}));
+        let body = Partial::<DetachRequest>::new().with(field!(volume), &args.volume);
+        let request = ApiRequest::post(path, &body);
         if let Some(id) = &session.client.call(request).await?.task {
             task::done(session, id, args.wait.timeout).await?;
         }
     }
+
     let request = ApiRequest::delete(VOLUME.path(&session.project, &args.volume));
     let response = session.client.call(request).await?;
     let sentence = format!("{shown} detached and deleted");

@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Subcommand;
-use novacron_model::backup::boot_test::BootProbe;
+use novacron_model::backup::boot_test::{BootProbe, BootTestSpec};
 use novacron_model::{BootTest, Object, Seconds};
-use serde_json::json;
 
 use super::timestamped;
-use crate::args::{LabelArgs, WaitArgs, draft, put, typed};
+use crate::args::{LabelArgs, WaitArgs, draft, typed};
 use crate::failure::{Failure, Result};
+use crate::partial::{Partial, field};
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, duration, text};
@@ -66,13 +66,17 @@ pub async fn run(session: &Session, command: BootTestCommand) -> Result<()> {
     match command {
         BootTestCommand::Run { backup, boot_timeout, screenshot, wait } => {
             let name = timestamped(session.get(&super::NOUN, &backup).await?.spec.vm.as_str());
-            let mut spec = json!({"backup": backup});
-            put(&mut spec, "timeout", boot_timeout.map(|timeout| timeout.0));
+            let mut spec = Partial::<BootTestSpec>::new();
+            spec.set(field!(backup), backup);
+            spec.set_some(field!(timeout), boot_timeout);
+
             let body = draft(&name, &LabelArgs::default(), &spec);
             let response = session.create(&NOUN, &body).await?;
             let Some(id) = response.task.as_ref().filter(|_| !wait.no_wait) else {
                 return task::wait_and_report(session, response, &wait, "", None).await;
             };
+
+            // The screenshot is saved after a failed test too, whose error comes first.
             let outcome = task::done(session, id, wait.timeout).await;
             let saved = save_screenshot(session, &name, screenshot.as_deref()).await;
             outcome.and(saved)?;

@@ -14,10 +14,12 @@ use serde_json::Value;
 use super::NOUN;
 use crate::client::path::{query, segment};
 use crate::client::text::one_line;
-use crate::decode::{decode, decode_field};
+use crate::decode::decode;
 use crate::failure::{Failure, Result};
+use crate::partial::field;
 use crate::session::Session;
 use crate::table::{Column, seconds, size, text};
+use crate::verbs::list::Page;
 use crate::{download, output};
 
 const COLUMNS: &[Column<FileEntry>] = &[
@@ -80,7 +82,9 @@ async fn last_failure(session: &Session, backup: &str) -> Option<Event> {
     let object = format!("backup/{backup}");
     let filter = query([("object", object.as_str()), ("level", "error"), ("limit", "1")]);
     let path = format!("/v1/projects/{}/events{filter}", segment(&session.project));
-    let events: Vec<Event> = decode_field(&session.client.get(&path).await.ok()?, "items").ok()?;
+
+    let page = Page::fetch(session, &path).await.ok()?;
+    let events: Vec<Event> = decode(&Value::Array(page.items)).ok()?;
     events.into_iter().find(|event| event.kind == DOWNLOAD_FAILED)
 }
 
@@ -95,10 +99,11 @@ async fn list(session: &Session, path: &str) -> Result<()> {
     let response = session.client.get(path).await?;
     let listing: FileListing = decode(&response)?;
     let rows: Vec<Value> = if listing.entry.kind == FileKind::Directory {
-        decode_field(&response, "entries")?
+        decode(field!(FileListing, entries).get(&response))?
     } else {
-        vec![response["entry"].clone()]
+        vec![field!(FileListing, entry).get(&response).clone()]
     };
+
     session.print_list(COLUMNS, &rows)?;
     if listing.total > listing.entries.len() as u64 {
         output::note(format!(

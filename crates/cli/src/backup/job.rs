@@ -1,17 +1,17 @@
 //! The commands that run backup jobs: `verify`, `repair`, `prune`, `scan` and `sync`.
 
 use clap::Args;
-use novacron_model::backup::job::{BackupJobResult, BackupOperation};
+use novacron_model::backup::job::{BackupJobResult, BackupJobSpec, BackupOperation};
 use novacron_model::{BackupJob, Bytes, Object, Seconds};
-use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::{choose_repository, timestamped};
-use crate::args::{LabelArgs, WaitArgs, bandwidth, draft, put, typed};
+use crate::args::{LabelArgs, WaitArgs, bandwidth, draft, typed};
 use crate::failure::Result;
+use crate::partial::{Partial, field};
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
-use crate::table::size;
+use crate::table::{size, text};
 use crate::task;
 
 const NOUN: ResourceKind<BackupJob> = ResourceKind::new(&[]);
@@ -85,53 +85,65 @@ pub struct RepairArgs {
 pub async fn repair(session: &Session, args: RepairArgs) -> Result<()> {
     let RepairArgs { backup, repository, from, bandwidth, wait } = args;
     let scope = VerifyArgs { backup, bandwidth, job: JobArgs { repository, wait } };
-    read_back(session, "repair", json!({"from": from}), scope).await
+    let spec = Partial::<BackupJobSpec>::new().with(field!(from), from);
+    read_back(session, BackupOperation::Repair, spec, scope).await
 }
 
 pub async fn sync(session: &Session, args: SyncArgs) -> Result<()> {
-    let mut spec = json!({"from": args.from});
-    put(&mut spec, "bandwidth", args.bandwidth.map(|limit| limit.0));
-    run(session, "sync", spec, JobArgs { repository: Some(args.to), wait: args.wait }).await
+    let mut spec = Partial::<BackupJobSpec>::new();
+    spec.set(field!(from), args.from);
+    spec.set_some(field!(bandwidth), args.bandwidth);
+
+    let job = JobArgs { repository: Some(args.to), wait: args.wait };
+    run(session, BackupOperation::Sync, spec, job).await
 }
 
 pub async fn verify(session: &Session, args: VerifyArgs) -> Result<()> {
-    read_back(session, "verify", json!({}), args).await
+    read_back(session, BackupOperation::Verify, Partial::new(), args).await
 }
 
 async fn read_back(
     session: &Session,
-    operation: &str,
-    mut spec: Value,
+    operation: BackupOperation,
+    mut spec: Partial<BackupJobSpec>,
     mut args: VerifyArgs,
 ) -> Result<()> {
     if let Some(backup) = &args.backup {
         let backup = session.get(&super::NOUN, backup).await?;
         args.job.repository = Some(backup.spec.repository.to_string());
     }
-    put(&mut spec, "backup", args.backup);
-    put(&mut spec, "bandwidth", args.bandwidth.map(|limit| limit.0));
+
+    spec.set_some(field!(backup), args.backup);
+    spec.set_some(field!(bandwidth), args.bandwidth);
     run(session, operation, spec, args.job).await
 }
 
 pub async fn prune(session: &Session, args: PruneArgs) -> Result<()> {
-    let mut spec = json!({});
-    put(&mut spec, "allow_empty", args.allow_empty.then_some(true));
-    put(&mut spec, "grace", args.grace.map(|grace| grace.0));
-    run(session, "prune", spec, args.job).await
+    let mut spec = Partial::<BackupJobSpec>::new();
+    spec.set_if_true(field!(allow_empty), args.allow_empty);
+    spec.set_some(field!(grace), args.grace);
+    run(session, BackupOperation::Prune, spec, args.job).await
 }
 
 pub async fn scan(session: &Session, args: JobArgs) -> Result<()> {
-    run(session, "scan", json!({}), args).await
+    run(session, BackupOperation::Scan, Partial::new(), args).await
 }
 
-async fn run(session: &Session, operation: &str, mut spec: Value, args: JobArgs) -> Result<()> {
-    spec["operation"] = operation.into();
-    spec["repository"] = choose_repository(session, args.repository).await?.into();
-    let name = timestamped(operation);
+async fn run(
+    session: &Session,
+    operation: BackupOperation,
+    mut spec: Partial<BackupJobSpec>,
+    args: JobArgs,
+) -> Result<()> {
+    spec.set(field!(operation), operation);
+    spec.set(field!(repository), choose_repository(session, args.repository).await?);
+
+    let name = timestamped(&text(&operation));
     let response = session.create(&NOUN, &draft(&name, &LabelArgs::default(), &spec)).await?;
     let Some(id) = response.task.as_ref().filter(|_| !args.wait.no_wait) else {
         return task::wait_and_report(session, response, &args.wait, "", None).await;
     };
+
     task::done(session, id, args.wait.timeout).await?;
     session.print(&session.read(&NOUN, &name).await?, summary)
 }

@@ -4,13 +4,13 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 use novacron_model::BackupKey;
-use novacron_model::backup::key::{DEFAULT, ExportedBackupKey};
-use serde_json::json;
+use novacron_model::backup::key::{BackupKeySpec, DEFAULT, ExportedBackupKey};
 
 use super::job::{self, JobArgs};
 use crate::args::{LabelArgs, draft};
 use crate::client::ApiRequest;
 use crate::failure::Result;
+use crate::partial::{Partial, field};
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, seconds, text};
@@ -58,8 +58,8 @@ pub enum KeyCommand {
 pub async fn run(session: &Session, command: KeyCommand) -> Result<()> {
     match command {
         KeyCommand::Create { name } => {
-            let response =
-                session.create(&NOUN, &draft(&name, &LabelArgs::default(), &json!({}))).await?;
+            let draft = draft(&name, &LabelArgs::default(), &Partial::<BackupKeySpec>::new());
+            let response = session.create(&NOUN, &draft).await?;
             session.report(&format!("{} created", NOUN.display_name(&name)), &response.value)?;
             warn_if_not_exported(session, &name).await;
             Ok(())
@@ -67,7 +67,7 @@ pub async fn run(session: &Session, command: KeyCommand) -> Result<()> {
         KeyCommand::List(args) => list::list(session, &NOUN, &args).await,
         KeyCommand::Export { name } => {
             let path = NOUN.path(&session.project, &name) + "/export";
-            let response = session.client.call(ApiRequest::post(path, &json!({}))).await?;
+            let response = session.client.call(ApiRequest::post_empty(path)).await?;
             session.print(&response.value, |exported: &ExportedBackupKey| exported.key.clone())
         }
         KeyCommand::Import { file, name, repository } => {
@@ -75,8 +75,11 @@ pub async fn run(session: &Session, command: KeyCommand) -> Result<()> {
                 Some(path) => input::read_text(&path)?,
                 None => prompt::hidden("Backup key: ", "backup key")?,
             };
-            let draft = draft(&name, &LabelArgs::default(), &json!({"key": key}));
+
+            let spec = Partial::<BackupKeySpec>::new().with(field!(key), key);
+            let draft = draft(&name, &LabelArgs::default(), &spec);
             let response = session.create(&NOUN, &draft).await?;
+
             let imported = format!("{} imported", NOUN.display_name(&name));
             if repository.is_none() {
                 return session.report(&imported, &response.value);

@@ -1,7 +1,6 @@
 //! `backup pin` and `backup unpin`
 
 use clap::Args;
-use serde_json::json;
 
 use super::NOUN;
 use crate::args::WaitArgs;
@@ -21,8 +20,7 @@ pub struct PinArgs {
 /// `verb` is `pin` or `unpin`.
 pub async fn run(session: &Session, args: PinArgs, verb: &str) -> Result<()> {
     let path = NOUN.path(&session.project, &args.backup);
-    let response =
-        session.client.call(ApiRequest::post(format!("{path}/{verb}"), &json!({}))).await?;
+    let response = session.client.call(ApiRequest::post_empty(format!("{path}/{verb}"))).await?;
     let sentence = format!("{} {verb}ned", NOUN.display_name(&args.backup));
     task::wait_and_report(session, response, &args.wait, &sentence, Some(path)).await
 }

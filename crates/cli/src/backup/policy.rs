@@ -2,17 +2,20 @@
 
 mod prune;
 
-use clap::{Args, Subcommand};
+use std::collections::BTreeMap;
+
+use clap::{Args, Subcommand, ValueEnum};
 use novacron_model::backup::policy::{BackupPolicySpec, CoveredVm, PolicyRun};
 use novacron_model::backup::schedule::BackupDay;
 use novacron_model::calendar::TimeOfDay;
 use novacron_model::{BackupPolicy, Bytes, Object, Seconds};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::{choose_repository, key};
-use crate::args::{LabelArgs, WaitArgs, bandwidth, put, storage_size, typed};
+use crate::args::{LabelArgs, WaitArgs, bandwidth, storage_size, typed};
 use crate::client::ApiRequest;
 use crate::failure::{Failure, Result};
+use crate::partial::{Partial, field};
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, duration, lines, seconds, size, text};
@@ -58,10 +61,7 @@ pub enum PolicyCommand {
         args: PolicyArgs,
         /// Remove a setting; may be repeated
         #[arg(long, value_name = "SETTING")]
-        #[arg(value_parser = [
-            "vms", "every", "days", "replicate-to", "bandwidth", "quota", "exclude-disks",
-        ])]
-        unset: Vec<String>,
+        unset: Vec<Setting>,
     },
     /// Edit a policy in your text editor
     Edit(NameArg),
@@ -168,6 +168,18 @@ pub struct PolicyArgs {
     paused: Option<bool>,
 }
 
+// The values of `--unset`.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub enum Setting {
+    Vms,
+    Every,
+    Days,
+    ReplicateTo,
+    Bandwidth,
+    Quota,
+    ExcludeDisks,
+}
+
 fn selector_label(text: &str) -> Result<(String, Option<String>), String> {
     match (text.split_once('='), text.strip_suffix('-')) {
         (Some((key, value)), _) => Ok((key.to_owned(), Some(value.to_owned()))),
@@ -185,51 +197,45 @@ fn day(text: &str) -> Result<BackupDay, String> {
     let days = ["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"];
     let text = text.trim().to_lowercase();
     let found = days.into_iter().find(|day| text.len() >= 3 && day.starts_with(&text));
-    let day = found.and_then(|day| serde_json::from_value(json!(&day[..3])).ok());
+    let day = found.and_then(|day| serde_json::from_value(Value::from(&day[..3])).ok());
     day.ok_or_else(|| "write days such as mon,wed,fri".to_owned())
 }
 
 impl PolicyArgs {
     /// The given flags, as a spec or as a merge patch of one.
-    fn spec(&self) -> Value {
-        let mut spec = json!({"selector": {}, "schedule": {}, "keep": {}});
-        for (key, value) in &self.selector {
-            spec["selector"][key] = json!(value);
-        }
-        let schedule = &mut spec["schedule"];
-        put(schedule, "at", self.at.map(|at| at.to_string()));
-        put(schedule, "every", self.every.map(|every| every.0));
-        put(schedule, "days", (!self.days.is_empty()).then(|| json!(self.days)));
-        put(schedule, "time_zone", self.time_zone.clone());
-        let keep = &mut spec["keep"];
-        put(keep, "last", self.keep_last);
-        put(keep, "hourly", self.keep_hourly);
-        put(keep, "daily", self.keep_daily);
-        put(keep, "weekly", self.keep_weekly);
-        put(keep, "monthly", self.keep_monthly);
-        put(keep, "yearly", self.keep_yearly);
-        put(&mut spec, "vms", Some(self.vms.clone()).filter(|vms| !vms.is_empty()));
-        put(&mut spec, "repository", self.repository.clone());
-        put(&mut spec, "replicate_to", self.replicate_to.clone());
-        put(&mut spec, "key", self.key.clone());
-        put(
-            &mut spec,
-            "exclude_disks",
-            Some(self.exclude_disks.clone()).filter(|disks| !disks.is_empty()),
-        );
-        put(&mut spec, "bandwidth", self.bandwidth.map(|limit| limit.0));
-        put(&mut spec, "quota", self.quota.map(|quota| quota.0));
-        put(&mut spec, "parallel", self.parallel);
-        put(&mut spec, "overdue_after", self.overdue_after.map(|time| time.0));
-        put(&mut spec, "scrub", self.scrub);
-        put(&mut spec, "scrub_interval", self.scrub_interval.map(|time| time.0));
-        put(&mut spec, "boot_test", self.boot_test);
-        put(&mut spec, "boot_test_interval", self.boot_test_interval.map(|time| time.0));
-        put(&mut spec, "boot_timeout", self.boot_timeout.map(|time| time.0));
-        put(&mut spec, "paused", self.paused);
-        if let Some(fields) = spec.as_object_mut() {
-            fields.retain(|_, value| *value != json!({}));
-        }
+    fn spec(&self) -> Partial<BackupPolicySpec> {
+        let mut spec = Partial::<BackupPolicySpec>::new();
+        spec.set_some(field!(schedule.at), self.at);
+        spec.set_some(field!(schedule.every), self.every);
+        spec.set_nonempty(field!(schedule.days), &self.days);
+        spec.set_some(field!(schedule.time_zone), self.time_zone.as_ref());
+
+        spec.set_some(field!(keep.last), self.keep_last);
+        spec.set_some(field!(keep.hourly), self.keep_hourly);
+        spec.set_some(field!(keep.daily), self.keep_daily);
+        spec.set_some(field!(keep.weekly), self.keep_weekly);
+        spec.set_some(field!(keep.monthly), self.keep_monthly);
+        spec.set_some(field!(keep.yearly), self.keep_yearly);
+
+        let selector: BTreeMap<String, Option<String>> = self.selector.iter().cloned().collect();
+        spec.set_nonempty(field!(selector), selector);
+        spec.set_nonempty(field!(vms), &self.vms);
+        spec.set_some(field!(repository), self.repository.as_ref());
+        spec.set_some(field!(replicate_to), self.replicate_to.as_ref());
+        spec.set_some(field!(key), self.key.as_ref());
+        spec.set_nonempty(field!(exclude_disks), &self.exclude_disks);
+
+        spec.set_some(field!(bandwidth), self.bandwidth);
+        spec.set_some(field!(quota), self.quota);
+        spec.set_some(field!(parallel), self.parallel);
+        spec.set_some(field!(overdue_after), self.overdue_after);
+
+        spec.set_some(field!(scrub), self.scrub);
+        spec.set_some(field!(scrub_interval), self.scrub_interval);
+        spec.set_some(field!(boot_test), self.boot_test);
+        spec.set_some(field!(boot_test_interval), self.boot_test_interval);
+        spec.set_some(field!(boot_timeout), self.boot_timeout);
+        spec.set_some(field!(paused), self.paused);
         spec
     }
 }
@@ -260,25 +266,11 @@ pub async fn run(session: &Session, command: PolicyCommand) -> Result<()> {
         PolicyCommand::Create(args) => create(session, args).await,
         PolicyCommand::List(args) => list::list(session, &NOUN, &args).await,
         PolicyCommand::Show(name) => session.show(&NOUN, &name.policy).await,
-        PolicyCommand::Set { args, unset } => {
-            let mut patch = args.spec();
-            if !args.vms.is_empty() {
-                let policy = session.get(&NOUN, &args.policy).await?;
-                patch["vms"] =
-                    json!(changed_vms(&policy.spec, &args.vms, !args.selector.is_empty())?);
-            }
-            for setting in unset {
-                match setting.as_str() {
-                    "every" | "days" => patch["schedule"][&setting] = Value::Null,
-                    other => patch[other.replace('-', "_")] = Value::Null,
-                }
-            }
-            set::set(session, &NOUN, &args.policy, &LabelArgs::default(), patch).await
-        }
+        PolicyCommand::Set { args, unset } => change(session, &args, &unset).await,
         PolicyCommand::Edit(name) => edit::edit(session, &NOUN, &name.policy).await,
         PolicyCommand::Run { name, wait } => {
             let path = NOUN.path(&session.project, &name.policy);
-            let request = ApiRequest::post(format!("{path}/run"), &json!({}));
+            let request = ApiRequest::post_empty(format!("{path}/run"));
             let response = session.client.call(request).await?;
             let sentence = format!("{} ran without errors", NOUN.display_name(&name.policy));
             task::wait_and_report(session, response, &wait, &sentence, Some(path)).await
@@ -288,11 +280,37 @@ pub async fn run(session: &Session, command: PolicyCommand) -> Result<()> {
     }
 }
 
+async fn change(session: &Session, args: &PolicyArgs, unset: &[Setting]) -> Result<()> {
+    let mut patch = args.spec();
+    if !args.vms.is_empty() {
+        let policy = session.get(&NOUN, &args.policy).await?;
+        let has_new_selector = !args.selector.is_empty();
+        patch.set(field!(vms), changed_vms(&policy.spec, &args.vms, has_new_selector)?);
+    }
+
+    for setting in unset {
+        match setting {
+            Setting::Vms => patch.clear(field!(vms)),
+            Setting::Every => patch.clear(field!(schedule.every)),
+            Setting::Days => patch.clear(field!(schedule.days)),
+            Setting::ReplicateTo => patch.clear(field!(replicate_to)),
+            Setting::Bandwidth => patch.clear(field!(bandwidth)),
+            Setting::Quota => patch.clear(field!(quota)),
+            Setting::ExcludeDisks => patch.clear(field!(exclude_disks)),
+        }
+    }
+
+    set::set(session, &NOUN, &args.policy, &LabelArgs::default(), patch).await
+}
+
 async fn create(session: &Session, args: PolicyArgs) -> Result<()> {
     let mut spec = args.spec();
-    spec["repository"] = choose_repository(session, args.repository).await?.into();
-    let (no_labels, wait) = (LabelArgs::default(), WaitArgs::default());
+    spec.set(field!(repository), choose_repository(session, args.repository).await?);
+
+    let no_labels = LabelArgs::default();
+    let wait = WaitArgs::default();
     standard::create(session, &NOUN, &args.policy, &no_labels, &spec, &wait).await?;
+
     if session.is_table() {
         let created: Object<BackupPolicy> = session.get(&NOUN, &args.policy).await?;
         key::warn_if_not_exported(session, created.spec.key.as_str()).await;
@@ -362,6 +380,8 @@ fn describe_run(run: &PolicyRun) -> String {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]

@@ -4,13 +4,16 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use novacron_model::backup::repository::{FORMAT_VERSION, RepositoryState};
+use novacron_model::backup::repository::{
+    FORMAT_VERSION, RepositorySpec, RepositoryState, S3Bucket,
+};
 use novacron_model::{Object, Repository, Seconds};
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use crate::args::{LabelArgs, draft, put, typed};
+use crate::args::{LabelArgs, draft, typed};
 use crate::decode::decode;
 use crate::failure::{Failure, Result, TIMEOUT};
+use crate::partial::{Partial, field};
 use crate::resource_kind::ResourceKind;
 use crate::series::resample::format_step;
 use crate::session::Session;
@@ -128,18 +131,23 @@ struct S3Args {
 
 impl S3Args {
     /// The given flags, as the `s3` field of a spec or of a merge patch.
-    fn spec(self, url: Option<String>) -> Result<Value> {
-        let mut s3 = json!({});
-        put(&mut s3, "url", url);
-        put(&mut s3, "region", self.region);
-        put(&mut s3, "ca", self.ca.as_deref().map(certificate_file::read_ca).transpose()?);
-        put(&mut s3, "virtual_hosted", self.virtual_hosted.then_some(true));
-        let period = self.immutable.map(|period| json!((period.0 > 0).then_some(period.0)));
-        put(&mut s3, "immutable_for", period);
+    fn spec(self, url: Option<String>) -> Result<Partial<S3Bucket>> {
+        let mut s3 = Partial::<S3Bucket>::new();
+        s3.set_some(field!(url), url);
+        s3.set_some(field!(region), self.region);
+        s3.set_some(field!(ca), self.ca.as_deref().map(certificate_file::read_ca).transpose()?);
+        s3.set_if_true(field!(virtual_hosted), self.virtual_hosted);
+        match self.immutable {
+            Some(Seconds(0)) => s3.clear(field!(immutable_for)),
+            period => s3.set_some(field!(immutable_for), period),
+        }
+
         if let Some(id) = self.access_key_id {
-            s3["access_key_id"] = id.into();
-            s3["secret_access_key"] =
-                prompt::hidden("Secret access key: ", "secret access key")?.into();
+            s3.set(field!(access_key_id), id);
+            s3.set(
+                field!(secret_access_key),
+                prompt::hidden("Secret access key: ", "secret access key")?,
+            );
         }
         Ok(s3)
     }
@@ -157,12 +165,14 @@ pub async fn run(session: &Session, command: RepositoryCommand) -> Result<()> {
 }
 
 async fn create(session: &Session, args: CreateArgs) -> Result<()> {
-    let (name, mut spec) = (&args.repository, json!({}));
-    put(&mut spec, "path", args.path);
-    put(&mut spec, "format_version", args.format_version);
+    let name = &args.repository;
+    let mut spec = Partial::<RepositorySpec>::new();
+    spec.set_some(field!(path), args.path);
+    spec.set_some(field!(format_version), args.format_version);
     if args.s3.is_some() {
-        spec["s3"] = args.options.spec(args.s3)?;
+        spec.set(field!(s3), args.options.spec(args.s3)?);
     }
+
     session.create(&NOUN, &draft(name, &args.labels, &spec)).await?;
     let hint = format!("it is retried until you run `novacron repository delete {name}`");
     let value = wait_for_check(session, name, hint).await?;
@@ -170,20 +180,26 @@ async fn create(session: &Session, args: CreateArgs) -> Result<()> {
 }
 
 async fn change(session: &Session, args: SetArgs) -> Result<()> {
-    let (name, mut patch) = (&args.repository, json!({}));
+    let name = &args.repository;
+    let mut patch = Partial::<RepositorySpec>::new();
     let virtual_hosted = args.options.virtual_hosted;
     let is_locked = args.options.immutable.is_some();
     let is_moved = args.path.is_some() || args.s3.is_some() || args.id.is_some();
+
     if args.path.is_some() {
-        patch = json!({"path": args.path, "s3": null});
+        patch.set_some(field!(path), args.path);
+        patch.clear(field!(s3));
     } else if args.s3.is_some() {
-        patch = json!({"path": null, "s3": args.options.spec(args.s3)?});
-        patch["s3"]["virtual_hosted"] = virtual_hosted.into();
+        patch.clear(field!(path));
+        patch.set(field!(s3), args.options.spec(args.s3)?);
+        // The new bucket must not inherit the addressing style of the old one.
+        patch.set(field!(s3?.virtual_hosted), virtual_hosted);
     } else {
-        put(&mut patch, "s3", Some(args.options.spec(None)?).filter(|s3| *s3 != json!({})));
+        patch.set_nonempty(field!(s3), args.options.spec(None)?);
     }
-    put(&mut patch, "id", args.id);
+    patch.set_some(field!(id), args.id);
     set::set(session, &NOUN, name, &args.labels, patch).await?;
+
     if is_moved {
         let hint = "nothing was written there; move its files first, or set the earlier location";
         wait_for_check(session, name, hint.to_owned()).await?;
@@ -203,7 +219,7 @@ async fn upgrade(session: &Session, name: &str, yes: bool) -> Result<()> {
 
     output::note("clusters with release 0.3.0 or older, such as a standby, will lose access to it");
     prompt::confirm(&format!("Upgrade {shown}? This cannot be undone."), yes)?;
-    let patch = json!({"format_version": FORMAT_VERSION});
+    let patch = Partial::<RepositorySpec>::new().with(field!(format_version), FORMAT_VERSION);
     set::patch(session, &NOUN, name, &LabelArgs::default(), patch).await?;
 
     let hint = "the upgrade is retried at each check of the repository";

@@ -1,16 +1,15 @@
 //! `backup restore`
 
 use clap::Args;
-use novacron_model::backup::restore::{LostData, LostRange};
-use novacron_model::task::TaskStatus;
+use novacron_model::backup::restore::{BackupRestoreRequest, LostData, LostRange, NetworkMapping};
+use novacron_model::compute::vm::Run;
 use novacron_model::{Bytes, Vm, Volume};
-use serde_json::{Value, json};
 
 use super::NOUN;
-use crate::args::{WaitArgs, bandwidth, put};
+use crate::args::{WaitArgs, bandwidth};
 use crate::client::ApiRequest;
-use crate::decode::decode_field;
 use crate::failure::Result;
+use crate::partial::{Partial, field};
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::lines;
@@ -71,67 +70,76 @@ pub(super) fn mapping(text: &str) -> Result<(String, String), String> {
     Ok((from.to_owned(), to.to_owned()))
 }
 
+pub(super) fn network_mappings(pairs: &[(String, String)]) -> Vec<Partial<NetworkMapping>> {
+    let mappings = pairs.iter().map(|(from, to)| {
+        Partial::<NetworkMapping>::new().with(field!(from), from).with(field!(to), to)
+    });
+    mappings.collect()
+}
+
 impl RestoreArgs {
-    fn body(&self) -> Value {
-        let networks: Vec<_> =
-            self.networks.iter().map(|(from, to)| json!({"from": from, "to": to})).collect();
-        let mut body = json!({
-            "in_place": self.in_place, "networks": networks, "disconnected": self.disconnected,
-        });
-        put(&mut body, "name", self.name.clone());
-        put(&mut body, "disk", self.disk.clone());
-        put(&mut body, "pool", self.pool.clone());
-        put(&mut body, "run", (self.start || self.instant).then_some("running"));
-        put(&mut body, "instant", self.instant.then_some(true));
-        put(&mut body, "bandwidth", self.bandwidth.map(|limit| limit.0));
-        put(&mut body, "keep_identity", self.keep_identity.then_some(true));
-        put(&mut body, "no_labels", self.no_labels.then_some(true));
-        put(&mut body, "skip_damaged", self.skip_damaged.then_some(true));
+    fn body(&self) -> Partial<BackupRestoreRequest> {
+        let mut body = Partial::<BackupRestoreRequest>::new();
+        body.set(field!(in_place), self.in_place);
+        body.set(field!(networks), network_mappings(&self.networks));
+        body.set(field!(disconnected), self.disconnected);
+        body.set_some(field!(name), self.name.as_ref());
+        body.set_some(field!(disk), self.disk.as_ref());
+        body.set_some(field!(pool), self.pool.as_ref());
+
+        body.set_some(field!(run), (self.start || self.instant).then_some(Run::Running));
+        body.set_if_true(field!(instant), self.instant);
+        body.set_some(field!(bandwidth), self.bandwidth);
+        body.set_if_true(field!(keep_identity), self.keep_identity);
+        body.set_if_true(field!(no_labels), self.no_labels);
+        body.set_if_true(field!(skip_damaged), self.skip_damaged);
         body
     }
 }
 
+/// Restores a backup as a VM. An archive, or a copy of one disk, is restored as a volume.
 pub async fn run(session: &Session, args: RestoreArgs) -> Result<()> {
     let backup = session.get(&NOUN, &args.backup).await?;
-    let (original, is_archive) =
-        (&backup.spec.vm, backup.status.data.is_some_and(|data| data.is_archive));
+    let original = &backup.spec.vm;
+    let is_archive = backup.status.data.is_some_and(|data| data.is_archive);
+
     let disk = args.disk.as_ref().filter(|_| !args.in_place && !is_archive);
     let default_name = || disk.map_or(original.to_string(), |disk| format!("{original}-{disk}"));
-    let (name, is_volume) =
-        (args.name.clone().unwrap_or_else(default_name), is_archive || disk.is_some());
+    let name = args.name.clone().unwrap_or_else(default_name);
+    let is_volume = is_archive || disk.is_some();
     let (target, target_path) = if is_volume {
         (VOLUME.display_name(&name), VOLUME.path(&session.project, &name))
     } else {
         (VM.display_name(&name), VM.path(&session.project, &name))
     };
+
     let source = NOUN.display_name(&args.backup);
     if args.in_place {
         let question = format!("{target} will lose all data written since {source}. Restore?");
         prompt::confirm(&question, args.yes)?;
     }
+
     let path = NOUN.path(&session.project, &args.backup) + "/restore";
     let response = session.client.call(ApiRequest::post(path, &args.body())).await?;
     if session.is_table() {
-        let status: TaskStatus = decode_field(&response.value, "status").unwrap_or_default();
-        for line in status.log {
-            output::note(line.text);
-        }
+        task::note_log(&response.value);
     }
+
     let sentence = if args.instant {
         format!("{target} is running from {source} while its disks are filled in")
     } else {
         format!("{target} restored from {source}")
     };
     task::wait_and_report(session, response, &args.wait, &sentence, Some(target_path)).await?;
+
     if !args.skip_damaged || args.wait.no_wait {
         return Ok(());
     }
     if is_volume {
         return note_lost(session, &name).await;
     }
-    for volume in
-        session.get(&VM, &name).await?.spec.disks.iter().filter_map(|disk| disk.volume.as_ref())
-    {
+    let vm = session.get(&VM, &name).await?;
+    for volume in vm.spec.disks.iter().filter_map(|disk| disk.volume.as_ref()) {
         note_lost(session, volume.as_str()).await?;
     }
     Ok(())

@@ -2,12 +2,10 @@
 
 use clap::Args;
 use novacron_model::backup::policy::{PrunePreview, RetentionDecision};
-use serde_json::json;
 
 use super::NOUN;
 use crate::args::WaitArgs;
-use crate::client::ApiRequest;
-use crate::client::now;
+use crate::client::{ApiRequest, now};
 use crate::decode::decode;
 use crate::failure::Result;
 use crate::session::Session;
@@ -39,19 +37,20 @@ pub struct PruneArgs {
 
 pub async fn run(session: &Session, args: PruneArgs) -> Result<()> {
     let path = NOUN.path(&session.project, &args.policy);
-    let request = ApiRequest::post(format!("{path}/preview-prune"), &json!({}));
+    let request = ApiRequest::post_empty(format!("{path}/preview-prune"));
     let preview = session.client.call(request).await?.value;
     let mut rows = decode::<PrunePreview>(&preview)?.backups;
     if args.dry_run {
         return session.report(&table::list(COLUMNS, &rows, now()), &preview);
     }
+
     rows.retain(|row| row.kept_by.is_empty());
     if !rows.is_empty() {
         output::note(table::list(COLUMNS, &rows, now()));
         prompt::confirm("Delete?", args.yes)?;
     }
-    let response =
-        session.client.call(ApiRequest::post(format!("{path}/prune"), &json!({}))).await?;
+
+    let response = session.client.call(ApiRequest::post_empty(format!("{path}/prune"))).await?;
     let sentence = format!("{} pruned", NOUN.display_name(&args.policy));
     task::wait_and_report(session, response, &args.wait, &sentence, Some(path)).await
 }
