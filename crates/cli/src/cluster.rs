@@ -16,12 +16,12 @@ mod update;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use novacron_model::cluster::ClusterVersion;
 use novacron_model::{JoinString, Member};
-use serde_json::json;
 
 use crate::client::ApiRequest;
-use crate::decode::decode_field;
 use crate::failure::{Failure, Result};
+use crate::partial::field;
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, text};
@@ -182,18 +182,17 @@ pub async fn run(session: &Session, command: ClusterCommand) -> Result<()> {
 }
 
 async fn activate(session: &Session) -> Result<()> {
-    let response =
-        session.client.call(ApiRequest::post("/v1/cluster/activate", &json!({}))).await?;
-    session.report(&decode_field::<String>(&response.value, "summary")?, &response.value)
+    let response = session.client.call(ApiRequest::post_empty("/v1/cluster/activate")).await?;
+    let summary = field!(ClusterVersion, summary).decode(&response.value)?;
+    session.report(&summary, &response.value)
 }
 
 async fn change_voters(session: &Session, names: &[String], verb: &str) -> Result<()> {
     let mut batch = BatchResult::default();
     for name in names {
         let path = format!("{}/{verb}", NOUN.path(&session.project, name));
-        if let Some(response) =
-            batch.take(session.client.call(ApiRequest::post(path, &json!({}))).await)?
-        {
+        let response = session.client.call(ApiRequest::post_empty(path)).await;
+        if let Some(response) = batch.take(response)? {
             session.report(&format!("{} {verb}d", NOUN.display_name(name)), &response.value)?;
         }
     }

@@ -1,16 +1,17 @@
 //! `cluster balance`: proposes and applies migrations that balance load across nodes.
 
 use clap::{Args, ValueEnum};
-use novacron_model::compute::balance::{Balance, Move, Rebalancer, RebalancerSettings};
+use novacron_model::compute::balance::{
+    Balance, BalanceLoad, Move, Rebalancer, RebalancerSettings,
+};
+use novacron_model::request::BalanceRequest;
 use novacron_model::{Object, Seconds, Task};
-use serde::Serialize;
-use serde_json::json;
 
-use crate::args::{WaitArgs, put, typed};
-use crate::client::ApiRequest;
-use crate::client::now;
+use crate::args::{WaitArgs, typed};
 use crate::client::path::query;
+use crate::client::{ApiRequest, now};
 use crate::failure::Result;
+use crate::partial::field;
 use crate::session::Session;
 use crate::table::{self, Column, text};
 use crate::task;
@@ -35,8 +36,7 @@ pub struct BalanceArgs {
     wait: WaitArgs,
 }
 
-#[derive(Debug, Clone, Copy, ValueEnum, Serialize)]
-#[serde(rename_all = "snake_case")]
+#[derive(Debug, Clone, Copy, ValueEnum)]
 enum Load {
     /// The CPU and memory that are allocated to VMs
     Allocated,
@@ -44,6 +44,16 @@ enum Load {
     Measured,
     /// The memory that VMs use, and their forecast CPU peak in the next hour
     Forecast,
+}
+
+impl From<Load> for BalanceLoad {
+    fn from(flag: Load) -> Self {
+        match flag {
+            Load::Allocated => Self::Allocated,
+            Load::Measured => Self::Measured,
+            Load::Forecast => Self::Forecast,
+        }
+    }
 }
 
 #[derive(Debug, Clone, Args)]
@@ -71,24 +81,25 @@ const MOVES: &[Column<Move>] = &[
 ];
 
 pub async fn run(session: &Session, args: &BalanceArgs) -> Result<()> {
+    let load = args.load.map(BalanceLoad::from);
     if !args.apply {
         let params = [
             ("gain", args.gain.map(|gain| gain.to_string())),
-            ("load", args.load.map(|load| text(&load))),
+            ("load", load.map(|load| text(&load))),
             ("max_moves", args.max_moves.map(|moves| moves.to_string())),
         ];
-        let query = query(params.iter().filter_map(|(name, it)| Some((*name, it.as_deref()?))));
+        let query =
+            query(params.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?))));
         let balance = session.client.get(&format!("{PATH}{query}")).await?;
         return session.print(&balance, format_proposal);
     }
-    let mut body = json!({});
-    put(&mut body, "gain", args.gain);
-    put(&mut body, "load", args.load.map(|load| text(&load)));
-    put(&mut body, "max_moves", args.max_moves);
+
+    let body = BalanceRequest { gain: args.gain, load, max_moves: args.max_moves };
     let response = session.client.call(ApiRequest::post(PATH.to_owned(), &body)).await?;
     let Some(id) = response.task.clone().filter(|_| !args.wait.no_wait) else {
         return task::wait_and_report(session, response, &args.wait, "", None).await;
     };
+
     let done = task::done(session, &id, args.wait.timeout).await?;
     session.print(&done, |task: &Object<Task>| {
         text(&task.status.balance.as_ref().map(|balance| &balance.summary))
@@ -99,15 +110,19 @@ pub async fn run(session: &Session, args: &BalanceArgs) -> Result<()> {
 pub async fn rebalancer(session: &Session, args: &RebalancerArgs) -> Result<()> {
     const REBALANCER: &str = "/v1/cluster/rebalancer";
     let mut status = session.client.get(REBALANCER).await?;
-    let mut settings = status["settings"].clone();
-    put(&mut settings, "moves", args.moves);
-    put(&mut settings, "period", args.period.map(|period| period.0));
-    put(&mut settings, "load", args.load.map(|load| text(&load)));
-    put(&mut settings, "threshold", args.threshold);
-    if settings != status["settings"] {
+
+    // `PUT` replaces all settings, so those that this version does not know are sent back.
+    let current = field!(Rebalancer, settings).partial(&status);
+    let mut settings = current.clone();
+    settings.set_some(field!(moves), args.moves);
+    settings.set_some(field!(period), args.period);
+    settings.set_some(field!(load), args.load.map(BalanceLoad::from));
+    settings.set_some(field!(threshold), args.threshold);
+    if settings != current {
         let call = ApiRequest::new(http::Method::PUT, REBALANCER).json(&settings);
         status = session.client.call(call).await?.value;
     }
+
     session.print(&status, |status: &Rebalancer| {
         let RebalancerSettings { moves, period, load, threshold } = status.settings;
         if moves == 0 {
@@ -144,6 +159,7 @@ fn percent(text: &str) -> std::result::Result<u32, String> {
 #[cfg(test)]
 mod tests {
     use expect_test::expect;
+    use serde_json::json;
 
     use super::*;
     use crate::decode::decode;

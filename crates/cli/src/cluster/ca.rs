@@ -1,7 +1,6 @@
 //! `novacron cluster ca` and `cluster rotate-ca`.
 
 use novacron_model::cluster::ca::CaStatus;
-use serde_json::json;
 
 use crate::client::{ApiRequest, now};
 use crate::failure::Result;
@@ -23,8 +22,8 @@ pub async fn show(session: &Session) -> Result<()> {
 pub async fn rotate(session: &Session, yes: bool) -> Result<()> {
     let question = "Replace the cluster CA and the data key, and sign out all users?";
     prompt::confirm_on_terminal(question, yes)?;
-    let response =
-        session.client.call(ApiRequest::post("/v1/cluster/ca/rotate", &json!({}))).await?;
+
+    let response = session.client.call(ApiRequest::post_empty("/v1/cluster/ca/rotate")).await?;
     session.print(&response.value, |status: &CaStatus| {
         format!("the cluster CA was rotated; its fingerprint is\n{}", status.fingerprint)
     })?;

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use clap::Subcommand;
-use novacron_model::cluster::ha::HaStatus;
+use novacron_model::cluster::ha::{HaStatus, SuspendHaRequest};
 use novacron_model::{Code, Error, Seconds};
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use crate::client::ApiRequest;
@@ -37,7 +37,7 @@ pub async fn run(session: &Session, command: HaCommand) -> Result<()> {
         HaCommand::Status => session.client.get(PATH).await?,
         HaCommand::Suspend { duration } => suspend(session, duration).await?,
         HaCommand::Resume => {
-            let request = ApiRequest::post("/v1/cluster/ha/resume", &json!({}));
+            let request = ApiRequest::post_empty("/v1/cluster/ha/resume");
             session.client.call(request).await?.value
         }
     };
@@ -46,7 +46,7 @@ pub async fn run(session: &Session, command: HaCommand) -> Result<()> {
 
 /// Returns once every node with HA guests has extended its lease.
 async fn suspend(session: &Session, duration: Seconds) -> Result<Value> {
-    let body = json!({"duration_seconds": duration});
+    let body = SuspendHaRequest { duration_seconds: duration };
     session.client.call(ApiRequest::post("/v1/cluster/ha/suspend", &body)).await?;
 
     let deadline = Instant::now() + EXTENSION_TIMEOUT;

@@ -2,10 +2,8 @@
 
 use clap::Subcommand;
 use novacron_model::cluster::keyring::KeyStatus;
-use serde_json::json;
 
-use crate::client::ApiRequest;
-use crate::client::now;
+use crate::client::{ApiRequest, now};
 use crate::failure::Result;
 use crate::prompt;
 use crate::session::Session;
@@ -35,7 +33,7 @@ pub async fn run(session: &Session, command: KeyCommand) -> Result<()> {
         KeyCommand::Show => ApiRequest::get("/v1/cluster/key"),
         KeyCommand::Rotate { yes } => {
             prompt::confirm_on_terminal("Rotate the data key and sign out all users?", yes)?;
-            ApiRequest::post("/v1/cluster/key/rotate", &json!({}))
+            ApiRequest::post_empty("/v1/cluster/key/rotate")
         }
     };
     let key = session.client.call(call).await?.value;

@@ -10,14 +10,14 @@ mod power;
 
 use clap::{Args, Subcommand};
 use novacron_model::cluster::host::HostSystem;
-use novacron_model::cluster::node::HypervisorReport;
+use novacron_model::cluster::node::{HypervisorReport, NodeSpec};
 use novacron_model::{Bytes, Node, Object};
-use serde_json::{Value, json};
 
-use crate::args::{LabelArgs, memory_size, put};
+use crate::args::{LabelArgs, memory_size};
 use crate::client::ApiRequest;
 use crate::failure::{Failure, Result};
 use crate::monitoring::metrics;
+use crate::partial::{Partial, field};
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, lines, size, text};
@@ -192,18 +192,18 @@ pub async fn run(session: &Session, command: NodeCommand) -> Result<()> {
 }
 
 async fn set_node(session: &Session, args: SetArgs) -> Result<()> {
-    let mut spec = json!({});
-    put(&mut spec, "cpu_overcommit", args.cpu_overcommit);
-    put(&mut spec, "memory_overcommit", args.memory_overcommit);
-    put(&mut spec, "count_overhead", args.count_overhead);
-    put(&mut spec, "memory_reserved", args.memory_reserved.map(|bytes| bytes.0));
-    let zone = args.zone.map(|zone| if zone.is_empty() { Value::Null } else { zone.into() });
-    put(&mut spec, "zone", zone);
+    let mut spec = Partial::<NodeSpec>::new();
+    spec.set_some(field!(cpu_overcommit), args.cpu_overcommit);
+    spec.set_some(field!(memory_overcommit), args.memory_overcommit);
+    spec.set_some(field!(count_overhead), args.count_overhead);
+    spec.set_some(field!(memory_reserved), args.memory_reserved);
+    spec.set_clearable(field!(zone), args.zone.as_deref());
     if args.bmc.is_empty() {
         return set::set(session, &NOUN, &args.name, &args.labels, spec).await;
     }
+
     // They are two objects, so one change could fail after the other has been made.
-    if spec != json!({}) || args.labels.patch().is_some() {
+    if !spec.is_empty() || args.labels.patch().is_some() {
         return Err(Failure::usage("set the BMC in a command of its own"));
     }
     bmc::set(session, &args.name, &args.bmc).await
@@ -211,7 +211,7 @@ async fn set_node(session: &Session, args: SetArgs) -> Result<()> {
 
 async fn forget_disks(session: &Session, name: &str) -> Result<()> {
     let path = format!("{}/forget-disks", NOUN.path(&session.project, name));
-    let node = session.client.call(ApiRequest::post(path, &json!({}))).await?.value;
+    let node = session.client.call(ApiRequest::post_empty(path)).await?.value;
 
     let sentence = format!("{} will forget its unavailable disks", NOUN.display_name(name));
     session.report(&sentence, &node)
@@ -276,6 +276,7 @@ fn accelerator_reasons(node: &Object<Node>) -> String {
 #[cfg(test)]
 mod tests {
     use novacron_model::cluster::node::CellUse;
+    use serde_json::json;
 
     use super::*;
     use crate::decode::fixture;

@@ -2,8 +2,8 @@
 
 use clap::Args;
 use novacron_model::Seconds;
-use novacron_model::cluster::settings::ClusterSettings;
-use serde_json::{Value, json};
+use novacron_model::cluster::settings::{ClusterSettings, ClusterSettingsPatch};
+use serde_json::Value;
 
 use crate::client::ApiRequest;
 use crate::decode::decode;
@@ -31,14 +31,11 @@ pub async fn show(session: &Session) -> Result<()> {
 }
 
 pub async fn set(session: &Session, args: &SetArgs) -> Result<()> {
-    let mut patch = json!({
-        "reserve_stopped_vms": args.reserve_stopped_vms,
-        "encrypt_overlay": args.encrypt_overlay,
-    });
-    // An older server refuses the field, even if it is null.
-    if let Some(timeout) = args.ha_timeout {
-        patch["ha_timeout_seconds"] = json!(timeout);
-    }
+    let patch = ClusterSettingsPatch {
+        reserve_stopped_vms: args.reserve_stopped_vms,
+        encrypt_overlay: args.encrypt_overlay,
+        ha_timeout_seconds: args.ha_timeout,
+    };
     report(session, &session.client.call(ApiRequest::patch(PATH, &patch)).await?.value)
 }
 

@@ -30,15 +30,17 @@ pub struct ShutdownArgs {
 
 pub async fn run(session: &Session, args: &ShutdownArgs) -> Result<()> {
     prompt::confirm("Shut down all guests, and power all hosts off?", args.yes)?;
+
     let request = ClusterShutdownRequest {
         guest_timeout_seconds: args.guest_timeout,
         order_timeout_seconds: args.order_timeout,
     };
-    let call = ApiRequest::post("/v1/cluster/shutdown", &json!(request));
+    let call = ApiRequest::post("/v1/cluster/shutdown", &request);
     let task: Object<Task> = decode(&session.client.call(call).await?.value)?;
     if args.wait.no_wait {
         return session.report(task.name(), &json!(task));
     }
+
     let done = task::done(session, task.name(), args.wait.timeout).await?;
     session.print(&done, |task: &Object<Task>| {
         let Some(shutdown) = &task.status.shutdown else { return String::new() };

@@ -3,15 +3,14 @@
 use std::io::{self, IsTerminal};
 
 use clap::{Args, Subcommand};
-use novacron_model::cluster::join_token::JoinTokenSpec;
+use novacron_model::cluster::join_token::{JoinTokenSpec, NewJoinToken};
 use novacron_model::{JoinToken, Object, Seconds};
-use serde_json::json;
 
-use crate::args::{LabelArgs, draft, put, typed};
+use crate::args::{LabelArgs, draft, typed};
 use crate::client::now;
-use crate::decode::decode_field;
 use crate::failure::Result;
 use crate::output;
+use crate::partial::{Partial, field};
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, text};
@@ -78,18 +77,21 @@ pub async fn run(session: &Session, command: TokenCommand) -> Result<()> {
 }
 
 async fn create(session: &Session, args: CreateArgs) -> Result<()> {
-    let mut spec = json!({});
-    put(&mut spec, "role", args.role);
-    put(&mut spec, "uses", args.uses);
-    put(&mut spec, "description", args.description);
-    put(&mut spec, "expires", args.ttl.map(|life| now().plus(life).to_string()));
-    put(&mut spec, "loopback", args.loopback.then_some(true));
+    let mut spec = Partial::<JoinTokenSpec>::new();
+    spec.set_some(field!(role), args.role);
+    spec.set_some(field!(uses), args.uses);
+    spec.set_some(field!(description), args.description);
+    spec.set_some(field!(expires), args.ttl.map(|life| now().plus(life)));
+    spec.set_if_true(field!(loopback), args.loopback);
+
     let draft = draft(&fresh_name(), &LabelArgs::default(), &spec);
     let response = session.create(&NOUN, &draft).await?;
+
     if session.is_table() && io::stderr().is_terminal() {
-        output::note(guidance(&decode_field(&response.value, "spec").unwrap_or_default()));
+        let stored = field!(NewJoinToken, spec).decode(&response.value).unwrap_or_default();
+        output::note(guidance(&stored));
     }
-    session.report(&decode_field::<String>(&response.value, "secret")?, &response.value)
+    session.report(&field!(NewJoinToken, secret).decode(&response.value)?, &response.value)
 }
 
 /// Formats "2/5": nodes that have joined, and nodes that may.

@@ -91,13 +91,15 @@ pub async fn run(session: &Session, args: &UpdateArgs) -> Result<()> {
     if args.status {
         return session.print(&session.client.get(PATH).await?, format_progress);
     }
-    let control = |verb: &str| ApiRequest::post(format!("{PATH}/{verb}"), &json!({}));
+
+    let control = |verb: &str| ApiRequest::post_empty(format!("{PATH}/{verb}"));
     if args.pause {
         let task = session.client.call(control("pause")).await?.value;
         let resume = "`novacron cluster update --resume` continues it";
         return session
             .report(&format!("the update pauses after its current node; {resume}"), &task);
     }
+
     let call = if args.resume {
         control("resume")
     } else if let Some(call) = prepare(session, args).await? {
@@ -109,6 +111,7 @@ pub async fn run(session: &Session, args: &UpdateArgs) -> Result<()> {
     if args.wait.no_wait {
         return session.report(task.name(), &json!(task));
     }
+
     let done = task::done(session, task.name(), args.wait.timeout).await?;
     session.print(&done, |task: &Object<Task>| {
         text(&task.status.update.as_ref().map(|update| &update.summary))
@@ -119,12 +122,13 @@ pub async fn run(session: &Session, args: &UpdateArgs) -> Result<()> {
 /// Runs the dry run, and returns the request that starts the update, if it is to start.
 async fn prepare(session: &Session, args: &UpdateArgs) -> Result<Option<ApiRequest>> {
     let request = args.request();
-    let dry_run = ApiRequest::post(format!("{PATH}/dry-run"), &json!(request));
+    let dry_run = ApiRequest::post(format!("{PATH}/dry-run"), &request);
     let value = session.client.call(dry_run).await?.value;
     let plan: ClusterUpdatePlan = decode(&value)?;
     if args.dry_run {
         session.print(&value, |plan: &ClusterUpdatePlan| format_plan(plan, &request))?;
     }
+
     for warning in &plan.warnings {
         output::note(format!("warning: {}", one_line(warning)));
     }
@@ -135,10 +139,11 @@ async fn prepare(session: &Session, args: &UpdateArgs) -> Result<Option<ApiReque
     if args.dry_run {
         return Ok(None);
     }
+
     let action = if request.reboot == RebootPolicy::Never { "Update" } else { "Update and reboot" };
     let names: Vec<&str> = plan.nodes.iter().map(|node| node.node.as_str()).collect();
     prompt::confirm_on_terminal(&format!("{action} {}?", names.join(", ")), args.yes)?;
-    Ok(Some(ApiRequest::post(PATH, &json!(request))))
+    Ok(Some(ApiRequest::post(PATH, &request)))
 }
 
 fn hint_for(plan: &ClusterUpdatePlan, request: &ClusterUpdateRequest) -> &'static str {

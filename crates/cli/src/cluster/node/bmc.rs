@@ -3,14 +3,15 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use novacron_model::cluster::bmc::BmcSpec;
 use novacron_model::{Bmc, Object, Seconds};
-use serde_json::{Value, json};
 
 use super::power::{self, NOUN};
-use crate::args::{LabelArgs, draft, put, typed};
+use crate::args::{LabelArgs, draft, typed};
 use crate::client::ApiRequest;
 use crate::decode::decode;
 use crate::failure::{Failure, NOT_FOUND, Result};
+use crate::partial::{Partial, field};
 use crate::session::Session;
 use crate::verbs::set;
 use crate::{certificate_file, output, prompt};
@@ -57,25 +58,31 @@ impl BmcArgs {
     }
 
     /// The given fields, as a merge patch. A new URL drops the settings of the old one.
-    fn spec(&self, old_url: Option<&str>) -> Result<Value> {
-        let mut spec = json!({});
+    fn spec(&self, old_url: Option<&str>) -> Result<Partial<BmcSpec>> {
+        let mut spec = Partial::<BmcSpec>::new();
         if self.bmc.as_deref().is_some_and(|url| Some(url) != old_url) {
-            spec = json!({"url": self.bmc, "fingerprint": null, "ca": null, "cipher_suite": null});
+            spec.set_some(field!(url), self.bmc.as_ref());
+            spec.clear(field!(fingerprint));
+            spec.clear(field!(ca));
+            spec.clear(field!(cipher_suite));
         }
+
         if let Some(path) = &self.bmc_ca {
-            spec["ca"] = certificate_file::read_ca(path)?.into();
-            spec["fingerprint"] = Value::Null;
+            spec.set(field!(ca), certificate_file::read_ca(path)?);
+            spec.clear(field!(fingerprint));
         }
         if let Some(fingerprint) = &self.bmc_fingerprint {
-            spec["ca"] = Value::Null;
-            spec["fingerprint"] = json!(fingerprint);
+            spec.clear(field!(ca));
+            spec.set(field!(fingerprint), fingerprint);
         }
-        put(&mut spec, "user", self.bmc_user.clone());
-        put(&mut spec, "cipher_suite", self.bmc_cipher_suite);
-        put(&mut spec, "fencing", self.power_fencing);
-        put(&mut spec, "fencing_delay", self.fencing_delay.map(|delay| delay.0));
+
+        spec.set_some(field!(user), self.bmc_user.as_ref());
+        spec.set_some(field!(cipher_suite), self.bmc_cipher_suite);
+        spec.set_some(field!(fencing), self.power_fencing);
+        spec.set_some(field!(fencing_delay), self.fencing_delay);
+
         if self.password_stdin || self.changes_connection() {
-            spec["password"] = prompt::hidden("Password of the BMC's user: ", "password")?.into();
+            spec.set(field!(password), prompt::hidden("Password of the BMC's user: ", "password")?);
         }
         Ok(spec)
     }

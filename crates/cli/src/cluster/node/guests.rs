@@ -6,13 +6,12 @@ use std::time::Duration;
 use clap::Args;
 use novacron_model::cluster::node::Hold;
 use novacron_model::compute::vm::VmState;
-use novacron_model::request::System;
+use novacron_model::request::{StopRequest, System};
 use novacron_model::{Node, Object, Seconds, Vm};
-use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use super::NOUN;
-use crate::args::{put, typed};
+use crate::args::typed;
 use crate::client::ApiRequest;
 use crate::compute::vm;
 use crate::decode::{decode, object_name};
@@ -54,17 +53,19 @@ pub async fn stop(session: &Session, args: StopGuests) -> Result<()> {
     let name = node_or_default(session, args.name).await?;
     let question = format!("Shut down all guests on node \"{name}\"?");
     prompt::confirm_on_terminal(&question, args.yes)?;
-    let mut body = json!({"force": args.force});
-    put(&mut body, "timeout", args.timeout.map(|timeout| timeout.0));
+
+    let body = StopRequest { timeout: args.timeout, force: args.force };
     let path = format!("{}/stop-guests", NOUN.path(&session.project, &name));
     let node = session.client.call(ApiRequest::post(path, &body)).await?.value;
     let display_name = NOUN.display_name(&name);
     if args.no_wait {
         return session.report(&format!("{display_name} is stopping its guests"), &node);
     }
+
     if let Some(hold) = decode::<Object<Node>>(&node)?.status.hold {
         wait_until_stopped(session, &name, &hold).await?;
     }
+
     let again = format!("`novacron node start-guests {name}`");
     let sentence = format!(
         "the guests of {display_name} are down; they start at its next boot or with {again}"
@@ -75,7 +76,7 @@ pub async fn stop(session: &Session, args: StopGuests) -> Result<()> {
 pub async fn start(session: &Session, name: Option<String>) -> Result<()> {
     let name = node_or_default(session, name).await?;
     let path = format!("{}/start-guests", NOUN.path(&session.project, &name));
-    let node = session.client.call(ApiRequest::post(path, &json!({}))).await?.value;
+    let node = session.client.call(ApiRequest::post_empty(path)).await?.value;
     session.report(&format!("{} is starting its guests", NOUN.display_name(&name)), &node)
 }
 

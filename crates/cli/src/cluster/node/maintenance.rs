@@ -3,10 +3,10 @@
 use clap::Args;
 use novacron_model::cluster::node::Maintenance;
 use novacron_model::compute::placement::PlacementDryRun;
-use serde_json::json;
+use novacron_model::request::DrainRequest;
 
 use super::NOUN;
-use crate::args::{WaitArgs, put};
+use crate::args::WaitArgs;
 use crate::client::ApiRequest;
 use crate::decode::decode;
 use crate::failure::Result;
@@ -42,14 +42,16 @@ pub struct RestoreArgs {
 }
 
 pub async fn drain(session: &Session, args: &DrainArgs) -> Result<()> {
-    let (name, path) = (&args.name, NOUN.path(&session.project, &args.name));
+    let name = &args.name;
+    let path = NOUN.path(&session.project, &args.name);
     if session.is_table() && !args.stop {
         let dry_run = session.client.get(&format!("{path}/what-if-drained")).await?;
         drain_blockers(&decode(&dry_run)?).into_iter().for_each(output::note);
     }
-    let mut body = json!({"stop": args.stop, "force": args.force});
-    put(&mut body, "at_once", args.at_once);
+
+    let body = DrainRequest { at_once: args.at_once, stop: args.stop, force: args.force };
     let response = session.client.call(ApiRequest::post(format!("{path}/drain"), &body)).await?;
+
     let empty = format!("{} is drained", NOUN.display_name(name));
     let sentence = format!("{empty}; `novacron node restore {name}` brings its VMs back");
     task::wait_and_report(session, response, &args.wait, &sentence, None).await
@@ -57,7 +59,7 @@ pub async fn drain(session: &Session, args: &DrainArgs) -> Result<()> {
 
 pub async fn restore(session: &Session, args: &RestoreArgs) -> Result<()> {
     let path = NOUN.path(&session.project, &args.name) + "/restore";
-    let response = session.client.call(ApiRequest::post(path, &json!({}))).await?;
+    let response = session.client.call(ApiRequest::post_empty(path)).await?;
     let sentence = format!("{} is in service and its VMs are back", NOUN.display_name(&args.name));
     task::wait_and_report(session, response, &args.wait, &sentence, None).await
 }
@@ -87,6 +89,8 @@ pub fn format_plan(maintenance: Option<&Maintenance>) -> String {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]

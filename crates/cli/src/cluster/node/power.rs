@@ -1,8 +1,8 @@
 //! `node power`: reads and changes the power state of a node's machine through its BMC.
 
 use clap::{Args, Subcommand};
+use novacron_model::cluster::bmc::power::PowerOffRequest;
 use novacron_model::{Bmc, Object};
-use serde_json::{Value, json};
 
 use crate::args::WaitArgs;
 use crate::backup::policy::interval;
@@ -76,8 +76,8 @@ pub async fn run(session: &Session, command: PowerCommand) -> Result<()> {
         }
         PowerCommand::On { name, wait } => {
             require_bmc(session, &name).await?;
-            let response =
-                session.client.call(verb(session, &name, "power-on", &json!({}))).await?;
+            let request = ApiRequest::post_empty(verb_path(session, &name, "power-on"));
+            let response = session.client.call(request).await?;
             let sentence = format!("node \"{name}\" is powered on");
             task::wait_and_report(session, response, &wait, &sentence, None).await
         }
@@ -99,13 +99,14 @@ async fn require_bmc(session: &Session, node: &str) -> Result<()> {
     }
 }
 
-fn verb(session: &Session, node: &str, name: &str, body: &Value) -> ApiRequest {
-    ApiRequest::post(format!("{}/{name}", NOUN.path(&session.project, node)), body)
+fn verb_path(session: &Session, node: &str, verb: &str) -> String {
+    format!("{}/{verb}", NOUN.path(&session.project, node))
 }
 
 /// Waits until every node that can become the leader has read the power state.
 pub async fn check(session: &Session, node: &str) -> Result<()> {
-    let response = session.client.call(verb(session, node, "check", &json!({}))).await?;
+    let request = ApiRequest::post_empty(verb_path(session, node, "check"));
+    let response = session.client.call(request).await?;
     task::finish(session, response).await
 }
 
@@ -113,10 +114,13 @@ async fn cut_power(session: &Session, args: &PowerOffArgs, name: &str, done: &st
     let node = &args.name;
     require_bmc(session, node).await?;
     prompt::confirm(&format!("Cut the power of node \"{node}\", without a shutdown?"), args.yes)?;
-    let request = verb(session, node, name, &json!({"force": args.force}));
+
+    let body = PowerOffRequest { force: args.force };
+    let request = ApiRequest::post(verb_path(session, node, name), &body);
     let response = session.client.call(request).await?;
     let sentence = format!("node \"{node}\" {done}");
     task::wait_and_report(session, response, &args.wait, &sentence, None).await?;
+
     if session.get(&NOUN, node).await?.status.verified_at.is_none() {
         output::note(format!(
             "this BMC has never reported `on` while the node was responding, so it fences nothing; \
