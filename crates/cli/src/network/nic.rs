@@ -3,11 +3,11 @@
 use std::net::Ipv4Addr;
 
 use clap::Args;
-use novacron_model::compute::vm::MacAddress;
+use novacron_model::compute::vm::{MacAddress, Nic};
 use novacron_model::network::Cidr;
-use serde_json::{Value, json};
 
-use crate::args::{put, typed};
+use crate::args::typed;
+use crate::partial::{Partial, field};
 
 #[derive(Debug, Clone, Default, Args)]
 pub struct PortArgs {
@@ -40,18 +40,21 @@ pub struct ClearPortArgs {
 
 impl PortArgs {
     /// The NIC fields for the flags that were given.
-    pub fn fields(&self, clear: &ClearPortArgs) -> Value {
-        let mut nic = json!({});
-        put(&mut nic, "ip", self.ip.map(|ip| ip.to_string()));
-        put(&mut nic, "mac", self.mac.map(|mac| mac.to_string()));
+    pub fn fields(&self, clear: &ClearPortArgs) -> Partial<Nic> {
+        let mut nic = Partial::<Nic>::new();
+        nic.set_some(field!(ip), self.ip);
+        nic.set_some(field!(mac), self.mac);
+
         if clear.no_security_groups || !self.security_groups.is_empty() {
-            nic["security_groups"] = json!(self.security_groups);
+            nic.set(field!(security_groups), &self.security_groups);
         }
         if clear.no_allowed_addresses || !self.allowed_addresses.is_empty() {
-            nic["allowed_addresses"] = json!(self.allowed_addresses);
+            nic.set(field!(allowed_addresses), &self.allowed_addresses);
         }
-        if let Some(limit) = self.bandwidth {
-            nic["bandwidth_mbps"] = json!((limit > 0).then_some(limit));
+
+        match self.bandwidth {
+            Some(0) => nic.clear(field!(bandwidth_mbps)),
+            limit => nic.set_some(field!(bandwidth_mbps), limit),
         }
         nic
     }

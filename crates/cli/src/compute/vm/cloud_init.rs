@@ -3,12 +3,12 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use novacron_model::compute::vm::CloudInit;
 use novacron_model::compute::vm::cloud_init::user_data;
-use serde_json::{Value, json};
 
 use super::ssh_keys;
-use crate::args::put;
 use crate::failure::Result;
+use crate::partial::{Partial, field};
 use crate::{input, output, prompt};
 
 #[derive(Debug, Clone, Default, Args)]
@@ -45,29 +45,29 @@ pub struct CloudInitArgs {
 }
 
 impl CloudInitArgs {
-    /// The given fields of `spec.cloud_init`, if any. `keys` are authorized in addition.
-    pub fn settings(&self, mut keys: Vec<String>) -> Result<Option<Value>> {
-        let mut settings = json!({});
+    /// The given fields of `spec.cloud_init`. `keys` are authorized in addition.
+    pub fn settings(&self, mut keys: Vec<String>) -> Result<Partial<CloudInit>> {
+        let mut settings = Partial::<CloudInit>::new();
         for path in &self.ssh_keys {
             keys.extend(ssh_keys::read(path)?);
         }
-        if !keys.is_empty() {
-            keys.sort();
-            keys.dedup();
-            settings["ssh_keys"] = json!(keys);
-        }
+        keys.sort();
+        keys.dedup();
+        settings.set_nonempty(field!(ssh_keys), keys);
+
         let user_data = read(self.cloud_init.as_deref())?.map(|text| user_data::normalize(&text));
         if let Some(warning) = user_data.as_deref().and_then(user_data::warning) {
             output::note(format!("warning: {warning}"));
         }
-        put(&mut settings, "user_data", user_data);
-        put(&mut settings, "meta_data", read(self.meta_data.as_deref())?);
-        put(&mut settings, "network_config", read(self.network_config.as_deref())?);
-        put(&mut settings, "hostname", self.hostname.as_deref());
+        settings.set_some(field!(user_data), user_data);
+        settings.set_some(field!(meta_data), read(self.meta_data.as_deref())?);
+        settings.set_some(field!(network_config), read(self.network_config.as_deref())?);
+
+        settings.set_some(field!(hostname), self.hostname.as_deref());
         let guest_agent = self.guest_agent.as_deref().or(self.no_guest_agent.then_some("skip"));
-        put(&mut settings, "guest_agent", guest_agent);
-        put(&mut settings, "password", self.password()?);
-        Ok(Some(settings).filter(|settings| *settings != json!({})))
+        settings.set_some(field!(guest_agent), guest_agent);
+        settings.set_some(field!(password), self.password()?);
+        Ok(settings)
     }
 
     fn password(&self) -> Result<Option<String>> {

@@ -2,11 +2,12 @@
 
 use clap::Args;
 use novacron_model::compute::driver::Driver;
+use novacron_model::compute::vm::{ContainerMount, ContainerSpec, Disk, VmSpec};
 use novacron_model::{Bytes, Name, Object, Vm};
-use serde_json::{Value, json};
 
-use crate::args::{memory_size, put, storage_size};
+use crate::args::{memory_size, storage_size};
 use crate::failure::{Failure, NOT_FOUND, Result};
+use crate::partial::{Partial, field};
 use crate::session::Session;
 use crate::table::{lines, size, text};
 use crate::{input, prompt};
@@ -41,20 +42,21 @@ pub struct ContainerArgs {
 
 impl ContainerArgs {
     /// The given fields of `spec.container`.
-    pub fn settings(&self) -> Result<Value> {
-        let mut settings = json!({});
-        for (field, list) in [("env", &self.env), ("command", &self.container_command)] {
-            put(&mut settings, field, (!list.is_empty()).then(|| list.clone()));
+    pub fn settings(&self) -> Result<Partial<ContainerSpec>> {
+        let mut settings = Partial::<ContainerSpec>::new();
+        settings.set_nonempty(field!(env), &self.env);
+        settings.set_nonempty(field!(command), &self.container_command);
+        if let Some(program) = &self.entrypoint {
+            let words = if program.is_empty() { Vec::new() } else { vec![program.clone()] };
+            settings.set(field!(entrypoint), words);
         }
-        let entrypoint = self.entrypoint.as_deref();
-        let words = |program: &str| if program.is_empty() { json!([]) } else { json!([program]) };
-        put(&mut settings, "entrypoint", entrypoint.map(words));
-        put(&mut settings, "user", self.user.as_deref());
-        put(&mut settings, "shm_size", self.shm_size.map(|size| size.0));
-        put(&mut settings, "username", self.registry_user.as_deref());
+        settings.set_some(field!(user), self.user.as_deref());
+        settings.set_some(field!(shm_size), self.shm_size);
+
+        settings.set_some(field!(username), self.registry_user.as_deref());
         if self.registry_password_stdin {
             input::claim_stdin()?;
-            settings["password"] = prompt::secret_from_stdin("registry password")?.into();
+            settings.set(field!(password), prompt::secret_from_stdin("registry password")?);
         }
         Ok(settings)
     }
@@ -66,20 +68,26 @@ impl ContainerArgs {
         session: &Session,
         name: &str,
         image: Option<&str>,
-        spec: &mut Value,
+        spec: &mut Partial<VmSpec>,
     ) -> Result<bool> {
         let mut patch = self.settings()?;
         if let Some(image) = image {
-            let is_imported = is_imported(session, image).await?;
-            spec["image"] = json!(is_imported.then_some(image));
-            patch["image"] = json!((!is_imported).then_some(image));
+            if is_imported(session, image).await? {
+                spec.set(field!(image), image);
+                patch.clear(field!(image));
+            } else {
+                spec.clear(field!(image));
+                patch.set(field!(image), image);
+            }
         }
+
         if !self.env.is_empty() {
             let current = session.get(&super::NOUN, name).await?.spec.container;
-            patch["env"] = json!(merge_env(current.unwrap_or_default().env, &self.env));
+            patch.set(field!(env), merge_env(current.unwrap_or_default().env, &self.env));
         }
-        let is_given = patch != json!({});
-        put(spec, "container", is_given.then_some(patch));
+
+        let is_given = !patch.is_empty();
+        spec.set_nonempty(field!(container), patch);
         Ok(is_given)
     }
 }
@@ -113,29 +121,36 @@ pub fn mount(text: &str) -> Result<Mount, String> {
     Ok(Mount { disk: disk.to_owned(), path: path.to_owned(), size })
 }
 
-/// The disks of these mounts, and the entries of `spec.container.mounts`.
-pub fn disks(mounts: &[Mount], pool: Option<&str>) -> (Vec<Value>, Vec<Value>) {
-    let entries = mounts.iter().map(|mount| {
-        let mut disk = json!({"name": mount.disk, "size": mount.size.0});
-        put(&mut disk, "pool", pool);
-        (disk, json!({"disk": mount.disk, "path": mount.path}))
-    });
-    entries.unzip()
+impl Mount {
+    /// The entry of `spec.disks`.
+    pub fn disk(&self, pool: Option<&str>) -> Partial<Disk> {
+        let mut disk = Partial::<Disk>::new();
+        disk.set(field!(name), &self.disk);
+        disk.set(field!(size), self.size);
+        disk.set_some(field!(pool), pool);
+        disk
+    }
+
+    /// The entry of `spec.container.mounts`.
+    pub fn mount_point(&self) -> Partial<ContainerMount> {
+        Partial::<ContainerMount>::new()
+            .with(field!(disk), &self.disk)
+            .with(field!(path), &self.path)
+    }
 }
 
 /// Moves a container's `spec.image` to `spec.container.image`, unless the project has an image of
 /// that name.
-pub async fn resolve_image(session: &Session, spec: &mut Value) -> Result<()> {
-    let Some(image) = spec["image"].as_str().map(str::to_owned) else {
+pub async fn resolve_image(session: &Session, spec: &mut Partial<VmSpec>) -> Result<()> {
+    let Some(image) = spec.get(field!(image)).as_str().map(str::to_owned) else {
         return Err(Failure::usage("a container needs an image").hint("give one with --image"));
     };
     if is_imported(session, &image).await? {
         return Ok(());
     }
-    spec["container"]["image"] = image.into();
-    if let Some(fields) = spec.as_object_mut() {
-        fields.remove("image");
-    }
+
+    spec.set(field!(container?.image), image);
+    spec.remove(field!(image));
     Ok(())
 }
 

@@ -3,8 +3,8 @@
 use clap::{Args, ValueEnum};
 use novacron_model::Bytes;
 use novacron_model::compute::driver::{Capability, Driver};
+use novacron_model::compute::vm::{CloudInit, Disk, Nic, PortForward, RestartPolicy, Run, VmSpec};
 use novacron_model::request::PortText;
-use serde_json::{Value, json};
 
 use super::cloud_init::CloudInitArgs;
 use super::container::{self, ContainerArgs, Mount, is_container};
@@ -12,9 +12,10 @@ use super::ha::HaArgs;
 use super::hardware::{self, HardwareArgs};
 use super::placement::PlacementArgs;
 use super::{NOUN, login_advice, ssh_keys};
-use crate::args::{LabelArgs, WaitArgs, draft, memory_size, put, storage_size, typed, whole_mib};
-use crate::failure::{Failure, Result};
+use crate::args::{LabelArgs, WaitArgs, draft, memory_size, storage_size, typed, whole_mib};
+use crate::failure::Result;
 use crate::network::nic::{ClearPortArgs, PortArgs};
+use crate::partial::{Partial, field};
 use crate::session::Session;
 use crate::{output, task};
 
@@ -122,12 +123,12 @@ pub enum Restart {
     Never,
 }
 
-impl Restart {
-    pub fn api_name(self) -> &'static str {
-        match self {
-            Self::OnFailure => "on_failure",
-            Self::Always => "always",
-            Self::Never => "never",
+impl From<Restart> for RestartPolicy {
+    fn from(flag: Restart) -> Self {
+        match flag {
+            Restart::OnFailure => Self::OnFailure,
+            Restart::Always => Self::Always,
+            Restart::Never => Self::Never,
         }
     }
 }
@@ -135,7 +136,8 @@ impl Restart {
 pub async fn launch(session: &Session, args: &LaunchArgs) -> Result<()> {
     let mut spec = spec(Some(&args.image), &args.spec)?;
     resolve_image(session, args.spec.driver, &mut spec).await?;
-    spec["run"] = json!("running");
+    spec.set(field!(run), Run::Running);
+
     create_vm(session, &args.name, &args.spec, spec, "is running").await?;
     login_advice::print(session, &args.name, !args.spec.wait.no_wait).await;
     Ok(())
@@ -144,15 +146,21 @@ pub async fn launch(session: &Session, args: &LaunchArgs) -> Result<()> {
 pub async fn create(session: &Session, args: &CreateArgs) -> Result<()> {
     let mut spec = spec(args.image.as_deref(), &args.spec)?;
     resolve_image(session, args.spec.driver, &mut spec).await?;
+
     create_vm(session, &args.name, &args.spec, spec, "created").await?;
     login_advice::print(session, &args.name, false).await;
     Ok(())
 }
 
 /// Replaces an image that is given as a file or a URL with the name of its import.
-async fn resolve_image(session: &Session, driver: Option<Driver>, spec: &mut Value) -> Result<()> {
-    if let Some(source) = spec["image"].as_str().filter(|source| is_image_file(source)) {
-        spec["image"] = json!(crate::storage::image::ensure_imported(session, source).await?);
+async fn resolve_image(
+    session: &Session,
+    driver: Option<Driver>,
+    spec: &mut Partial<VmSpec>,
+) -> Result<()> {
+    if let Some(source) = spec.get(field!(image)).as_str().filter(|source| is_image_file(source)) {
+        let imported = crate::storage::image::ensure_imported(session, source).await?;
+        spec.set(field!(image), imported);
     } else if is_container(driver) {
         container::resolve_image(session, spec).await?;
     }
@@ -175,53 +183,49 @@ async fn create_vm(
     session: &Session,
     name: &str,
     args: &SpecArgs,
-    mut spec: Value,
+    mut spec: Partial<VmSpec>,
     done: &str,
 ) -> Result<()> {
     if !args.hardware.isos.is_empty() {
         let isos = hardware::images(session, &args.hardware.isos).await?;
-        spec["cdroms"] = hardware::cdroms(None, &isos);
+        spec.set(field!(cdroms), hardware::cdroms(&[], &isos));
     }
+
     let response = session.create(&NOUN, &draft(name, &args.labels, &spec)).await?;
     if args.ha.may_move() && !args.ports.is_empty() {
         output::note("after a failover, forwarded ports listen on the new node's address");
     }
+
     let sentence = format!("{} {done}", NOUN.display_name(name));
-    task::wait_and_report(
-        session,
-        response,
-        &args.wait,
-        &sentence,
-        Some(NOUN.path(&session.project, name)),
-    )
-    .await
+    let target = NOUN.path(&session.project, name);
+    task::wait_and_report(session, response, &args.wait, &sentence, Some(target)).await
 }
 
 /// Builds a spec with only the fields that were given; the server fills in the defaults.
-fn spec(image: Option<&str>, args: &SpecArgs) -> Result<Value> {
-    let mut spec = json!({});
-    put(&mut spec, "image", image);
-    put(&mut spec, "cpus", args.cpus);
-    put(&mut spec, "memory", args.memory.map(whole_mib));
-    put(&mut spec, "restart", args.restart.map(Restart::api_name));
-    args.ha.put(&mut spec);
-    args.hardware.put(&mut spec)?;
-    args.placement.put(&mut spec, None);
-    put(&mut spec, "initial_node", args.node.as_deref());
-    put(&mut spec, "driver", args.driver.map(Driver::as_str));
+fn spec(image: Option<&str>, args: &SpecArgs) -> Result<Partial<VmSpec>> {
+    let mut spec = Partial::<VmSpec>::new();
+    spec.set_some(field!(image), image);
+    spec.set_some(field!(cpus), args.cpus);
+    spec.set_some(field!(memory), args.memory.map(whole_mib));
+    spec.set_some(field!(restart), args.restart.map(RestartPolicy::from));
+    args.ha.apply(&mut spec);
+    args.hardware.apply(&mut spec)?;
+    args.placement.apply(&mut spec, None);
+    spec.set_some(field!(initial_node), args.node.as_deref());
+    spec.set_some(field!(driver), args.driver);
+
     let mut settings = args.container.settings()?;
-    let (mut all_disks, mounts) = container::disks(&args.mounts, args.pool.as_deref());
-    all_disks.extend(disks(args));
-    for new_disk in all_disks.iter_mut().filter(|disk| disk["volume"].is_null()) {
-        put(new_disk, "encrypted", args.encrypted);
-    }
-    put(&mut settings, "mounts", (!mounts.is_empty()).then_some(mounts));
-    put(&mut spec, "container", (settings != json!({})).then_some(settings));
-    put(&mut spec, "disks", (!all_disks.is_empty()).then_some(all_disks));
+    let mounts: Vec<_> = args.mounts.iter().map(Mount::mount_point).collect();
+    settings.set_nonempty(field!(mounts), mounts);
+    spec.set_nonempty(field!(container), settings);
+
+    spec.set_nonempty(field!(disks), disks(args));
+    spec.set_nonempty(field!(nics), nics(args));
+
     let adds_keys =
         image.is_some() && args.driver.unwrap_or_default().supports(Capability::CloudInit);
-    put(&mut spec, "nics", nics(args)?);
-    put(&mut spec, "cloud_init", cloud_init(adds_keys, &args.guest)?);
+    spec.set_nonempty(field!(cloud_init), cloud_init(adds_keys, &args.guest)?);
+
     if args.driver.is_some_and(Driver::is_remote) || args.hypervisor.is_some() {
         super::remote::translate(&mut spec, args.hypervisor.as_deref());
     }
@@ -229,37 +233,50 @@ fn spec(image: Option<&str>, args: &SpecArgs) -> Result<Value> {
 }
 
 /// The disks given by flags. The server adds a root disk itself if the image contains one.
-fn disks(args: &SpecArgs) -> Vec<Value> {
-    let mut disks = Vec::new();
+fn disks(args: &SpecArgs) -> Vec<Partial<Disk>> {
+    let mut disks: Vec<_> =
+        args.mounts.iter().map(|mount| mount.disk(args.pool.as_deref())).collect();
     let has_settings = args.pool.is_some() || args.encrypted.is_some();
     if args.disk.is_some() || (has_settings && !is_container(args.driver)) {
-        let mut root = json!({"name": "root"});
-        put(&mut root, "size", args.disk.map(|size| size.0));
-        put(&mut root, "pool", args.pool.as_deref());
+        let mut root = Partial::<Disk>::new();
+        root.set(field!(name), "root");
+        root.set_some(field!(size), args.disk);
+        root.set_some(field!(pool), args.pool.as_deref());
         disks.push(root);
     }
-    disks.extend(args.volumes.iter().map(|volume| json!({"name": volume, "volume": volume})));
+
+    // Only the disks so far get new volumes, whose encryption can be chosen.
+    for disk in &mut disks {
+        disk.set_some(field!(encrypted), args.encrypted);
+    }
+
+    for volume in &args.volumes {
+        disks.push(Partial::<Disk>::new().with(field!(name), volume).with(field!(volume), volume));
+    }
     disks
 }
 
-fn nics(args: &SpecArgs) -> Result<Option<Value>> {
-    let mut nic = args.port.fields(&ClearPortArgs::default());
-    if args.networks.is_empty() && args.ports.is_empty() && nic == json!({}) {
-        return Ok(None);
+/// The NICs given by flags: one for each network, of which the first has the other settings.
+fn nics(args: &SpecArgs) -> Vec<Partial<Nic>> {
+    let mut first = args.port.fields(&ClearPortArgs::default());
+    if args.networks.is_empty() && args.ports.is_empty() && first.is_empty() {
+        return Vec::new();
     }
-    nic["ports"] = ports(&args.ports)?;
-    put(&mut nic, "network", args.networks.first().map(String::as_str));
-    let further = args.networks.iter().skip(1).map(|network| json!({"network": network}));
-    Ok(Some([nic].into_iter().chain(further).collect()))
+    first.set(field!(ports), ports(&args.ports));
+    first.set_some(field!(network), args.networks.first());
+
+    let mut nics = vec![first];
+    for network in args.networks.iter().skip(1) {
+        nics.push(Partial::<Nic>::new().with(field!(network), network));
+    }
+    nics
 }
 
-pub(super) fn ports(ports: &[PortText]) -> Result<Value> {
-    let ports: Vec<_> = ports.iter().map(|port| &port.0).collect();
-    let unsent = |error| Failure::failed(format!("ports cannot be sent: {error}"));
-    serde_json::to_value(ports).map_err(unsent)
+pub(super) fn ports(ports: &[PortText]) -> Vec<PortForward> {
+    ports.iter().map(|port| port.0.clone()).collect()
 }
 
-fn cloud_init(has_image: bool, args: &GuestArgs) -> Result<Option<Value>> {
+fn cloud_init(has_image: bool, args: &GuestArgs) -> Result<Partial<CloudInit>> {
     let mut keys = Vec::new();
     if has_image && !args.no_ssh_key {
         let own = ssh_keys::own();
@@ -274,6 +291,8 @@ fn cloud_init(has_image: bool, args: &GuestArgs) -> Result<Option<Value>> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
@@ -282,8 +301,8 @@ mod tests {
             guest: GuestArgs { no_ssh_key: true, ..GuestArgs::default() },
             ..SpecArgs::default()
         };
-        assert_eq!(spec(Some("debian"), &args), Ok(json!({"image": "debian"})));
-        assert_eq!(spec(None, &args), Ok(json!({})));
+        assert_eq!(json!(spec(Some("debian"), &args).unwrap()), json!({"image": "debian"}));
+        assert!(spec(None, &args).unwrap().is_empty());
     }
 
     #[test]
@@ -312,7 +331,7 @@ mod tests {
                 {"address": "127.0.0.1", "host": 8080, "guest": 80, "protocol": "tcp"}]}],
             "cloud_init": {"password": "x"},
         });
-        let sent = spec(Some("debian"), &args).unwrap();
+        let sent = json!(spec(Some("debian"), &args).unwrap());
         assert_eq!(sent, expected);
         let mut sent = sent;
         sent["run"] = json!("running");

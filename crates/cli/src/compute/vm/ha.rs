@@ -1,10 +1,11 @@
 //! The flags for what happens to a VM when its node boots, shuts down or fails.
 
 use clap::{Args, ValueEnum};
+use novacron_model::compute::vm::{self, VmSpec};
 use novacron_model::{Object, Seconds, Vm};
-use serde_json::Value;
 
-use crate::args::{put, typed};
+use crate::args::typed;
+use crate::partial::{Partial, field};
 use crate::table::text;
 
 #[derive(Debug, Clone, Default, Args)]
@@ -36,16 +37,24 @@ enum Ha {
     Restart,
 }
 
+impl From<Ha> for vm::Ha {
+    fn from(flag: Ha) -> Self {
+        match flag {
+            Ha::Stay => Self::None,
+            Ha::Restart => Self::Restart,
+        }
+    }
+}
+
 impl HaArgs {
     /// Adds the given flags to `spec`.
-    pub fn put(&self, spec: &mut Value) {
-        let api_name = |ha| if ha == Ha::Stay { "none" } else { "restart" };
-        put(spec, "ha", self.ha.map(api_name));
-        put(spec, "restart_order", self.restart_order);
-        put(spec, "start_delay", self.start_delay.map(|delay| delay.0));
-        put(spec, "wait_for_agent", self.wait_for_agent);
-        put(spec, "shutdown_timeout", self.shutdown_timeout.map(|timeout| timeout.0));
-        put(spec, "freeze_timeout", self.freeze_timeout.map(|timeout| timeout.0));
+    pub fn apply(&self, spec: &mut Partial<VmSpec>) {
+        spec.set_some(field!(ha), self.ha.map(vm::Ha::from));
+        spec.set_some(field!(restart_order), self.restart_order);
+        spec.set_some(field!(start_delay), self.start_delay);
+        spec.set_some(field!(wait_for_agent), self.wait_for_agent);
+        spec.set_some(field!(shutdown_timeout), self.shutdown_timeout);
+        spec.set_some(field!(freeze_timeout), self.freeze_timeout);
     }
 
     pub fn may_move(&self) -> bool {

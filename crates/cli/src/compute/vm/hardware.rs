@@ -4,16 +4,16 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 use novacron_model::compute::host_device::DeviceRequest;
-use novacron_model::compute::vm::{Pending, hardware_version};
+use novacron_model::compute::vm::{self, Cdrom, Pending, VmSpec, hardware_version};
 use novacron_model::text::count;
 use novacron_model::{Bytes, Object, Vm};
-use serde_json::{Value, json};
 
 use super::NOUN;
-use crate::args::{memory_size, put, typed, whole_mib};
+use crate::args::{memory_size, typed, whole_mib};
 use crate::client::ApiRequest;
 use crate::failure::Result;
 use crate::input;
+use crate::partial::{Partial, field};
 use crate::session::Session;
 use crate::storage::image;
 use crate::table::{lines, text};
@@ -75,6 +75,15 @@ pub enum Preset {
     Windows,
 }
 
+impl From<Preset> for vm::Preset {
+    fn from(flag: Preset) -> Self {
+        match flag {
+            Preset::Linux => Self::Linux,
+            Preset::Windows => Self::Windows,
+        }
+    }
+}
+
 #[derive(Debug, Clone, Copy, ValueEnum)]
 pub enum Firmware {
     Bios,
@@ -83,15 +92,34 @@ pub enum Firmware {
     UefiSecure,
 }
 
+impl From<Firmware> for vm::Firmware {
+    fn from(flag: Firmware) -> Self {
+        match flag {
+            Firmware::Bios => Self::Bios,
+            Firmware::Uefi => Self::Uefi,
+            Firmware::UefiSecure => Self::UefiSecure,
+        }
+    }
+}
+
 #[derive(Debug, Clone, Copy, ValueEnum)]
 pub enum CpuModel {
     Baseline,
     Host,
 }
 
+impl From<CpuModel> for vm::CpuModel {
+    fn from(flag: CpuModel) -> Self {
+        match flag {
+            CpuModel::Baseline => Self::Baseline,
+            CpuModel::Host => Self::Host,
+        }
+    }
+}
+
 pub async fn revert(session: &Session, name: &str) -> Result<()> {
     let path = format!("{}/revert", NOUN.path(&session.project, name));
-    let response = session.client.call(ApiRequest::post(path, &json!({}))).await?;
+    let response = session.client.call(ApiRequest::post_empty(path)).await?;
     session.report(
         &format!("pending changes of {} discarded", NOUN.display_name(name)),
         &response.value,
@@ -141,21 +169,26 @@ pub fn format_pending(changes: &[Pending]) -> String {
 
 impl HardwareArgs {
     /// Adds the given flags to `spec`, except the ISOs, which may need importing first.
-    pub fn put(&self, spec: &mut Value) -> Result<()> {
-        put(spec, "preset", self.preset.as_ref().map(api_name));
-        put(spec, "hardware_version", self.hardware_version);
-        put(spec, "machine_type", self.machine_type.as_deref());
-        put(spec, "firmware", self.firmware.as_ref().map(api_name));
-        put(spec, "cpu_model", self.cpu_model.as_ref().map(api_name));
-        put(spec, "max_cpus", self.max_cpus);
-        put(spec, "max_memory", self.max_memory.map(whole_mib));
-        put(spec, "profile", self.profile.as_deref());
-        put(spec, "tpm", self.tpm);
-        put(spec, "devices", (!self.devices.is_empty()).then(|| json!(self.devices)));
-        put(spec, "boot", Some(self.boot.as_slice()).filter(|boot| !boot.is_empty()));
-        put(spec, "protected", self.protected);
-        put(spec, "notes", self.notes.as_deref());
-        put(spec, "unattend", self.unattend.as_deref().map(input::read_text).transpose()?);
+    pub fn apply(&self, spec: &mut Partial<VmSpec>) -> Result<()> {
+        spec.set_some(field!(preset), self.preset.map(vm::Preset::from));
+        spec.set_some(field!(hardware_version), self.hardware_version);
+        spec.set_some(field!(machine_type), self.machine_type.as_deref());
+        spec.set_some(field!(firmware), self.firmware.map(vm::Firmware::from));
+
+        spec.set_some(field!(cpu_model), self.cpu_model.map(vm::CpuModel::from));
+        spec.set_some(field!(max_cpus), self.max_cpus);
+        spec.set_some(field!(max_memory), self.max_memory.map(whole_mib));
+        spec.set_some(field!(profile), self.profile.as_deref());
+
+        spec.set_some(field!(tpm), self.tpm);
+        spec.set_nonempty(field!(devices), &self.devices);
+        spec.set_nonempty(field!(boot), &self.boot);
+        spec.set_some(field!(protected), self.protected);
+        spec.set_some(field!(notes), self.notes.as_deref());
+        spec.set_some(
+            field!(unattend),
+            self.unattend.as_deref().map(input::read_text).transpose()?,
+        );
         Ok(())
     }
 }
@@ -172,37 +205,36 @@ pub async fn images(session: &Session, isos: &[String]) -> Result<Vec<String>> {
 
 /// Inserts the ISOs into the existing CD-ROM drives, adding drives as needed. Drives without an ISO
 /// are left empty.
-pub fn cdroms(current: Option<&Value>, isos: &[String]) -> Value {
-    let current = current.and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
-    let drives = (0..current.len().max(isos.len())).map(|n| {
-        let name =
-            current.get(n).map_or_else(|| json!(format!("cd{n}")), |drive| drive["name"].clone());
-        let mut drive = json!({"name": name});
-        put(&mut drive, "image", isos.get(n).map(String::as_str));
+pub fn cdroms(current: &[Partial<Cdrom>], isos: &[String]) -> Vec<Partial<Cdrom>> {
+    let drives = (0..current.len().max(isos.len())).map(|index| {
+        let mut drive = Partial::<Cdrom>::new();
+        match current.get(index) {
+            Some(existing) => drive.set_some(field!(name), existing.get(field!(name)).as_str()),
+            None => drive.set(field!(name), format!("cd{index}")),
+        }
+        drive.set_some(field!(image), isos.get(index));
         drive
     });
-    Value::Array(drives.collect())
-}
-
-/// The API's spelling of a flag value.
-pub fn api_name(value: &impl ValueEnum) -> String {
-    value.to_possible_value().map(|value| value.get_name().replace('-', "_")).unwrap_or_default()
+    drives.collect()
 }
 
 #[cfg(test)]
 mod tests {
+
+    use serde_json::json;
 
     use super::*;
     use crate::decode::decode;
 
     #[test]
     fn media_go_into_the_drives_that_are_there() {
-        let current = json!([{"name": "dvd", "image": "old"}, {"name": "cd1"}]);
+        let current = [json!({"name": "dvd", "image": "old"}), json!({"name": "cd1"})]
+            .map(Partial::from_json);
         let isos = ["new".to_owned()];
         let expected = json!([{"name": "dvd", "image": "new"}, {"name": "cd1"}]);
-        assert_eq!(cdroms(Some(&current), &isos), expected);
-        assert_eq!(cdroms(None, &isos), json!([{"name": "cd0", "image": "new"}]));
-        assert_eq!(cdroms(Some(&current), &[]), json!([{"name": "dvd"}, {"name": "cd1"}]));
+        assert_eq!(json!(cdroms(&current, &isos)), expected);
+        assert_eq!(json!(cdroms(&[], &isos)), json!([{"name": "cd0", "image": "new"}]));
+        assert_eq!(json!(cdroms(&current, &[])), json!([{"name": "dvd"}, {"name": "cd1"}]));
     }
 
     #[test]
@@ -214,8 +246,9 @@ mod tests {
             tpm: Some(true),
             ..HardwareArgs::default()
         };
-        let mut spec = json!({});
-        args.put(&mut spec).unwrap();
+        let mut spec = Partial::new();
+        args.apply(&mut spec).unwrap();
+        let spec = json!(spec);
         let expected = json!({"preset": "windows", "firmware": "uefi_secure", "cpu_model": "host",
             "tpm": true});
         assert_eq!(spec, expected);

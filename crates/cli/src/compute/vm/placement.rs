@@ -1,12 +1,13 @@
 //! VM placement flags for `create`, `launch` and `set`.
 
-use clap::{Args, ValueEnum};
-use novacron_model::{Object, Vm};
-use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
 
-use super::hardware::api_name;
-use crate::args::put;
+use clap::{Args, ValueEnum};
+use novacron_model::compute::vm::{NumaPolicy, VmNodeSelector, VmSpec};
+use novacron_model::{Object, Vm};
+
 use crate::failure::Result;
+use crate::partial::{Partial, field};
 use crate::table::text;
 
 #[derive(Debug, Clone, Default, Args)]
@@ -46,6 +47,16 @@ pub enum Numa {
     Interleave,
 }
 
+impl From<Numa> for NumaPolicy {
+    fn from(flag: Numa) -> Self {
+        match flag {
+            Numa::Preferred => Self::Preferred,
+            Numa::Strict => Self::Strict,
+            Numa::Interleave => Self::Interleave,
+        }
+    }
+}
+
 fn label(text: &str) -> Result<(String, String), String> {
     let pair = text.split_once('=').filter(|(key, _)| !key.is_empty());
     pair.map(|(key, value)| (key.to_owned(), value.to_owned())).ok_or("write KEY=VALUE".to_owned())
@@ -57,24 +68,30 @@ impl PlacementArgs {
         self.zone.is_none() && self.node_labels.is_empty()
     }
 
-    /// Adds the given flags to `spec`, replacing the VM's previous node constraints (`had`).
-    pub fn put(&self, spec: &mut Value, current: Option<&Value>) {
-        if !self.groups.is_empty() {
-            spec["groups"] = json!(self.groups);
-        }
-        put(spec, "numa", self.numa.as_ref().map(api_name));
-        put(spec, "pinned", self.pinned);
-        put(spec, "reserve_when_stopped", self.reserve_when_stopped);
+    /// Adds the given flags to `spec`, replacing the VM's previous node constraints (`current`).
+    pub fn apply(&self, spec: &mut Partial<VmSpec>, current: Option<&Partial<VmNodeSelector>>) {
+        spec.set_nonempty(field!(groups), &self.groups);
+        spec.set_some(field!(numa), self.numa.map(NumaPolicy::from));
+        spec.set_some(field!(pinned), self.pinned);
+        spec.set_some(field!(reserve_when_stopped), self.reserve_when_stopped);
         if self.is_empty() {
             return;
         }
-        let current =
-            current.and_then(|current| current["labels"].as_object()).into_iter().flatten();
-        // In a merge patch, null removes a key.
-        let mut labels: Map<String, Value> =
-            current.map(|(key, _)| (key.clone(), Value::Null)).collect();
-        labels.extend(self.node_labels.iter().map(|(key, value)| (key.clone(), json!(value))));
-        spec["on"] = json!({"zone": self.zone, "labels": labels, "preferred": self.prefer});
+
+        // A merge patch keeps each old label that it does not set to null.
+        let mut labels = BTreeMap::<String, Option<String>>::new();
+        if let Some(current) = current
+            && let Some(old) = current.get(field!(labels)).as_object()
+        {
+            labels.extend(old.keys().map(|key| (key.clone(), None)));
+        }
+        for (key, value) in &self.node_labels {
+            labels.insert(key.clone(), Some(value.clone()));
+        }
+
+        spec.set_or_clear(field!(on?.zone), self.zone.as_ref());
+        spec.set(field!(on?.labels), labels);
+        spec.set(field!(on?.preferred), self.prefer);
     }
 }
 
@@ -109,14 +126,16 @@ pub fn cells(vm: &Object<Vm>) -> String {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
     use crate::decode::fixture;
 
     #[test]
     fn placement_flags_become_spec_fields() {
-        let mut spec = json!({});
-        PlacementArgs::default().put(&mut spec, None);
-        assert_eq!(spec, json!({}));
+        let mut spec = Partial::new();
+        PlacementArgs::default().apply(&mut spec, None);
+        assert_eq!(json!(spec), json!({}));
         let node_labels = vec![label("disk=nvme").unwrap(), label("gpu=").unwrap()];
         let groups = vec!["db".to_owned()];
         let args = PlacementArgs {
@@ -128,16 +147,16 @@ mod tests {
             pinned: Some(true),
             reserve_when_stopped: None,
         };
-        args.put(&mut spec, None);
+        args.apply(&mut spec, None);
         let on = json!({"zone": "east", "labels": {"disk": "nvme", "gpu": ""}, "preferred": true});
         let expected =
             json!({"on": on.clone(), "groups": ["db"], "numa": "strict", "pinned": true});
-        assert_eq!(spec, expected);
-        serde_json::from_value::<novacron_model::compute::vm::VmSpec>(spec).unwrap();
-        let mut patch = json!({});
+        assert_eq!(json!(spec), expected);
+        serde_json::from_value::<novacron_model::compute::vm::VmSpec>(json!(spec)).unwrap();
+        let mut patch = Partial::new();
         let args = PlacementArgs { zone: Some("east".into()), ..PlacementArgs::default() };
-        args.put(&mut patch, Some(&on));
-        assert_eq!(patch["on"]["labels"], json!({"disk": null, "gpu": null}));
+        args.apply(&mut patch, Some(&Partial::from_json(on)));
+        assert_eq!(patch.as_json()["on"]["labels"], json!({"disk": null, "gpu": null}));
         let vm = json!({"spec": {"numa": "strict"}, "status": {"placement": {"cells": [
             {"cell": 0, "cpus": 4, "cpu": 4000, "memory": 4_u64 << 30, "pinned": "2-5"},
             {"cell": 1, "cpus": 0, "cpu": 0, "memory": 1 << 30, "pinned": ""}]}}});

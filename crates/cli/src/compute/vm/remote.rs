@@ -1,29 +1,43 @@
 //! The flags and details of VMs on remote hypervisors.
 
-use novacron_model::{Object, Vm};
-use serde_json::{Value, json};
+use novacron_model::compute::vm::remote::RemoteSpec;
+use novacron_model::compute::vm::{Disk, Nic, PortForward, VmSpec};
+use novacron_model::{Bytes, Object, Vm};
 
-use crate::args::put;
+use crate::partial::{Partial, field};
 use crate::table::{lines, text};
 
 /// Moves the image, the root disk's size and the network of a new VM's spec to `spec.remote`. The
 /// server refuses whatever else the flags have set.
-pub fn translate(spec: &mut Value, hypervisor: Option<&str>) {
-    let Some(fields) = spec.as_object_mut() else { return };
-    let mut remote = json!({});
-    put(&mut remote, "hypervisor", hypervisor);
-    put(&mut remote, "template", fields.remove("image"));
-    let size = fields.get("disks").map(|disks| disks[0]["size"].clone()).unwrap_or_default();
-    if fields.get("disks") == Some(&json!([{"name": "root", "size": size}])) {
-        fields.remove("disks");
-        remote["disks"] = json!([size]);
+pub fn translate(spec: &mut Partial<VmSpec>, hypervisor: Option<&str>) {
+    let mut remote = Partial::<RemoteSpec>::new();
+    remote.set_some(field!(hypervisor), hypervisor);
+    remote.set_some(field!(template), spec.get(field!(image)).as_str());
+    spec.remove(field!(image));
+
+    if let [disk] = spec.items(field!(disks)).as_slice()
+        && let Some(size) = disk.get(field!(size)).as_u64().map(Bytes)
+    {
+        let plain_root = Partial::<Disk>::new().with(field!(name), "root").with(field!(size), size);
+        if *disk == plain_root {
+            spec.remove(field!(disks));
+            remote.set(field!(disks), vec![size]);
+        }
     }
-    let network = fields.get("nics").map(|nics| nics[0]["network"].clone()).unwrap_or_default();
-    if fields.get("nics") == Some(&json!([{"ports": [], "network": network}])) {
-        fields.remove("nics");
-        remote["networks"] = json!([network]);
+
+    if let [nic] = spec.items(field!(nics?)).as_slice()
+        && let Some(network) = nic.get(field!(network)).as_str()
+    {
+        let plain_nic = Partial::<Nic>::new()
+            .with(field!(network), network)
+            .with(field!(ports), Vec::<PortForward>::new());
+        if *nic == plain_nic {
+            spec.remove(field!(nics));
+            remote.set(field!(networks), vec![network.to_owned()]);
+        }
     }
-    fields.insert("remote".to_owned(), remote);
+
+    spec.set(field!(remote), remote);
 }
 
 /// The VM's hypervisor, and its name, disks and NICs there.
@@ -42,18 +56,22 @@ pub fn details(vm: &Object<Vm>) -> String {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
     fn only_flags_that_a_remote_driver_supports_are_moved() {
-        let mut spec = json!({"image": "Debian 12", "disks": [{"name": "root", "size": 5}],
+        let given = json!({"image": "Debian 12", "disks": [{"name": "root", "size": 5}],
             "nics": [{"ports": [], "network": "VM Network"}]});
+        let mut spec = Partial::from_json(given);
         translate(&mut spec, Some("vc1"));
         let remote = json!({"hypervisor": "vc1", "template": "Debian 12", "disks": [5],
             "networks": ["VM Network"]});
-        assert_eq!(spec, json!({"remote": remote}));
-        let mut spec = json!({"disks": [{"name": "root", "pool": "fast"}]});
+        assert_eq!(json!(spec), json!({"remote": remote}));
+        let given = json!({"disks": [{"name": "root", "pool": "fast"}]});
+        let mut spec = Partial::from_json(given);
         translate(&mut spec, None);
-        assert_eq!(spec, json!({"disks": [{"name": "root", "pool": "fast"}], "remote": {}}));
+        assert_eq!(json!(spec), json!({"disks": [{"name": "root", "pool": "fast"}], "remote": {}}));
     }
 }

@@ -4,21 +4,23 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use novacron_model::compute::vm::{LiveChange, VmState};
+use novacron_model::compute::host_device::DeviceRequest;
+use novacron_model::compute::vm::{LiveChange, Nic, RestartPolicy, VmSpec, VmState};
 use novacron_model::request::PortText;
-use novacron_model::{Bytes, Object, Vm, text};
-use serde_json::{Value, json};
+use novacron_model::{Bytes, Name, Object, Vm, text};
+use serde_json::Value;
 
 use super::add_disk::AddDiskArgs;
 use super::cloud_init::CloudInitArgs;
 use super::container::ContainerArgs;
 use super::ha::HaArgs;
 use super::{NOUN, create, hardware, placement};
-use crate::args::{LabelArgs, memory_size, put, typed, whole_mib};
+use crate::args::{LabelArgs, memory_size, typed, whole_mib};
 use crate::decode::decode;
 use crate::failure::{Failure, Result};
 use crate::network::nic::{ClearPortArgs, PortArgs};
 use crate::output;
+use crate::partial::{Partial, field};
 use crate::session::Session;
 use crate::verbs::set;
 
@@ -102,87 +104,107 @@ pub struct SetArgs {
     container: ContainerArgs,
 }
 
+/// Patches the VM and waits for hot-plugged changes, then adds a disk if one is given.
 pub async fn set(session: &Session, args: SetArgs) -> Result<()> {
-    let mut spec = json!({});
-    put(&mut spec, "cpus", args.cpus);
-    put(&mut spec, "import_source", args.forget_source.then_some(Value::Null));
-    put(&mut spec, "memory", args.memory.map(whole_mib));
-    put(&mut spec, "restart", args.restart.map(create::Restart::api_name));
-    args.ha.put(&mut spec);
-    args.hardware.put(&mut spec)?;
-    put(&mut spec, "unattend", args.no_unattend.then_some(Value::Null));
-    if args.hardware.profile.is_some() {
-        // The server then copies the profile's current options, even if its name is unchanged.
-        spec["tuning"] = Value::Null;
-    }
-    let cloud_init = args.cloud_init.settings(Vec::new())?;
-    let changes_cloud_init = cloud_init.is_some();
-    put(&mut spec, "cloud_init", cloud_init);
+    let mut spec = local_changes(&args)?;
+    let changes_cloud_init = spec.has(field!(cloud_init));
     let image = args.image.as_deref();
     let changes_container = args.container.patch(session, &args.name, image, &mut spec).await?;
-    if args.no_devices {
-        spec["devices"] = json!([]);
-    }
-    if args.no_group {
-        spec["groups"] = json!([]);
-    }
-    if args.anywhere {
-        spec["on"] = Value::Null;
-    }
-    put_lists(session, &args, &mut spec).await?;
-    let only_adds_disk = args.disk.is_given() && spec == json!({}) && args.labels.patch().is_none();
+    add_list_changes(session, &args, &mut spec).await?;
+
+    let only_adds_disk = args.disk.is_given() && spec.is_empty() && args.labels.patch().is_none();
     if !only_adds_disk {
-        let changes_guest =
-            ["cpus", "memory", "devices", "nics"].iter().any(|field| spec.get(field).is_some());
+        let changes_guest = spec.has(field!(cpus))
+            || spec.has(field!(memory))
+            || spec.has(field!(devices))
+            || spec.has(field!(nics));
         let mut vm = set::patch(session, &NOUN, &args.name, &args.labels, spec).await?;
         if changes_guest {
             vm = wait_for_hotplug(session, &args.name, vm).await?;
         }
+
         // JSON and YAML output is one document, which adding the disk prints.
         if session.is_table() || !args.disk.is_given() {
             set::report(session, &NOUN, &args.name, &vm)?;
         }
         note_later_effects(changes_container, changes_cloud_init && session.is_table());
     }
+
     args.disk.add(session, &args.name).await
+}
+
+/// The merge patch for the flags that need nothing from the server.
+fn local_changes(args: &SetArgs) -> Result<Partial<VmSpec>> {
+    let mut spec = Partial::<VmSpec>::new();
+    spec.set_some(field!(cpus), args.cpus);
+    spec.set_some(field!(memory), args.memory.map(whole_mib));
+    spec.set_some(field!(restart), args.restart.map(RestartPolicy::from));
+    args.ha.apply(&mut spec);
+    args.hardware.apply(&mut spec)?;
+    spec.set_nonempty(field!(cloud_init), args.cloud_init.settings(Vec::new())?);
+
+    if args.hardware.profile.is_some() {
+        // The server then copies the profile's current options, even if its name is unchanged.
+        spec.clear(field!(tuning));
+    }
+
+    if args.forget_source {
+        spec.clear(field!(import_source));
+    }
+    if args.no_unattend {
+        spec.clear(field!(unattend));
+    }
+    if args.no_devices {
+        spec.set(field!(devices), Vec::<DeviceRequest>::new());
+    }
+    if args.no_group {
+        spec.set(field!(groups), Vec::<Name>::new());
+    }
+    if args.anywhere {
+        spec.clear(field!(on));
+    }
+    Ok(spec)
 }
 
 /// Adds the fields that depend on the VM's current spec. A merge patch replaces lists as a whole,
 /// so they start from the current ones. They stay JSON to keep the fields that this version does
 /// not know.
-async fn put_lists(session: &Session, args: &SetArgs, spec: &mut Value) -> Result<()> {
-    let media = args.eject || !args.hardware.isos.is_empty();
-    let ports = args.no_ports || !args.ports.is_empty();
-    let nic_count = args.remove_nic.is_some() || !args.add_nics.is_empty();
-    let links = !args.disconnect_nics.is_empty() || !args.connect_nics.is_empty();
-    let mut nic = args.port.fields(&args.clear_port);
-    let first_nic = ports || !args.networks.is_empty() || nic != json!({});
-    if !(media || first_nic || nic_count || links) && args.placement.is_empty() {
-        args.placement.put(spec, None);
+async fn add_list_changes(
+    session: &Session,
+    args: &SetArgs,
+    spec: &mut Partial<VmSpec>,
+) -> Result<()> {
+    let mut first_nic = args.port.fields(&args.clear_port);
+    if args.no_ports || !args.ports.is_empty() {
+        first_nic.set(field!(ports), create::ports(&args.ports));
+    }
+
+    let changes_media = args.eject || !args.hardware.isos.is_empty();
+    let configures_nics = !first_nic.is_empty() || !args.networks.is_empty();
+    let changes_nic_count = args.remove_nic.is_some() || !args.add_nics.is_empty();
+    let changes_links = !args.disconnect_nics.is_empty() || !args.connect_nics.is_empty();
+    let changes_nics = configures_nics || changes_nic_count || changes_links;
+    if !changes_media && !changes_nics && args.placement.is_empty() {
+        args.placement.apply(spec, None);
         return Ok(());
     }
+
     let isos = hardware::images(session, &args.hardware.isos).await?;
     let vm = session.read(&NOUN, &args.name).await?;
-    args.placement.put(spec, vm["spec"].get("on"));
-    if media {
-        spec["cdroms"] = hardware::cdroms(vm["spec"].get("cdroms"), &isos);
+    let current = field!(Object<Vm>, spec).partial(&vm);
+
+    args.placement.apply(spec, Some(&current.nested(field!(on?))));
+    if changes_media {
+        spec.set(field!(cdroms), hardware::cdroms(&current.items(field!(cdroms)), &isos));
     }
-    if first_nic {
-        if ports {
-            nic["ports"] = create::ports(&args.ports)?;
+    if changes_nics {
+        let mut nics = current.items(field!(nics?));
+        if configures_nics {
+            configure_nics(&mut nics, first_nic, &args.networks);
         }
-        spec["nics"] = nics(vm["spec"].get("nics"), nic, &args.networks);
-    }
-    if nic_count || links {
-        let current = spec.get("nics").or(vm["spec"].get("nics"));
-        spec["nics"] = resized_nics(current, args.remove_nic, &args.add_nics)?;
-    }
-    for (indexes, is_down) in [(&args.disconnect_nics, true), (&args.connect_nics, false)] {
-        for index in indexes {
-            let count = spec["nics"].as_array().map_or(0, Vec::len);
-            let nic = spec["nics"].get_mut(index).ok_or_else(|| no_such_nic(*index, count))?;
-            nic["link_down"] = json!(is_down);
-        }
+        remove_and_add_nics(&mut nics, args)?;
+        set_links(&mut nics, args)?;
+        spec.set(field!(nics), nics);
     }
     Ok(())
 }
@@ -243,45 +265,63 @@ fn is_resizing(vm: &Object<Vm>) -> bool {
 }
 
 /// Removes one NIC, then adds one for each network.
-fn resized_nics(current: Option<&Value>, remove: Option<usize>, add: &[String]) -> Result<Value> {
-    let mut nics = current.and_then(Value::as_array).cloned().unwrap_or_default();
-    if let Some(index) = remove {
+fn remove_and_add_nics(nics: &mut Vec<Partial<Nic>>, args: &SetArgs) -> Result<()> {
+    if let Some(index) = args.remove_nic {
         if index >= nics.len() {
             return Err(no_such_nic(index, nics.len()));
         }
         nics.remove(index);
     }
-    nics.extend(add.iter().map(|network| json!({"network": network})));
-    Ok(Value::Array(nics))
+
+    for network in &args.add_nics {
+        nics.push(Partial::<Nic>::new().with(field!(network), network));
+    }
+    Ok(())
+}
+
+/// Disconnects and connects NICs by their indexes.
+fn set_links(nics: &mut [Partial<Nic>], args: &SetArgs) -> Result<()> {
+    let count = nics.len();
+    for (indexes, is_down) in [(&args.disconnect_nics, true), (&args.connect_nics, false)] {
+        for &index in indexes {
+            let nic = nics.get_mut(index).ok_or_else(|| no_such_nic(index, count))?;
+            nic.set(field!(link_down), is_down);
+        }
+    }
+    Ok(())
 }
 
 /// Applies `settings` to the first NIC, and `networks` to the NICs in order. Adds those that the VM
 /// lacks.
-fn nics(current: Option<&Value>, settings: Value, networks: &[String]) -> Value {
-    let mut nics = current.and_then(Value::as_array).cloned().unwrap_or_default();
-    nics.resize(nics.len().max(networks.len()).max(1), json!({}));
+fn configure_nics(nics: &mut Vec<Partial<Nic>>, settings: Partial<Nic>, networks: &[String]) {
+    nics.resize(nics.len().max(networks.len()).max(1), Partial::new());
     for (nic, network) in nics.iter_mut().zip(networks) {
-        nic["network"] = json!(network);
+        nic.set(field!(network), network);
     }
-    if let (Some(first), Value::Object(settings)) = (nics[0].as_object_mut(), settings) {
-        first.extend(settings);
-    }
-    Value::Array(nics)
+    nics[0].extend(settings);
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+
+    fn nics(current: &Value, settings: Value, networks: &[String]) -> Value {
+        let mut nics = Partial::<VmSpec>::from_json(json!({"nics": current})).items(field!(nics?));
+        configure_nics(&mut nics, Partial::from_json(settings), networks);
+        json!(nics)
+    }
 
     #[test]
     fn settings_are_those_of_the_first_nic() {
         let current = json!([{"network": "lan", "ports": [1]}, {"network": "other"}]);
         let expected = json!([{"network": "lan", "ports": [2]}, {"network": "other"}]);
-        assert_eq!(nics(Some(&current), json!({"ports": [2]}), &[]), expected);
+        assert_eq!(nics(&current, json!({"ports": [2]}), &[]), expected);
         let expected = json!([{"network": "dmz", "ports": [1]}, {"network": "other"}]);
-        assert_eq!(nics(Some(&current), json!({}), &["dmz".into()]), expected);
+        assert_eq!(nics(&current, json!({}), &["dmz".into()]), expected);
         let expected = json!([{"network": "a", "ports": [1]}, {"network": "b"}, {"network": "c"}]);
-        assert_eq!(nics(Some(&current), json!({}), &["a", "b", "c"].map(String::from)), expected);
-        assert_eq!(nics(Some(&json!([])), json!({"ports": []}), &[]), json!([{"ports": []}]));
+        assert_eq!(nics(&current, json!({}), &["a", "b", "c"].map(String::from)), expected);
+        assert_eq!(nics(&json!([]), json!({"ports": []}), &[]), json!([{"ports": []}]));
     }
 }
