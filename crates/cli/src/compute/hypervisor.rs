@@ -6,14 +6,17 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use novacron_model::compute::hypervisor::discovered::{self, LABEL};
 use novacron_model::compute::hypervisor::inventory::VmInfo;
-use novacron_model::compute::hypervisor::{HypervisorConnection, HypervisorState, to_label};
+use novacron_model::compute::hypervisor::{
+    AdoptRequest, HypervisorConnection, HypervisorSpec, HypervisorState, ReleaseRequest, to_label,
+};
 use novacron_model::{DiscoveredVm, Hypervisor, Object};
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use crate::args::{LabelArgs, draft, put};
+use crate::args::{LabelArgs, draft};
 use crate::client::ApiRequest;
 use crate::decode::decode;
 use crate::failure::{Failure, Result, TIMEOUT, reported};
+use crate::partial::{Partial, field};
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, NONE, size, text};
@@ -166,22 +169,24 @@ pub struct HypervisorSettings {
 
 impl HypervisorSettings {
     /// The given fields. A fingerprint and a CA replace each other.
-    fn spec(&self, needs_password: bool) -> Result<Value> {
-        let mut spec = json!({});
+    fn spec(&self, needs_password: bool) -> Result<Partial<HypervisorSpec>> {
+        let mut spec = Partial::<HypervisorSpec>::new();
         if let Some(path) = &self.ca {
-            spec = json!({"ca": certificate_file::read_ca(path)?, "fingerprint": null});
+            spec.set(field!(ca), certificate_file::read_ca(path)?);
+            spec.clear(field!(fingerprint));
         }
         if let Some(fingerprint) = &self.fingerprint {
-            spec = json!({"ca": null, "fingerprint": fingerprint});
+            spec.clear(field!(ca));
+            spec.set(field!(fingerprint), fingerprint);
         }
+
         if self.password_stdin || needs_password {
-            spec["password"] = prompt::hidden("Password: ", "password")?.into();
+            spec.set(field!(password), prompt::hidden("Password: ", "password")?);
         }
-        put(&mut spec, "projects", Some(self.projects.clone()).filter(|it| !it.is_empty()));
-        put(&mut spec, "networks", Some(self.networks.clone()).filter(|it| !it.is_empty()));
-        if let Some(name) = &self.datastore {
-            spec["datastore"] = if name.is_empty() { Value::Null } else { json!(name) };
-        }
+
+        spec.set_nonempty(field!(projects), &self.projects);
+        spec.set_nonempty(field!(networks), &self.networks);
+        spec.set_clearable(field!(datastore), self.datastore.as_deref());
         Ok(spec)
     }
 }
@@ -193,8 +198,8 @@ pub async fn run(session: &Session, command: HypervisorCommand) -> Result<()> {
         HypervisorCommand::Show { hypervisor } => session.show(&NOUN, &hypervisor).await,
         HypervisorCommand::Set { hypervisor, url, user, settings } => {
             let mut spec = settings.spec(false)?;
-            put(&mut spec, "url", url);
-            put(&mut spec, "user", user);
+            spec.set_some(field!(url), url);
+            spec.set_some(field!(user), user);
             set::patch(session, &NOUN, &hypervisor, &settings.labels, spec).await?;
             let changed = wait_until_connected(session, &hypervisor).await?;
             changed.report(session, "changed")
@@ -210,7 +215,10 @@ pub async fn run(session: &Session, command: HypervisorCommand) -> Result<()> {
         HypervisorCommand::Release { hypervisor, vm, yes } => {
             prompt::confirm(&format!("Stop managing VM \"{vm}\" and its snapshots?"), yes)?;
             let path = format!("{}/release", NOUN.path(&session.project, &hypervisor));
-            let body = json!({"vm": vm, "project": session.project});
+
+            let body = Partial::<ReleaseRequest>::new()
+                .with(field!(vm), &vm)
+                .with(field!(project), &session.project);
             let response = session.client.call(ApiRequest::post(path, &body)).await?;
             session.report(&format!("VM \"{vm}\" released"), &response.value)
         }
@@ -225,10 +233,11 @@ pub fn vms_of(hypervisor: &str) -> ListArgs {
 
 async fn add(session: &Session, args: &AddArgs) -> Result<()> {
     let mut spec = args.settings.spec(true)?;
-    spec["kind"] = json!(args.kind);
-    spec["url"] = json!(args.url);
-    spec["user"] = json!(args.user);
+    spec.set(field!(kind), &args.kind);
+    spec.set(field!(url), &args.url);
+    spec.set(field!(user), &args.user);
     session.create(&NOUN, &draft(&args.hypervisor, &args.settings.labels, &spec)).await?;
+
     let connected = wait_until_connected(session, &args.hypervisor).await;
     let connected = connected.and_then(Connected::require_datastore);
     if connected.as_ref().is_err_and(|failure| failure.exit != TIMEOUT) {
@@ -293,9 +302,14 @@ async fn adopt(session: &Session, hypervisor: &str, vm: &str, name: Option<Strin
     if name.is_empty() {
         return Err(Failure::usage("no name can be derived from the VM's").hint("add --name"));
     }
-    let body = json!({"vm": found.id, "project": session.project, "name": name});
+
+    let body = Partial::<AdoptRequest>::new()
+        .with(field!(vm), found.id)
+        .with(field!(project), &session.project)
+        .with(field!(name), &name);
     let path = format!("{}/adopt", NOUN.path(&session.project, hypervisor));
     session.client.call(ApiRequest::post(path, &body)).await?;
+
     let adopted = session.read(&super::vm::NOUN, &name).await?;
     session.report(&format!("VM \"{name}\" adopted, and protected against deletion"), &adopted)
 }

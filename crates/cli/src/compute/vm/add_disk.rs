@@ -1,13 +1,14 @@
 //! `set --add-disk`: adds a new, empty disk to a VM.
 
 use clap::Args;
-use novacron_model::Bytes;
-use serde_json::json;
+use novacron_model::request::AddDiskRequest;
+use novacron_model::{Bytes, Object, Task};
 
 use super::NOUN;
-use crate::args::{WaitArgs, put, storage_size};
+use crate::args::{WaitArgs, storage_size};
 use crate::client::ApiRequest;
 use crate::failure::Result;
+use crate::partial::{Partial, field};
 use crate::session::Session;
 use crate::task;
 use crate::verbs::set;
@@ -41,18 +42,24 @@ impl AddDiskArgs {
     /// Adds the disk, and waits until the guest has it.
     pub async fn add(&self, session: &Session, vm: &str) -> Result<()> {
         let Some(size) = self.add_disk else { return Ok(()) };
-        let mut body = json!({"size": size.0});
-        put(&mut body, "name", self.disk_name.as_deref());
-        put(&mut body, "pool", self.pool.as_deref());
-        put(&mut body, "encrypted", self.encrypted);
-        put(&mut body, "bus", self.bus.as_deref());
+
+        let mut body = Partial::<AddDiskRequest>::new();
+        body.set(field!(size), size);
+        body.set_some(field!(name), self.disk_name.as_deref());
+        body.set_some(field!(pool), self.pool.as_deref());
+        body.set_some(field!(encrypted), self.encrypted);
+        body.set_some(field!(bus), self.bus.as_deref());
+
         let path = NOUN.path(&session.project, vm);
         let response =
             session.client.call(ApiRequest::post(format!("{path}/add-disk"), &body)).await?;
-        let volume = response.value["spec"]["target"]["name"].as_str().unwrap_or_default();
+
+        let volume =
+            field!(Object<Task>, spec.target.name).decode(&response.value).unwrap_or_default();
         let sentence = format!("volume \"{volume}\" added to {}", NOUN.display_name(vm));
         task::wait_and_report(session, response, &WaitArgs::default(), &sentence, Some(path))
             .await?;
+
         if session.is_table() {
             set::print_pending_changes(session, &session.read(&NOUN, vm).await?);
         }

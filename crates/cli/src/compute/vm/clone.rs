@@ -1,16 +1,16 @@
 //! `clone`: creates a VM from another VM, with copies of its disks.
 
 use clap::Args;
-use novacron_model::task::TaskStatus;
-use serde_json::json;
+use novacron_model::compute::vm::Run;
+use novacron_model::request::CloneRequest;
 
 use super::NOUN;
-use crate::args::{WaitArgs, put};
+use crate::args::WaitArgs;
 use crate::client::ApiRequest;
-use crate::decode::decode_field;
 use crate::failure::Result;
+use crate::partial::{Partial, field};
 use crate::session::Session;
-use crate::{output, task};
+use crate::task;
 
 #[derive(Debug, Clone, Args)]
 pub struct CloneArgs {
@@ -34,26 +34,20 @@ pub struct CloneArgs {
 }
 
 pub async fn clone(session: &Session, args: &CloneArgs) -> Result<()> {
-    let mut body = json!({"name": args.name});
-    put(&mut body, "snapshot", args.snapshot.as_deref());
-    put(&mut body, "run", args.start.then_some("running"));
-    put(&mut body, "no_labels", args.no_labels.then_some(true));
+    let mut body = Partial::<CloneRequest>::new();
+    body.set(field!(name), &args.name);
+    body.set_some(field!(snapshot), args.snapshot.as_deref());
+    body.set_some(field!(run), args.start.then_some(Run::Running));
+    body.set_if_true(field!(no_labels), args.no_labels);
+
     let path = NOUN.path(&session.project, &args.from) + "/clone";
     let response = session.client.call(ApiRequest::post(path, &body)).await?;
     if session.is_table() {
-        let status: TaskStatus = decode_field(&response.value, "status").unwrap_or_default();
-        for line in status.log {
-            output::note(line.text);
-        }
+        task::note_log(&response.value);
     }
+
     let done = if args.start { "is running" } else { "created" };
     let sentence = format!("{} {done}", NOUN.display_name(&args.name));
-    task::wait_and_report(
-        session,
-        response,
-        &args.wait,
-        &sentence,
-        Some(NOUN.path(&session.project, &args.name)),
-    )
-    .await
+    let target = NOUN.path(&session.project, &args.name);
+    task::wait_and_report(session, response, &args.wait, &sentence, Some(target)).await
 }

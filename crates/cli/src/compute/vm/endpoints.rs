@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use novacron_model::compute::vm::{PortForward, Protocol};
+use novacron_model::request::System;
 use novacron_model::{FloatingIp, Object, Vm};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::NOUN;
-use crate::decode::decode;
+use crate::decode::{decode, object_name};
 use crate::failure::Result;
 use crate::output;
+use crate::partial::field;
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::verbs::{ListArgs, list};
@@ -35,8 +37,9 @@ impl Viewpoint {
         let has_forwards = vms.iter().any(|vm| port_forwards(vm).next().is_some());
         if session.client.is_local() && (is_managed || has_forwards) {
             let system = session.client.get("/v1/system").await.unwrap_or_default();
-            viewpoint.node = system["node"].as_str().map(str::to_owned);
+            viewpoint.node = field!(System, node).decode(&system).ok();
         }
+
         if is_managed {
             let project = vms.first().and_then(|vm| vm.meta.project.as_ref());
             let project = project.map_or(session.project.as_str(), |project| project.as_str());
@@ -140,9 +143,10 @@ pub async fn replace_addresses(
     let viewpoint = Viewpoint::find(session, &vms).await;
     let endpoints: BTreeMap<String, Vec<String>> =
         vms.iter().map(|vm| (vm.name().to_owned(), viewpoint.endpoints(vm))).collect();
+
     for item in items {
-        if let Some(found) = item["meta"]["name"].as_str().and_then(|name| endpoints.get(name)) {
-            item["status"]["addresses"] = json!(found);
+        if let Some(found) = object_name(item).and_then(|name| endpoints.get(name)) {
+            field!(Object<Vm>, status.addresses).set(item, found);
         }
     }
     endpoints
@@ -184,7 +188,7 @@ fn bridged_addresses(vm: &Object<Vm>) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::Value;
+    use serde_json::json;
 
     use super::*;
     use crate::decode::fixture;

@@ -25,6 +25,7 @@ use crate::client::ApiRequest;
 use crate::decode::decode;
 use crate::failure::{Failure, Result, TIMEOUT};
 use crate::output;
+use crate::partial::{Partial, field};
 use crate::session::Session;
 use stream::RemoteProgram;
 
@@ -154,7 +155,9 @@ async fn streamed(session: &Session, program: RemoteProgram, has_input: bool) ->
 /// the more specific causes, such as a missing VM or a blocked agent.
 async fn no_shell(session: &Session, args: &ExecArgs) -> Result<()> {
     let path = NOUN.path(&session.project, &args.name) + "/exec";
-    session.client.call(ApiRequest::post(path, &json!({"argv": args.argv}))).await?;
+    let body = Partial::<ExecRequest>::new().with(field!(argv), &args.argv);
+    session.client.call(ApiRequest::post(path, &body)).await?;
+
     Err(Failure::failed("an interactive shell needs a Linux guest and an up-to-date node")
         .hint(format!("give the shell a command, or use `novacron console {}`", args.name)))
 }
@@ -169,7 +172,8 @@ async fn buffered(session: &Session, args: &ExecArgs) -> Result<i32> {
         timeout: args.timeout,
     };
     let path = NOUN.path(&session.project, &args.name) + "/exec";
-    let response = session.client.call(ApiRequest::post(path, &json!(request))).await?;
+    let response = session.client.call(ApiRequest::post(path, &request)).await?;
+
     let result: ExecResult = decode(&response.value)?;
     if session.is_table() {
         stdio::write(STDOUT, decoded(&result.stdout)?).await?;
@@ -177,6 +181,7 @@ async fn buffered(session: &Session, args: &ExecArgs) -> Result<i32> {
     } else {
         output::value(session.format, &response.value, String::new)?;
     }
+
     if result.truncated {
         let code = result.exit_code;
         let message = format!("the guest agent truncated the output; the exit code was {code}");

@@ -13,18 +13,19 @@ mod report;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use novacron_model::compute::import::{ImportDisk, ImportPlan};
+use novacron_model::compute::import::{ImportDisk, ImportNetwork, ImportPlan, ImportRequest};
+use novacron_model::compute::vm::{Run, VmSpec};
 use novacron_model::storage::image::ImageFormat;
-use serde_json::{Value, json};
 
 use self::expected::Expected;
 use self::files::Definition;
 use self::remote::RemoteVm;
 use super::NOUN;
-use crate::args::{LabelArgs, WaitArgs, draft, put};
+use crate::args::{LabelArgs, WaitArgs, draft};
 use crate::client::{ApiRequest, ApiResponse, segment};
 use crate::decode::decode;
 use crate::failure::{Failure, NOT_FOUND, Result};
+use crate::partial::{Partial, field};
 use crate::session::Session;
 use crate::storage::image;
 use crate::{output, task};
@@ -97,6 +98,8 @@ struct MappingArgs {
     configuration: Option<String>,
 }
 
+/// Imports a VM: the server plans it from its definition, each disk becomes an image, and the VM is
+/// created from those. The images are deleted if an upload fails or the VM is refused.
 pub async fn import(session: &Session, args: &ImportArgs) -> Result<()> {
     let (definition, remote) = if let Some(hypervisor) = &args.from {
         let remote = RemoteVm::find(session, hypervisor, &args.source).await?;
@@ -106,6 +109,7 @@ pub async fn import(session: &Session, args: &ImportArgs) -> Result<()> {
     } else {
         return import_bundle(session, args).await;
     };
+
     let path = format!("/v1/projects/{}/vm-import-plans", segment(&session.project));
     let response = plan(session, &path, request(args, &definition), args, remote.as_ref()).await?;
     let mut plan: ImportPlan = decode(&response.value)?;
@@ -116,6 +120,7 @@ pub async fn import(session: &Session, args: &ImportArgs) -> Result<()> {
         return Err(refusal.into());
     }
     plan.warnings.iter().for_each(|warning| output::note(format!("warning: {warning}")));
+
     let uploads = match &remote {
         Some(remote) => remote_uploads(args, remote, &plan),
         None => uploads(args, &definition, &plan),
@@ -134,10 +139,13 @@ pub async fn import(session: &Session, args: &ImportArgs) -> Result<()> {
     if args.dry_run {
         return Ok(());
     }
+
     if session.is_table() && !plan.changes.is_empty() {
         output::note(report::changes(&plan));
     }
-    let mut spec = response.value["spec"].clone();
+
+    // The planned spec is sent back with the fields that this version does not know.
+    let mut spec = field!(ImportPlan, spec).partial(&response.value);
     let mut images = Vec::new();
     for upload in &uploads {
         if let Err(failure) = upload.run(session, args.pool.as_deref(), &mut images).await {
@@ -145,10 +153,15 @@ pub async fn import(session: &Session, args: &ImportArgs) -> Result<()> {
             return Err(name_disk(failure, upload.disk.map(|position| &plan.disks[position])));
         }
         match upload.disk {
-            Some(position) => spec["disks"][position]["image"] = upload.image.as_str().into(),
-            None => spec["image"] = upload.image.as_str().into(),
+            Some(position) => {
+                let mut disks = spec.items(field!(disks));
+                disks[position].set(field!(image), &upload.image);
+                spec.set(field!(disks), disks);
+            }
+            None => spec.set(field!(image), &upload.image),
         }
     }
+
     let created = create(session, args, plan.name.as_str(), spec).await;
     if created.is_err() {
         delete_images(session, &images).await;
@@ -160,16 +173,18 @@ pub async fn import(session: &Session, args: &ImportArgs) -> Result<()> {
 async fn plan(
     session: &Session,
     path: &str,
-    basic: Value,
+    basic: Partial<ImportRequest>,
     args: &ImportArgs,
     remote: Option<&RemoteVm>,
 ) -> Result<ApiResponse> {
     let mut body = basic.clone();
-    put(&mut body, "start", args.start.then_some(true));
-    put(&mut body, "discovered_vm", remote.map(RemoteVm::object_name));
+    body.set_if_true(field!(start), args.start);
+    body.set_some(field!(discovered_vm), remote.map(RemoteVm::object_name));
+
     let is_unknown = |failure: &Failure| {
         let is_about = |field| failure.message == format!("there is no field {field}");
-        is_about("start") || is_about("discovered_vm")
+        is_about(field!(ImportRequest, start).name())
+            || is_about(field!(ImportRequest, discovered_vm).name())
     };
     match session.client.call(ApiRequest::post(path, &body)).await {
         Err(failure) if is_unknown(&failure) => {
@@ -213,22 +228,31 @@ fn name_disk(mut failure: Failure, disk: Option<&ImportDisk>) -> Failure {
     failure
 }
 
-fn request(args: &ImportArgs, definition: &Definition) -> Value {
-    let mapping = &args.mapping;
-    let networks = mapping.networks.iter().map(|text| match text.rsplit_once('=') {
-        Some((from, to)) => json!({"from": from, "to": to}),
-        None => json!({"to": text}),
+/// Parses `--network [FROM=]TO` flags.
+pub fn import_networks(flags: &[String]) -> Vec<Partial<ImportNetwork>> {
+    let networks = flags.iter().map(|text| {
+        let network = Partial::<ImportNetwork>::new();
+        match text.rsplit_once('=') {
+            Some((from, to)) => network.with(field!(from), from).with(field!(to), to),
+            None => network.with(field!(to), text),
+        }
     });
-    let networks: Vec<_> = networks.collect();
-    let mut body =
-        json!({"definition": definition.text, "networks": networks, "new_macs": mapping.new_macs});
-    put(&mut body, "name", args.name.clone());
-    put(&mut body, "new_uuid", mapping.new_uuid.then_some(true));
-    put(&mut body, "pool", args.pool.clone());
-    put(&mut body, "disk_bus", mapping.disk_bus.clone());
-    put(&mut body, "nic_model", mapping.nic_model.clone());
-    put(&mut body, "system", mapping.system.clone());
-    put(&mut body, "configuration", mapping.configuration.clone());
+    networks.collect()
+}
+
+fn request(args: &ImportArgs, definition: &Definition) -> Partial<ImportRequest> {
+    let mapping = &args.mapping;
+    let mut body = Partial::<ImportRequest>::new();
+    body.set(field!(definition), &definition.text);
+    body.set(field!(networks), import_networks(&mapping.networks));
+    body.set(field!(new_macs), mapping.new_macs);
+    body.set_some(field!(name), args.name.as_ref());
+    body.set_if_true(field!(new_uuid), mapping.new_uuid);
+    body.set_some(field!(pool), args.pool.as_ref());
+    body.set_some(field!(disk_bus), mapping.disk_bus.as_ref());
+    body.set_some(field!(nic_model), mapping.nic_model.as_ref());
+    body.set_some(field!(system), mapping.system.as_ref());
+    body.set_some(field!(configuration), mapping.configuration.as_ref());
     body
 }
 
@@ -354,18 +378,20 @@ async fn import_bundle(session: &Session, args: &ImportArgs) -> Result<()> {
         let message = format!("{} exists already", NOUN.display_name(name));
         return Err(novacron_model::Error::conflict(message).hint("use another name").into());
     }
+
     let wanted = args.image.clone().or_else(|| args.name.clone());
     let wanted = wanted.map_or_else(|| image::name_from(&args.source), Ok)?;
     let image = free_image_name(session, args, &wanted).await?;
     let pool = args.pool.as_deref();
     let machine = image::import_vm_export(session, &args.source, &image, pool).await?;
+
     let name = args.name.as_deref().unwrap_or(machine.name.as_str());
-    let response =
-        create(session, args, name, json!({"image": image})).await.map_err(|failure| {
-            failure.hint(format!(
-                "the image was kept; retry with `novacron vm create NAME --image {image}`"
-            ))
-        })?;
+    let spec = Partial::<VmSpec>::new().with(field!(image), &image);
+    let response = create(session, args, name, spec).await.map_err(|failure| {
+        failure.hint(format!(
+            "the image was kept; retry with `novacron vm create NAME --image {image}`"
+        ))
+    })?;
     wait(session, args, name, response).await
 }
 
@@ -373,9 +399,9 @@ async fn create(
     session: &Session,
     args: &ImportArgs,
     name: &str,
-    mut spec: Value,
+    mut spec: Partial<VmSpec>,
 ) -> Result<ApiResponse> {
-    spec["run"] = if args.start { "running" } else { "stopped" }.into();
+    spec.set(field!(run), if args.start { Run::Running } else { Run::Stopped });
     session.create(&NOUN, &draft(name, &LabelArgs::default(), &spec)).await
 }
 
@@ -393,6 +419,8 @@ async fn wait(
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]

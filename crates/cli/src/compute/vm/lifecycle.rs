@@ -2,10 +2,11 @@
 
 use clap::Args;
 use novacron_model::Seconds;
+use novacron_model::request::StopRequest;
 use serde_json::{Value, json};
 
 use super::NOUN;
-use crate::args::{WaitArgs, put, typed};
+use crate::args::{WaitArgs, typed};
 use crate::client::ApiRequest;
 use crate::failure::Result;
 use crate::session::Session;
@@ -64,8 +65,8 @@ pub async fn stop(session: &Session, verb: &str, done: &str, args: &Stop) -> Res
             "A guest that does not stop in time is powered off and loses unsaved data. Continue?";
         prompt::confirm_on_terminal(question, args.yes)?;
     }
-    let mut body = json!({"force": args.force});
-    put(&mut body, "timeout", args.timeout.map(|timeout| timeout.0));
+
+    let body = json!(StopRequest { timeout: args.timeout, force: args.force });
     let wait = WaitArgs { no_wait: args.no_wait, timeout: None };
     perform(session, verb, done, &args.selector, &wait, &body).await
 }
@@ -88,6 +89,7 @@ async fn perform(
             started.push((name, response));
         }
     }
+
     for (name, response) in started {
         let sentence = format!("{} {done}", NOUN.display_name(&name));
         let end = task::wait_and_report(

@@ -1,15 +1,16 @@
 //! `migrate`: live migration of a running VM, or offline migration of a stopped one.
 
 use clap::{Args, ValueEnum};
+use novacron_model::compute::vm::MigrationMode;
+use novacron_model::request::MigrateRequest;
 use novacron_model::task::MigrationReport;
 use novacron_model::{Bytes, Error, Object, Seconds, Task};
-use serde::Serialize;
-use serde_json::json;
 
 use super::NOUN;
-use crate::args::{WaitArgs, bandwidth, put, typed};
+use crate::args::{WaitArgs, bandwidth, typed};
 use crate::client::ApiRequest;
 use crate::failure::Result;
+use crate::partial::{Partial, field};
 use crate::session::Session;
 use crate::task;
 
@@ -40,8 +41,7 @@ pub struct MigrateArgs {
     wait: WaitArgs,
 }
 
-#[derive(Debug, Clone, Copy, ValueEnum, Serialize)]
-#[serde(rename_all = "snake_case")]
+#[derive(Debug, Clone, Copy, ValueEnum)]
 enum Mode {
     /// Use post-copy only if pre-copy cannot meet the goal
     Auto,
@@ -51,27 +51,33 @@ enum Mode {
     PostCopy,
 }
 
+impl From<Mode> for MigrationMode {
+    fn from(flag: Mode) -> Self {
+        match flag {
+            Mode::Auto => Self::Auto,
+            Mode::PreCopy => Self::PreCopy,
+            Mode::PostCopy => Self::PostCopy,
+        }
+    }
+}
+
 pub async fn migrate(session: &Session, args: &MigrateArgs) -> Result<()> {
-    let mut body = json!({});
-    put(&mut body, "to", args.to.as_deref());
-    put(&mut body, "pool", args.pool.as_deref());
-    put(&mut body, "max_downtime_ms", args.max_downtime.map(|downtime| downtime.0));
-    put(&mut body, "deadline", args.deadline.map(|deadline| deadline.0));
-    put(&mut body, "mode", args.mode.map(|mode| json!(mode)));
-    put(&mut body, "bandwidth", args.bandwidth.map(|bandwidth| bandwidth.0));
+    let mut body = Partial::<MigrateRequest>::new();
+    body.set_some(field!(to), args.to.as_deref());
+    body.set_some(field!(pool), args.pool.as_deref());
+    body.set_some(field!(max_downtime_ms), args.max_downtime.map(|downtime| downtime.0));
+    body.set_some(field!(deadline), args.deadline);
+    body.set_some(field!(mode), args.mode.map(MigrationMode::from));
+    body.set_some(field!(bandwidth), args.bandwidth);
+
     let path = NOUN.path(&session.project, &args.name) + "/migrate";
     let response = session.client.call(ApiRequest::post(path, &body)).await?;
     let Some(id) = response.task.clone().filter(|_| !args.wait.no_wait && session.is_table())
     else {
-        return task::wait_and_report(
-            session,
-            response,
-            &args.wait,
-            "",
-            Some(NOUN.path(&session.project, &args.name)),
-        )
-        .await;
+        let target = NOUN.path(&session.project, &args.name);
+        return task::wait_and_report(session, response, &args.wait, "", Some(target)).await;
     };
+
     let done = task::done(session, &id, args.wait.timeout).await?;
     session.print(&done, |task: &Object<Task>| {
         format_result(&args.name, task.status.migration.as_ref())
@@ -112,6 +118,7 @@ impl std::str::FromStr for Millis {
 #[cfg(test)]
 mod tests {
     use novacron_model::compute::vm::MigrationStats;
+    use serde_json::json;
 
     use super::*;
     use crate::decode::decode;

@@ -1,16 +1,17 @@
 //! `search` and `list --all`: the VMs of all projects.
 
 use clap::Args;
-use novacron_model::compute::search::SearchHit;
-use novacron_model::{Object, Time, Vm};
+use novacron_model::compute::search::{SearchHit, SearchResults};
+use novacron_model::{Object, Vm};
 use serde_json::Value;
 
 use super::endpoints::{self, node_of};
 use super::{NOUN, columns};
 use crate::client::path::query;
-use crate::decode::{decode_field, object_name};
+use crate::decode::{decode, object_name};
 use crate::failure::{DENIED, Failure, NOT_FOUND, Result};
 use crate::output;
+use crate::partial::field;
 use crate::session::Session;
 use crate::table::{Column, size, text};
 use crate::tenancy::project;
@@ -89,10 +90,11 @@ fn sort(vms: &mut [Value], order: Option<&str>) {
     let field = order.trim_start_matches('-');
     if field == "created" {
         // The fraction of a second has no fixed length, so times do not sort as text.
-        vms.sort_by_cached_key(|vm| vm["meta"][field].as_str()?.parse::<Time>().ok());
+        vms.sort_by_cached_key(|vm| field!(Object<Vm>, meta.created).decode(vm).ok());
     } else {
-        vms.sort_by_cached_key(|vm| vm["meta"][field].as_str().map(str::to_owned));
+        vms.sort_by_cached_key(|vm| object_name(vm).map(str::to_owned));
     }
+
     if field != order {
         vms.reverse();
     }
@@ -103,12 +105,14 @@ pub async fn search(session: &Session, args: &SearchArgs) -> Result<()> {
     let limit = args.limit.to_string();
     let path = format!("/v1/search{}", query([("query", words.as_str()), ("limit", &limit)]));
     let results = session.client.get(&path).await?;
-    let hits: Vec<Value> = decode_field(&results, "items")?;
+
+    let hits: Vec<Value> = decode(field!(SearchResults, items).get(&results))?;
     if hits.is_empty() {
         return Err(Failure::new(NOT_FOUND, format!("no VM matches \"{words}\"")));
     }
     session.print_list(HIT_COLUMNS, &hits)?;
-    let total: usize = decode_field(&results, "total")?;
+
+    let total: usize = decode(field!(SearchResults, total).get(&results))?;
     if total > hits.len() {
         output::note(format!("{} more match; raise --limit or add a word", total - hits.len()));
     }

@@ -1,13 +1,13 @@
 //! A VM's Secure Boot certificates.
 
 use clap::Args;
-use novacron_model::compute::vm::Firmware;
+use novacron_model::compute::vm::{Firmware, VmSpec};
 use novacron_model::{Object, Vm};
-use serde_json::json;
 
 use super::NOUN;
 use crate::args::LabelArgs;
 use crate::failure::{Failure, Result};
+use crate::partial::{Partial, field};
 use crate::session::Session;
 use crate::table::lines;
 use crate::verbs::set;
@@ -25,7 +25,8 @@ pub struct EnrollArgs {
 
 pub async fn enroll(session: &Session, args: &EnrollArgs) -> Result<()> {
     let name = NOUN.display_name(&args.name);
-    if session.read(&NOUN, &args.name).await?["spec"]["firmware"] != "uefi_secure" {
+    let current = session.read(&NOUN, &args.name).await?;
+    if !field!(Object<Vm>, spec.firmware).equals(&current, Firmware::UefiSecure) {
         return Err(Failure::usage(format!("{name} does not use Secure Boot")));
     }
 
@@ -35,7 +36,7 @@ pub async fn enroll(session: &Session, args: &EnrollArgs) -> Result<()> {
     );
     prompt::confirm(&format!("Change the Secure Boot certificates of {name}?"), args.yes)?;
 
-    let spec = json!({"enroll_certificates": true});
+    let spec = Partial::<VmSpec>::new().with(field!(enroll_certificates), true);
     let vm = set::patch(session, &NOUN, &args.name, &LabelArgs::default(), spec).await?;
     session.report(&format!("{name} gets the certificates at its next start"), &vm)
 }

@@ -1,7 +1,7 @@
 //! `send-keys`: presses keys on a guest's keyboard.
 
 use clap::Args;
-use serde_json::json;
+use novacron_model::compute::keys::SendKeysRequest;
 
 use super::NOUN;
 use crate::client::ApiRequest;
@@ -20,7 +20,7 @@ pub struct SendKeysArgs {
 
 pub async fn send_keys(session: &Session, args: &SendKeysArgs) -> Result<()> {
     let path = NOUN.path(&session.project, &args.name) + "/keys";
-    let body = json!({"keys": args.keys});
+    let body = SendKeysRequest { keys: args.keys.clone() };
     let sent = session.client.call(ApiRequest::post(path, &body)).await?.value;
     session.report(&format!("keys sent to {}", NOUN.display_name(&args.name)), &sent)
 }
