@@ -1,13 +1,14 @@
 //! The copies of replicated volumes: `novacron volume move-replica`, `promote` and `verify`.
 
 use clap::Args;
-use novacron_model::storage::replication::{Replica, ReplicaState};
+use novacron_model::storage::replication::{Replica, ReplicaRequest, ReplicaState};
 use novacron_model::{Bytes, Object, Volume};
 use serde_json::{Value, json};
 
 use super::volume::NOUN;
 use crate::client::{ApiRequest, now};
 use crate::failure::Result;
+use crate::partial::{Partial, field};
 use crate::prompt;
 use crate::session::Session;
 use crate::table::{duration, lines, seconds, text};
@@ -51,7 +52,8 @@ pub(super) async fn move_replica(
     session: &Session,
     MoveArgs { name, to }: &MoveArgs,
 ) -> Result<()> {
-    let volume = post(session, name, "move-replica", &json!({"node": to})).await?;
+    let body = Partial::<ReplicaRequest>::new().with(field!(node), to);
+    let volume = post(session, name, "move-replica", body.as_json()).await?;
     let message = format!(
         "node \"{to}\" is getting a copy of {}; until that is filled, only one copy is current",
         NOUN.display_name(name)
@@ -63,6 +65,7 @@ pub(super) async fn promote(session: &Session, args: &PromoteArgs) -> Result<()>
     let PromoteArgs { name, node, yes } = args;
     let replicas = session.get(&NOUN, name).await?.status.replicas;
     let replica = replicas.iter().find(|replica| replica.node.as_str() == node);
+
     let loss = match replica.and_then(|replica| replica.outdated_at) {
         Some(since) => {
             let age = duration(now().since(since));
@@ -71,7 +74,9 @@ pub(super) async fn promote(session: &Session, args: &PromoteArgs) -> Result<()>
         None => "may be older than the other one, whose newer writes would be lost".to_owned(),
     };
     prompt::confirm(&format!("The copy on node \"{node}\" {loss}. Use it?"), *yes)?;
-    let volume = post(session, name, "promote", &json!({"node": node})).await?;
+
+    let body = Partial::<ReplicaRequest>::new().with(field!(node), node);
+    let volume = post(session, name, "promote", body.as_json()).await?;
     let message = format!("the copy of {} on node \"{node}\" is current", NOUN.display_name(name));
     session.report(&message, &volume)
 }

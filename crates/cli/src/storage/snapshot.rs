@@ -2,13 +2,15 @@
 //! `VM.SNAPSHOT`; the CLI takes the two names as separate arguments.
 
 use clap::{Args, Subcommand};
+use novacron_model::request::RestoreRequest;
+use novacron_model::storage::snapshot::SnapshotSpec;
 use novacron_model::{Object, Snapshot};
-use serde_json::{Value, json};
 
-use crate::args::{LabelArgs, WaitArgs, put};
+use crate::args::{LabelArgs, WaitArgs};
 use crate::client::ApiRequest;
 use crate::compute::vm;
 use crate::failure::Result;
+use crate::partial::{Partial, field};
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, size, text};
@@ -143,9 +145,11 @@ impl SnapshotName {
 pub async fn run(session: &Session, command: SnapshotCommand) -> Result<()> {
     match command {
         SnapshotCommand::Create { snapshot_name, memory, description, labels, wait } => {
-            let mut spec = json!({"vm": snapshot_name.vm});
-            put(&mut spec, "memory", memory.then_some(true));
-            put(&mut spec, "description", description);
+            let mut spec = Partial::<SnapshotSpec>::new();
+            spec.set(field!(vm), &snapshot_name.vm);
+            spec.set_if_true(field!(memory), memory);
+            spec.set_some(field!(description), description);
+
             print_disk_warnings(session, &snapshot_name.vm).await;
             create(session, &NOUN, &snapshot_name.name(), &labels, &spec, &wait).await
         }
@@ -157,13 +161,16 @@ pub async fn run(session: &Session, command: SnapshotCommand) -> Result<()> {
         SnapshotCommand::Show { snapshot_name } => session.show(&NOUN, &snapshot_name.name()).await,
         SnapshotCommand::Restore { snapshot_name, yes, stop, hardware, no_memory, wait } => {
             confirm(&snapshot_name, yes)?;
-            let mut body = json!({"snapshot": snapshot_name.snapshot, "stop": stop});
-            put(&mut body, "hardware", hardware.then_some(true));
-            put(&mut body, "memory", no_memory.then_some(false));
+
+            let mut body = Partial::<RestoreRequest>::new();
+            body.set(field!(snapshot), &snapshot_name.snapshot);
+            body.set(field!(stop), stop);
+            body.set_if_true(field!(hardware), hardware);
+            body.set_some(field!(memory), no_memory.then_some(false));
             restore(session, &snapshot_name, &body, &wait).await
         }
         SnapshotCommand::Set { snapshot_name, description } => {
-            let spec = json!({"description": description});
+            let spec = Partial::<SnapshotSpec>::new().with(field!(description), description);
             set::set(session, &NOUN, &snapshot_name.name(), &LabelArgs::default(), spec).await
         }
         SnapshotCommand::Schedule(args) => schedule::run(session, &args).await,
@@ -199,22 +206,17 @@ fn confirm(snapshot_name: &SnapshotName, yes: bool) -> Result<()> {
 async fn restore(
     session: &Session,
     snapshot_name: &SnapshotName,
-    body: &Value,
+    body: &Partial<RestoreRequest>,
     wait: &WaitArgs,
 ) -> Result<()> {
     let vm = vm::NOUN.display_name(&snapshot_name.vm);
     let path = vm::NOUN.path(&session.project, &snapshot_name.vm) + "/restore";
     let call = ApiRequest::post(path, body);
     let response = session.client.call(call).await?;
+
     let sentence = format!("{vm} restored to snapshot \"{}\"", snapshot_name.snapshot);
-    task::wait_and_report(
-        session,
-        response,
-        wait,
-        &sentence,
-        Some(vm::NOUN.path(&session.project, &snapshot_name.vm)),
-    )
-    .await
+    let target = vm::NOUN.path(&session.project, &snapshot_name.vm);
+    task::wait_and_report(session, response, wait, &sentence, Some(target)).await
 }
 
 /// Strips the `VM.` prefix from a snapshot name.

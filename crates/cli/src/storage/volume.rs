@@ -4,18 +4,20 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand, ValueEnum};
-use novacron_model::storage::volume::VolumeStatus;
-use novacron_model::{Bytes, Meta, Object, Volume};
+use novacron_model::compute::vm::DiskBus;
+use novacron_model::request::{AttachRequest, DetachRequest};
+use novacron_model::storage::volume::{self, VolumeSpec};
+use novacron_model::{Bytes, Object, Volume};
 use serde_json::{Value, json};
 
 use super::replica;
 use super::volume_move::{MoveArgs, move_to_pool};
-use crate::args::{LabelArgs, NewSize, WaitArgs, bandwidth, put, storage_size, typed};
+use crate::args::{LabelArgs, NewSize, WaitArgs, bandwidth, storage_size, typed};
 use crate::client::ApiRequest;
 use crate::client::path::query;
 use crate::compute::vm;
-use crate::decode::decode_field;
 use crate::failure::{CONFLICT, Failure, Result, TIMEOUT, reported};
+use crate::partial::{Partial, field};
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, seconds, size, text};
@@ -139,7 +141,7 @@ pub enum VolumeCommand {
         disk: Option<String>,
         /// Disk bus; a SATA disk is attached at the next start [default: the preset's bus]
         #[arg(long, value_enum)]
-        bus: Option<DiskBus>,
+        bus: Option<Bus>,
         #[command(flatten)]
         wait: WaitArgs,
     },
@@ -166,14 +168,15 @@ pub struct LimitArgs {
 }
 
 impl LimitArgs {
-    /// Adds the given limits to `spec`; `null` removes a limit.
-    fn put(&self, spec: &mut Value) {
-        let mut limits = json!({});
-        let some = |number: u64| if number == 0 { Value::Null } else { json!(number) };
-        put(&mut limits, "iops", self.iops.map(|iops| some(iops.into())));
-        put(&mut limits, "bandwidth", self.bandwidth.map(|bytes| some(bytes.0)));
-        if limits != json!({}) {
-            spec["limits"] = limits;
+    /// Adds the given limits to `spec`; zero removes a limit.
+    fn apply(&self, spec: &mut Partial<VolumeSpec>) {
+        match self.iops {
+            Some(0) => spec.clear(field!(limits?.iops)),
+            iops => spec.set_some(field!(limits?.iops), iops),
+        }
+        match self.bandwidth {
+            Some(Bytes(0)) => spec.clear(field!(limits?.bandwidth)),
+            rate => spec.set_some(field!(limits?.bandwidth), rate),
         }
     }
 }
@@ -279,26 +282,26 @@ pub(super) enum DiskFormat {
     Raw,
 }
 
-impl DiskFormat {
-    pub(super) fn api_name(self) -> &'static str {
-        match self {
-            Self::Qcow2 => "qcow2",
-            Self::Raw => "raw",
+impl From<DiskFormat> for volume::DiskFormat {
+    fn from(flag: DiskFormat) -> Self {
+        match flag {
+            DiskFormat::Qcow2 => Self::Qcow2,
+            DiskFormat::Raw => Self::Raw,
         }
     }
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
-pub enum DiskBus {
+pub enum Bus {
     Virtio,
     Sata,
 }
 
-impl DiskBus {
-    fn api_name(self) -> &'static str {
-        match self {
-            Self::Virtio => "virtio",
-            Self::Sata => "sata",
+impl From<Bus> for DiskBus {
+    fn from(flag: Bus) -> Self {
+        match flag {
+            Bus::Virtio => Self::Virtio,
+            Bus::Sata => Self::Sata,
         }
     }
 }
@@ -310,8 +313,8 @@ pub async fn run(session: &Session, command: VolumeCommand) -> Result<()> {
         VolumeCommand::List(args) => list::list(session, &NOUN, &args).await,
         VolumeCommand::Show { name } => session.show(&NOUN, &name).await,
         VolumeCommand::Set { name, limits, labels } => {
-            let mut spec = json!({});
-            limits.put(&mut spec);
+            let mut spec = Partial::<VolumeSpec>::new();
+            limits.apply(&mut spec);
             set::set(session, &NOUN, &name, &labels, spec).await
         }
         VolumeCommand::Resize(args) => {
@@ -342,9 +345,10 @@ pub async fn run(session: &Session, command: VolumeCommand) -> Result<()> {
         VolumeCommand::Rename(args) => crate::verbs::rename(session, &NOUN, &args).await,
         VolumeCommand::Delete(args) => delete::delete(session, &NOUN, &args).await,
         VolumeCommand::Attach { volume, vm, disk, bus, wait } => {
-            let mut body = json!({"volume": volume});
-            put(&mut body, "disk", disk);
-            put(&mut body, "bus", bus.map(DiskBus::api_name));
+            let mut body = Partial::<AttachRequest>::new();
+            body.set(field!(volume), &volume);
+            body.set_some(field!(disk), disk);
+            body.set_some(field!(bus), bus.map(DiskBus::from));
             attach(session, &volume, &vm, &body, &wait).await
         }
         VolumeCommand::Detach { volume, vm, wait } => detach(session, &volume, &vm, &wait).await,
@@ -352,14 +356,15 @@ pub async fn run(session: &Session, command: VolumeCommand) -> Result<()> {
 }
 
 async fn create(session: &Session, args: &CreateArgs) -> Result<()> {
-    let mut spec = json!({});
-    put(&mut spec, "size", args.size.map(|size| size.0));
-    put(&mut spec, "image", args.image.as_deref());
-    put(&mut spec, "pool", args.pool.as_deref());
-    put(&mut spec, "format", args.format.map(DiskFormat::api_name));
-    put(&mut spec, "encrypted", args.encrypted);
-    put(&mut spec, "cluster_size", args.cluster_size.map(|size| size.0));
-    args.limits.put(&mut spec);
+    let mut spec = Partial::<VolumeSpec>::new();
+    spec.set_some(field!(size), args.size);
+    spec.set_some(field!(image), args.image.as_deref());
+    spec.set_some(field!(pool), args.pool.as_deref());
+    spec.set_some(field!(format), args.format.map(volume::DiskFormat::from));
+    spec.set_some(field!(encrypted), args.encrypted);
+    spec.set_some(field!(cluster_size), args.cluster_size);
+    args.limits.apply(&mut spec);
+
     standard::create(session, &NOUN, &args.name, &args.labels, &spec, &args.wait).await?;
     print_warnings(session, &args.name).await;
     Ok(())
@@ -375,13 +380,17 @@ pub(super) async fn print_warnings(session: &Session, name: &str) {
 
 async fn clone(session: &Session, args: &CloneArgs) -> Result<()> {
     let from = session.get(&NOUN, &args.from).await?.spec;
-    let mut source = json!({"volume": args.from});
-    put(&mut source, "snapshot", args.snapshot.as_deref());
+
+    let mut spec = Partial::<VolumeSpec>::new();
+    spec.set(field!(source?.volume), &args.from);
+    spec.set_some(field!(source?.snapshot), args.snapshot.as_deref());
     // A clone inherits the pool and format of its source.
-    let mut spec = json!({"source": source, "pool": from.pool, "format": from.format});
-    put(&mut spec, "encrypted", args.encrypted);
-    put(&mut spec, "cluster_size", args.cluster_size.map(|size| size.0));
-    put(&mut spec, "size", args.size.map(|size| size.0));
+    spec.set(field!(pool), from.pool);
+    spec.set(field!(format), from.format);
+    spec.set_some(field!(encrypted), args.encrypted);
+    spec.set_some(field!(cluster_size), args.cluster_size);
+    spec.set_some(field!(size), args.size);
+
     standard::create(session, &NOUN, &args.name, &args.labels, &spec, &args.wait).await
 }
 
@@ -391,26 +400,20 @@ async fn resize(session: &Session, args: &ResizeArgs) -> Result<()> {
         NewSize::Total(size) => (size, None),
         NewSize::Increase(increase) => {
             let current = session.client.call(ApiRequest::get(&path)).await?;
-            let size: Bytes = decode_field(&current.value["spec"], "size")?;
+            let size = field!(Object<Volume>, spec.size).decode(&current.value)?;
             (Bytes(size.0.saturating_add(increase.0)), current.etag)
         }
     };
-    let mut call = ApiRequest::patch(&path, &json!({"spec": {"size": size.0}}));
+    let body = Partial::<Object<Volume>>::new().with(field!(spec.size), size);
+    let mut call = ApiRequest::patch(&path, &body);
     if let Some(etag) = etag {
         call = call.header(http::header::IF_MATCH, etag);
     }
     let response = session.client.call(call).await?;
     let display_name = NOUN.display_name(&args.name);
     if response.task.is_some() {
-        let (wait, sentence) = (args.wait.clone(), format!("{display_name} resized to {size}"));
-        return task::wait_and_report(
-            session,
-            response,
-            &wait,
-            &sentence,
-            Some(NOUN.path(&session.project, &args.name)),
-        )
-        .await;
+        let sentence = format!("{display_name} resized to {size}");
+        return task::wait_and_report(session, response, &args.wait, &sentence, Some(path)).await;
     }
 
     wait_for_earlier_resize(session, args, size, response.value).await
@@ -428,10 +431,10 @@ async fn wait_for_earlier_resize(
         return session.report(&format!("{display_name} is resizing to {size}"), &volume);
     }
 
-    let generation = decode_field::<Meta>(&volume, "meta")?.generation;
+    let generation = field!(Object<Volume>, meta.generation).decode(&volume)?;
     let started_at = Instant::now();
     let data = loop {
-        let status: VolumeStatus = decode_field(&volume, "status")?;
+        let status = field!(Object<Volume>, status).decode(&volume)?;
         if status.is_archived() {
             let hint = format!("run `novacron volume recall {}` first", args.name);
             return Err(Failure::new(CONFLICT, format!("{display_name} is archived")).hint(hint));
@@ -472,7 +475,8 @@ fn source(volume: &Object<Volume>) -> String {
 }
 
 async fn export(session: &Session, args: &ExportArgs) -> Result<()> {
-    let format = args.format.map(|format| ("format", format.api_name()));
+    let format = args.format.map(|format| text(&volume::DiskFormat::from(format)));
+    let format = format.as_deref().map(|format| ("format", format));
     let snapshot = args.snapshot.as_deref().map(|snapshot| ("snapshot", snapshot));
     let query = query(format.into_iter().chain(snapshot));
     let path = NOUN.path(&session.project, &args.name) + "/export" + &query;
@@ -483,21 +487,17 @@ async fn attach(
     session: &Session,
     volume: &str,
     vm: &str,
-    body: &Value,
+    body: &Partial<AttachRequest>,
     wait: &WaitArgs,
 ) -> Result<()> {
     let path = vm::NOUN.path(&session.project, vm) + "/attach";
     let response = session.client.call(ApiRequest::post(path, body)).await?;
+
     let sentence =
         format!("{} attached to {}", NOUN.display_name(volume), vm::NOUN.display_name(vm));
-    task::wait_and_report(
-        session,
-        response,
-        wait,
-        &sentence,
-        Some(vm::NOUN.path(&session.project, vm)),
-    )
-    .await?;
+    let target = vm::NOUN.path(&session.project, vm);
+    task::wait_and_report(session, response, wait, &sentence, Some(target)).await?;
+
     if !wait.no_wait && session.is_table() {
         set::print_pending_changes(session, &session.read(&vm::NOUN, vm).await?);
     }
@@ -506,15 +506,11 @@ async fn attach(
 
 async fn detach(session: &Session, volume: &str, vm: &str, wait: &WaitArgs) -> Result<()> {
     let path = vm::NOUN.path(&session.project, vm) + "/detach";
-    let response = session.client.call(ApiRequest::post(path, &json!({"volume": volume}))).await?;
+    let body = Partial::<DetachRequest>::new().with(field!(volume), volume);
+    let response = session.client.call(ApiRequest::post(path, &body)).await?;
+
     let sentence =
         format!("{} detached from {}", NOUN.display_name(volume), vm::NOUN.display_name(vm));
-    task::wait_and_report(
-        session,
-        response,
-        wait,
-        &sentence,
-        Some(vm::NOUN.path(&session.project, vm)),
-    )
-    .await
+    let target = vm::NOUN.path(&session.project, vm);
+    task::wait_and_report(session, response, wait, &sentence, Some(target)).await
 }

@@ -2,12 +2,14 @@
 
 use clap::Args;
 use novacron_model::Bytes;
-use serde_json::json;
+use novacron_model::storage::volume;
+use novacron_model::storage::volume_move::MoveRequest;
 
 use super::volume::{DiskFormat, NOUN};
-use crate::args::{WaitArgs, bandwidth, put, typed};
+use crate::args::{WaitArgs, bandwidth, typed};
 use crate::client::ApiRequest;
 use crate::failure::Result;
+use crate::partial::{Partial, field};
 use crate::session::Session;
 use crate::task;
 
@@ -36,10 +38,13 @@ pub struct MoveArgs {
 }
 
 pub(super) async fn move_to_pool(session: &Session, args: &MoveArgs) -> Result<()> {
-    let mut body = json!({"pool": args.pool, "reset_change_tracking": args.reset_change_tracking});
-    put(&mut body, "bandwidth", args.bandwidth.map(|limit| limit.0).filter(|limit| *limit > 0));
-    put(&mut body, "format", args.format.map(DiskFormat::api_name));
-    put(&mut body, "cluster_size", args.cluster_size.map(|size| size.0));
+    let mut body = Partial::<MoveRequest>::new();
+    body.set(field!(pool), &args.pool);
+    body.set(field!(reset_change_tracking), args.reset_change_tracking);
+    body.set_some(field!(bandwidth), args.bandwidth.filter(|limit| limit.0 > 0));
+    body.set_some(field!(format), args.format.map(volume::DiskFormat::from));
+    body.set_some(field!(cluster_size), args.cluster_size);
+
     let path = NOUN.path(&session.project, &args.name);
     let response = session.client.call(ApiRequest::post(format!("{path}/move"), &body)).await?;
     let message = format!("{} moved to pool \"{}\"", NOUN.display_name(&args.name), args.pool);

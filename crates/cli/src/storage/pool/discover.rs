@@ -1,8 +1,8 @@
 //! `novacron pool discover`
 
 use clap::Args;
-use novacron_model::storage::pool::{DiscoveredLun, SanDiscovery};
-use serde_json::json;
+use novacron_model::Secret;
+use novacron_model::storage::pool::{DiscoveredLun, SanDiscovery, SanDiscoveryRequest};
 
 use crate::client::{ApiRequest, now};
 use crate::decode::decode;
@@ -31,10 +31,10 @@ pub struct DiscoverArgs {
 }
 
 pub(super) async fn run(session: &Session, args: DiscoverArgs) -> Result<()> {
-    let mut body = json!({"portals": args.iscsi});
-    if let Some(user) = args.chap_user {
-        body["chap_user"] = user.into();
-        body["chap_password"] = prompt::hidden("CHAP password: ", "password")?.into();
+    let mut body =
+        SanDiscoveryRequest { portals: args.iscsi, chap_user: args.chap_user, chap_password: None };
+    if body.chap_user.is_some() {
+        body.chap_password = Some(Secret::Plain(prompt::hidden("CHAP password: ", "password")?));
     }
 
     let response = session.client.call(ApiRequest::post("/v1/san/discover", &body)).await?.value;

@@ -4,12 +4,12 @@ use clap::Args;
 use novacron_model::calendar::TimeOfDay;
 use novacron_model::compute::vm::schedule::{Cadence, ScheduledRun};
 use novacron_model::{Object, Vm};
-use serde_json::{Value, json};
 
-use crate::args::{put, typed};
+use crate::args::typed;
 use crate::client::ApiRequest;
 use crate::compute::vm;
 use crate::failure::Result;
+use crate::partial::{Partial, field};
 use crate::session::Session;
 use crate::table::lines;
 
@@ -38,15 +38,24 @@ pub struct ScheduleArgs {
 }
 
 impl ScheduleArgs {
-    /// The schedule in the API's format, or `None` if no option was given.
-    fn requested(&self) -> Option<Value> {
-        let mut schedule = json!({});
-        put(&mut schedule, "hourly", self.hourly);
-        put(&mut schedule, "daily", self.daily);
-        put(&mut schedule, "weekly", self.weekly);
-        put(&mut schedule, "monthly", self.monthly);
-        put(&mut schedule, "at", self.at.map(|at| at.to_string()));
-        (schedule != json!({})).then_some(schedule)
+    /// The merge patch of the VM; empty if no option was given.
+    fn patch(&self) -> Partial<Object<Vm>> {
+        let mut patch = Partial::<Object<Vm>>::new();
+        if self.none {
+            patch.clear(field!(spec.snapshots));
+            return patch;
+        }
+
+        // The counts are replaced together. A merge patch would keep one that is not cleared.
+        let counts = [self.hourly, self.daily, self.weekly, self.monthly];
+        if counts.iter().any(Option::is_some) {
+            patch.set_or_clear(field!(spec.snapshots?.hourly), self.hourly);
+            patch.set_or_clear(field!(spec.snapshots?.daily), self.daily);
+            patch.set_or_clear(field!(spec.snapshots?.weekly), self.weekly);
+            patch.set_or_clear(field!(spec.snapshots?.monthly), self.monthly);
+        }
+        patch.set_some(field!(spec.snapshots?.at), self.at);
+        patch
     }
 }
 
@@ -54,24 +63,11 @@ impl ScheduleArgs {
 pub async fn run(session: &Session, args: &ScheduleArgs) -> Result<()> {
     let name = vm::NOUN.display_name(&args.vm);
     let path = vm::NOUN.path(&session.project, &args.vm);
-    let schedule = match (args.none, args.requested()) {
-        (true, _) => Value::Null,
-        (false, Some(schedule)) => schedule,
-        (false, None) => {
-            let response = session.client.call(ApiRequest::get(&path)).await?;
-            return session.print(&response.value, |vm| format_schedule(&name, vm));
-        }
-    };
-    // Set omitted cadences to null, because a merge patch would otherwise keep them.
-    let mut snapshots = schedule;
-    if let Some(fields) = snapshots.as_object_mut().filter(|fields| !fields.keys().eq(["at"])) {
-        for cadence in Cadence::ALL {
-            fields.entry(cadence.as_str()).or_insert(Value::Null);
-        }
-    }
-    let response =
-        session.client.call(ApiRequest::patch(&path, &json!({"spec": {"snapshots": snapshots}})));
-    let response = response.await?;
+    let changes = args.patch();
+    let request =
+        if changes.is_empty() { ApiRequest::get(path) } else { ApiRequest::patch(path, &changes) };
+
+    let response = session.client.call(request).await?;
     session.print(&response.value, |vm| format_schedule(&name, vm))
 }
 
@@ -128,6 +124,8 @@ fn run_line(run: &ScheduledRun) -> String {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
     use crate::decode::fixture;
 

@@ -1,22 +1,32 @@
 //! `novacron tiering policy …`
 
-use clap::{Args, Subcommand};
+use std::collections::BTreeMap;
+
+use clap::{Args, Subcommand, ValueEnum};
 use novacron_model::calendar::TimeOfDay;
 use novacron_model::storage::tiering::{TieringPin, TieringPolicySpec, TieringWindow};
 use novacron_model::{Bytes, Seconds, TieringPolicy};
-use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::args::{LabelArgs, WaitArgs, bandwidth, storage_size, typed};
 use crate::client::now;
 use crate::failure::{Failure, Result};
+use crate::partial::{Field, Partial, field};
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, duration, lines, size, text};
 use crate::verbs::{DeleteArgs, ListArgs, delete, edit, list, set, standard};
 
-const RESETTABLE: [&str; 6] =
-    ["projects", "hot-capacity", "bandwidth", "pins", "windows", "archive-to"];
+// The values of `--unset`.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub enum Setting {
+    Projects,
+    HotCapacity,
+    Bandwidth,
+    Pins,
+    Windows,
+    ArchiveTo,
+}
 
 pub const NOUN: ResourceKind<TieringPolicy> = ResourceKind::new(&[
     Column::NAME,
@@ -77,8 +87,7 @@ pub enum PolicyCommand {
         args: PolicyArgs,
         /// Reset a setting to its default; may be repeated
         #[arg(long, value_name = "SETTING")]
-        #[arg(value_parser = RESETTABLE)]
-        unset: Vec<String>,
+        unset: Vec<Setting>,
     },
     /// Edit a policy in your text editor
     Edit {
@@ -89,14 +98,12 @@ pub enum PolicyCommand {
     Delete(DeleteArgs),
 }
 
-#[derive(Debug, Clone, Args, Serialize)]
+#[derive(Debug, Clone, Args)]
 pub struct PolicyArgs {
     /// Name of the policy
-    #[serde(skip)]
     policy: String,
     /// Select the volumes that have this label, or whose VM has it; KEY- drops it; may be repeated
     #[arg(long = "selector", visible_alias = "label", value_name = "KEY=VALUE", value_parser = selector_label)]
-    #[serde(skip)]
     selector: Vec<(String, Option<String>)>,
     /// Select only the volumes of these projects [default: all projects]
     #[arg(long, value_name = "PROJECTS", value_delimiter = ',')]
@@ -156,7 +163,8 @@ fn selector_label(text: &str) -> Result<(String, Option<String>), String> {
 fn pin(text: &str) -> Result<TieringPin, String> {
     let parsed = text.split_once(':').and_then(|(tier, label)| {
         let (label, value) = label.split_once('=')?;
-        serde_json::from_value(json!({"tier": tier, "label": label, "value": value})).ok()
+        let tier = serde_json::from_value(Value::from(tier)).ok()?;
+        Some(TieringPin { label: label.to_owned(), value: value.to_owned(), tier })
     });
     parsed.ok_or_else(|| "write hot, warm or cold and a label, such as hot:app=db".to_owned())
 }
@@ -170,19 +178,33 @@ fn window(text: &str) -> Result<TieringWindow, String> {
 
 impl PolicyArgs {
     /// The given flags, as a spec or as a merge patch of one.
-    fn spec(&self) -> Value {
-        let mut spec = json!(self);
-        if let Some(fields) = spec.as_object_mut() {
-            fields.retain(|_, value| !value.is_null() && *value != json!([]));
-        }
-        for (key, value) in &self.selector {
-            spec["selector"][key] = json!(value);
-        }
+    fn spec(&self) -> Partial<TieringPolicySpec> {
+        let mut spec = Partial::<TieringPolicySpec>::new();
+        let selector: BTreeMap<String, Option<String>> = self.selector.iter().cloned().collect();
+        spec.set_nonempty(field!(selector), selector);
+        spec.set_nonempty(field!(projects), &self.projects);
+        spec.set_some(field!(apply), self.apply);
+
+        spec.set_some(field!(step), self.step);
+        spec.set_some(field!(low_watermark), self.low_watermark);
+        spec.set_some(field!(high_watermark), self.high_watermark);
+        spec.set_some(field!(hot_capacity), self.hot_capacity);
+        spec.set_some(field!(min_stay), self.min_stay);
+        spec.set_some(field!(idle_after), self.idle_after);
+        spec.set_nonempty(field!(pins), &self.pins);
+
+        spec.set_some(field!(daily_budget), self.daily_budget);
+        spec.set_some(field!(bandwidth), self.bandwidth);
+        spec.set_nonempty(field!(windows), &self.windows);
+        spec.set_some(field!(time_zone), self.time_zone.as_ref());
+
+        spec.set_some(field!(archive_to), self.archive_to.as_ref());
+        spec.set_some(field!(archive_after), self.archive_after);
         spec
     }
 
     /// The spec of a new policy, whose selector has no label to drop.
-    fn new_spec(&self) -> Result<Value> {
+    fn new_spec(&self) -> Result<Partial<TieringPolicySpec>> {
         if let Some((key, _)) = self.selector.iter().find(|(_, value)| value.is_none()) {
             let message = format!("--label {key}- drops a label, but a new policy has none");
             return Err(Failure::usage(message).hint("write --label KEY=VALUE"));
@@ -191,25 +213,42 @@ impl PolicyArgs {
     }
 
     /// The merge patch that also resets the settings in `unset`.
-    fn patch(&self, unset: &[String]) -> Result<Value> {
+    fn patch(&self, unset: &[Setting]) -> Result<Partial<TieringPolicySpec>> {
         let mut patch = self.spec();
         for setting in unset {
-            let field = setting.replace('-', "_");
-            if !patch[&field].is_null() {
-                return Err(Failure::usage(format!("{setting} is both set and reset"))
-                    .hint(format!("a new value replaces the old one; omit --unset {setting}")));
+            match setting {
+                Setting::Projects => reset(&mut patch, field!(TieringPolicySpec, projects))?,
+                Setting::HotCapacity => reset(&mut patch, field!(TieringPolicySpec, hot_capacity))?,
+                Setting::Bandwidth => reset(&mut patch, field!(TieringPolicySpec, bandwidth))?,
+                Setting::Pins => reset(&mut patch, field!(TieringPolicySpec, pins))?,
+                Setting::Windows => reset(&mut patch, field!(TieringPolicySpec, windows))?,
+                Setting::ArchiveTo => reset(&mut patch, field!(TieringPolicySpec, archive_to))?,
             }
-            patch[field] = Value::Null;
         }
         Ok(patch)
     }
+}
+
+/// Clears a field for `--unset`. Fails if another flag has set it.
+fn reset<F>(
+    patch: &mut Partial<TieringPolicySpec>,
+    field: Field<TieringPolicySpec, F>,
+) -> Result<()> {
+    if patch.has(field) {
+        let setting = field.name().replace('_', "-");
+        return Err(Failure::usage(format!("{setting} is both set and reset"))
+            .hint(format!("a new value replaces the old one; omit --unset {setting}")));
+    }
+    patch.clear(field);
+    Ok(())
 }
 
 pub async fn run(session: &Session, command: PolicyCommand) -> Result<()> {
     let no_labels = LabelArgs::default();
     match command {
         PolicyCommand::Create(args) => {
-            let (spec, wait) = (args.new_spec()?, WaitArgs::default());
+            let spec = args.new_spec()?;
+            let wait = WaitArgs::default();
             standard::create(session, &NOUN, &args.policy, &no_labels, &spec, &wait).await
         }
         PolicyCommand::List(args) => list::list(session, &NOUN, &args).await,
@@ -226,6 +265,7 @@ pub async fn run(session: &Session, command: PolicyCommand) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use clap::Parser;
+    use serde_json::json;
 
     use super::*;
 
@@ -238,15 +278,15 @@ mod tests {
     #[test]
     fn a_setting_cannot_be_both_set_and_reset() {
         let args = SetCommand::parse_from(["set", "auto", "--hot-capacity", "1GiB"]).args;
-        let failure = args.patch(&["hot-capacity".to_owned()]).unwrap_err();
+        let failure = args.patch(&[Setting::HotCapacity]).unwrap_err();
         assert_eq!(failure.message, "hot-capacity is both set and reset");
-        assert_eq!(args.patch(&["pins".to_owned()]).unwrap().get("pins"), Some(&Value::Null));
+        assert_eq!(args.patch(&[Setting::Pins]).unwrap().as_json().get("pins"), Some(&Value::Null));
     }
 
     #[test]
     fn a_new_policy_cannot_drop_a_label() {
         let args = SetCommand::parse_from(["create", "auto", "--label", "a-"]).args;
         assert!(args.new_spec().unwrap_err().message.contains("a new policy has none"));
-        assert_eq!(args.patch(&[]).unwrap()["selector"], json!({"a": null}));
+        assert_eq!(args.patch(&[]).unwrap().as_json()["selector"], json!({"a": null}));
     }
 }

@@ -2,14 +2,16 @@
 
 use clap::Args;
 use novacron_model::Seconds;
+use novacron_model::storage::archive::{ArchiveRequest, RecallRequest};
 use novacron_model::storage::tiering::report::VolumeHeat;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::policy::span;
-use crate::args::{WaitArgs, put, typed};
+use crate::args::{WaitArgs, typed};
 use crate::backup::choose_repository;
 use crate::client::ApiRequest;
 use crate::failure::Result;
+use crate::partial::{Partial, field};
 use crate::session::Session;
 use crate::storage::volume::NOUN;
 use crate::table::{Column, seconds, text};
@@ -96,9 +98,11 @@ pub async fn heat(session: &Session, args: HeatArgs) -> Result<()> {
 }
 
 pub async fn archive(session: &Session, args: ArchiveArgs) -> Result<()> {
-    let mut body = json!({"repository": choose_repository(session, args.repository).await?});
-    put(&mut body, "key", args.key.clone());
-    perform(session, &args.name, ("archive", "archived"), &body, &args.wait).await?;
+    let mut body = Partial::<ArchiveRequest>::new();
+    body.set(field!(repository), choose_repository(session, args.repository).await?);
+    body.set_some(field!(key), args.key.as_ref());
+    perform(session, &args.name, ("archive", "archived"), body.as_json(), &args.wait).await?;
+
     if session.is_table() {
         let key = args.key.as_deref().unwrap_or("default");
         crate::backup::key::warn_if_not_exported(session, key).await;
@@ -107,9 +111,10 @@ pub async fn archive(session: &Session, args: ArchiveArgs) -> Result<()> {
 }
 
 pub async fn recall(session: &Session, args: RecallArgs) -> Result<()> {
-    let mut body = json!({});
-    put(&mut body, "skip_damaged", args.skip_damaged.then_some(true));
-    perform(session, &args.name, ("recall", "recalled"), &body, &args.wait).await?;
+    let mut body = Partial::<RecallRequest>::new();
+    body.set_if_true(field!(skip_damaged), args.skip_damaged);
+    perform(session, &args.name, ("recall", "recalled"), body.as_json(), &args.wait).await?;
+
     if args.skip_damaged && !args.wait.no_wait {
         crate::backup::restore::note_lost(session, &args.name).await?;
     }
