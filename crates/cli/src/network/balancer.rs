@@ -10,14 +10,16 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use http::header::IF_MATCH;
+use novacron_model::network::balancer::LoadBalancerSpec;
 use novacron_model::{LoadBalancer, Object};
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use crate::args::{LabelArgs, WaitArgs, draft, put};
+use crate::args::{LabelArgs, WaitArgs, draft};
 use crate::client::ApiRequest;
 use crate::decode::decode;
 use crate::failure::{Failure, Result, TIMEOUT, reported};
 use crate::output;
+use crate::partial::{Partial, field};
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::verbs::{DeleteArgs, ListArgs, delete, edit, list};
@@ -94,7 +96,7 @@ impl BalancerCommand {
     pub(crate) async fn run(self, session: &Session) -> Result<()> {
         match self {
             Self::Create { name, flags, labels, wait } => {
-                let mut spec = json!({"backends": []});
+                let mut spec = Partial::<LoadBalancerSpec>::new();
                 flags.apply(&mut spec)?;
                 let created = session.create(&NOUN, &draft(&name, &labels, &spec)).await?;
                 report_when_applied(session, &name, created.value, &wait, "created").await
@@ -121,21 +123,23 @@ async fn change(
     name: &str,
     labels: &LabelArgs,
     wait: &WaitArgs,
-    modify: impl FnOnce(&mut Value) -> Result<()>,
+    modify: impl FnOnce(&mut Partial<LoadBalancerSpec>) -> Result<()>,
 ) -> Result<()> {
     let url = NOUN.path(&session.project, name);
     let response = session.client.call(ApiRequest::get(&url)).await?;
     let current = response.value;
-    let mut spec = current["spec"].clone();
+
+    let stored = field!(Object<LoadBalancer>, spec).partial(&current);
+    let mut spec = stored.clone();
     modify(&mut spec)?;
-    if let Some(fields) = spec.as_object_mut() {
-        fields.retain(|field, value| current["spec"][field] != *value);
-    }
-    if spec == json!({}) && labels.patch().is_none() {
+    spec.retain(|key, value| stored.as_json()[key] != *value);
+    if spec.is_empty() && labels.patch().is_none() {
         return session.report(&format!("{} is unchanged", NOUN.display_name(name)), &current);
     }
-    let mut patch = json!({"spec": spec});
-    put(&mut patch, "meta", labels.patch().map(|labels| json!({"labels": labels})));
+
+    let mut patch = Partial::<Object<LoadBalancer>>::new();
+    patch.set(field!(spec), spec);
+    patch.set_some(field!(meta.labels), labels.patch());
     // Lists are replaced as a whole, so a concurrent change must fail this one.
     let request =
         ApiRequest::patch(url, &patch).header(IF_MATCH, response.etag.unwrap_or_default());
@@ -151,9 +155,11 @@ async fn report_when_applied(
     wait: &WaitArgs,
     verb: &str,
 ) -> Result<()> {
-    let generation = object["meta"]["generation"].as_u64().unwrap_or_default();
+    let generation =
+        field!(Object<LoadBalancer>, meta.generation).decode(&object).unwrap_or_default();
     let timeout = wait.timeout.map_or(APPLY_TIMEOUT, |timeout| Duration::from_secs(timeout.0));
     let deadline = tokio::time::Instant::now() + timeout;
+
     while !wait.no_wait && !is_applied(&decode(&object)?, generation)? {
         if tokio::time::Instant::now() >= deadline {
             let subject = NOUN.display_name(name);
@@ -165,6 +171,7 @@ async fn report_when_applied(
         tokio::time::sleep(POLL_INTERVAL).await;
         object = session.read(&NOUN, name).await?;
     }
+
     let balancer: Object<LoadBalancer> = decode(&object)?;
     let report = balancer.status.current_report().filter(|_| !wait.no_wait);
     for warning in report.iter().flat_map(|report| &report.certificate_warnings) {

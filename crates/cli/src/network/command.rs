@@ -8,6 +8,7 @@ use crate::client::path::query;
 use crate::client::segment;
 use crate::client::text::one_line;
 use crate::failure::{Failure, Result};
+use crate::partial::field;
 use crate::session::Session;
 use crate::verbs::{RenamableCommand, StandardCommand};
 
@@ -72,6 +73,7 @@ async fn check(session: &Session, args: &CheckArgs) -> Result<()> {
     let mut pairs = vec![("from", args.from.as_str()), ("to", args.to.as_str())];
     pairs.extend(numbers.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?))));
     pairs.extend(args.protocol.as_deref().map(|protocol| ("protocol", protocol)));
+
     let path = format!("/v1/projects/{}/network-check{}", segment(&session.project), query(pairs));
     let result = session.client.get(&path).await?;
     session.print(&result, |check: &NetworkCheck| {
@@ -81,5 +83,7 @@ async fn check(session: &Session, args: &CheckArgs) -> Result<()> {
         });
         std::iter::once(one_line(&check.summary)).chain(steps).collect::<Vec<_>>().join("\n")
     })?;
-    if result["passes"] == true { Ok(()) } else { Err(Failure::failed("")) }
+
+    let passes = field!(NetworkCheck, passes).equals(&result, true);
+    if passes { Ok(()) } else { Err(Failure::failed("")) }
 }

@@ -3,18 +3,19 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
-use novacron_model::network::uplink::{UplinkNode, UplinkOverride, UplinkState};
+use novacron_model::network::uplink::{
+    BondMode, UplinkNode, UplinkOverride, UplinkSpec, UplinkState,
+};
 use novacron_model::{Name, Object, Seconds, Uplink};
-use serde::Serialize;
-use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use crate::args::{LabelArgs, draft, put, typed};
+use crate::args::{LabelArgs, draft, typed};
 use crate::client::ApiRequest;
 use crate::client::text::one_line;
 use crate::decode::decode;
 use crate::failure::{Failure, Result, TIMEOUT};
 use crate::output;
+use crate::partial::{Partial, field};
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, lines, text};
@@ -115,14 +116,22 @@ pub struct RolloutWait {
     timeout: Option<Seconds>,
 }
 
-#[derive(Debug, Clone, Copy, ValueEnum, Serialize)]
-#[serde(rename_all = "snake_case")]
+#[derive(Debug, Clone, Copy, ValueEnum)]
 enum Bond {
     /// One NIC at a time; the switch needs no configuration
     ActiveBackup,
     /// 802.3ad; the switch's ports must form an LACP group
     #[value(alias = "802.3ad")]
     Lacp,
+}
+
+impl From<Bond> for BondMode {
+    fn from(flag: Bond) -> Self {
+        match flag {
+            Bond::ActiveBackup => Self::ActiveBackup,
+            Bond::Lacp => Self::Lacp,
+        }
+    }
 }
 
 fn node_nics(argument: &str) -> std::result::Result<UplinkOverride, String> {
@@ -132,15 +141,11 @@ fn node_nics(argument: &str) -> std::result::Result<UplinkOverride, String> {
 }
 
 impl ChangeArgs {
-    fn spec(&self) -> Value {
-        let mut spec = json!({});
-        if !self.nics.is_empty() {
-            spec["nics"] = json!(self.nics);
-        }
-        if let Some(bond) = self.bond {
-            spec["bond"] = json!(bond);
-        }
-        put(&mut spec, "mtu", self.mtu);
+    fn spec(&self) -> Partial<UplinkSpec> {
+        let mut spec = Partial::<UplinkSpec>::new();
+        spec.set_nonempty(field!(nics), &self.nics);
+        spec.set_some(field!(bond), self.bond.map(BondMode::from));
+        spec.set_some(field!(mtu), self.mtu);
         spec
     }
 }
@@ -149,7 +154,7 @@ pub async fn run(session: &Session, command: UplinkCommand) -> Result<()> {
     match command {
         UplinkCommand::Create(change) => {
             let mut spec = change.spec();
-            spec["overrides"] = json!(change.node_nics);
+            spec.set(field!(overrides), &change.node_nics);
             let name = &change.uplink.name;
             session.create(&NOUN, &draft(name, &change.labels, &spec)).await?;
             wait_for_nodes(session, name, &change.wait, "created").await
@@ -159,7 +164,7 @@ pub async fn run(session: &Session, command: UplinkCommand) -> Result<()> {
         }
         UplinkCommand::Retry { uplink, wait } => {
             let path = NOUN.path(&session.project, &uplink.name) + "/retry";
-            session.client.call(ApiRequest::post(path, &json!({}))).await?;
+            session.client.call(ApiRequest::post_empty(path)).await?;
             wait_for_nodes(session, &uplink.name, &wait, "retried").await
         }
         UplinkCommand::List(args) => list::list(session, &NOUN, &args).await,
@@ -178,8 +183,9 @@ async fn set_uplink(session: &Session, change: &ChangeArgs, removed: &[Name]) ->
             !removed.contains(&old.node) && change.node_nics.iter().all(|new| new.node != old.node)
         });
         overrides.extend(change.node_nics.iter().cloned());
-        spec["overrides"] = json!(overrides);
+        spec.set(field!(overrides), overrides);
     }
+
     set::patch(session, &NOUN, name, &change.labels, spec).await?;
     if change.mtu.is_some() {
         output::note("running VMs keep their MTU until they are stopped and started");

@@ -1,14 +1,19 @@
 //! The flags of `lb create` and `lb set`, and how they change a spec.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use clap::Args;
 use novacron_model::Seconds;
-use serde_json::{Map, Value, json};
+use novacron_model::network::balancer::{
+    Backend, BackendProtocol, CheckKind, HealthCheck, Listener, ListenerProtocol, LoadBalancerSpec,
+};
+use serde_json::Value;
 
 use super::tls_flags::{CertificateFlags, TargetTlsFlags};
-use crate::args::{put, typed};
+use crate::args::typed;
 use crate::failure::Result;
+use crate::partial::{Partial, field};
 
 const PROTOCOLS: [&str; 6] = ["http", "https", "tcp", "tls", "tls-passthrough", "udp"];
 const ALGORITHMS: [&str; 6] =
@@ -19,7 +24,7 @@ pub struct SpecFlags {
     /// Listener: http, https, tcp, tls, tls-passthrough or udp, a port, and optionally a backend;
     /// may be repeated, and replaces all listeners
     #[arg(long, value_name = "PROTOCOL:PORT[:BACKEND]", value_parser = listener)]
-    listen: Vec<Value>,
+    listen: Vec<Partial<Listener>>,
     /// Backend that the target flags add or change [default: the first, named "default"]
     #[arg(long, value_name = "NAME")]
     backend: Option<String>,
@@ -37,7 +42,7 @@ pub struct SpecFlags {
     target_network: Option<String>,
     #[arg(help = "Health check: http:/PATH, http://HOST/PATH, tcp, auto or none [default: auto]")]
     #[arg(long, value_name = "CHECK", value_parser = health_check)]
-    health: Option<Value>,
+    health: Option<Partial<HealthCheck>>,
     /// How to choose a target; a VM's label lb-weight sets its weight [default: round-robin]
     #[arg(long, value_parser = ALGORITHMS)]
     algorithm: Option<String>,
@@ -89,93 +94,136 @@ pub struct SpecFlags {
 }
 
 impl SpecFlags {
-    pub(super) fn apply(&self, spec: &mut Value) -> Result<()> {
-        if !self.listen.is_empty() {
-            let old = spec["listeners"].as_array().cloned().unwrap_or_default();
-            spec["listeners"] = self.listen.iter().map(|new| keep_options(new, &old)).collect();
-        }
-        if let Some(redirect) = self.redirect_https {
-            let listeners = spec["listeners"].as_array_mut().into_iter().flatten();
-            for listener in listeners.filter(|listener| listener["protocol"] == "http") {
-                listener["redirect_https"] = redirect.into();
-            }
-        }
-        self.apply_to_backend(spec)?;
-        put(spec, "certificates", self.certificates.read()?);
-        if !self.xff_trusted_cidr.is_empty() {
-            let cidrs = self.xff_trusted_cidr.iter().filter(|cidr| !cidr.is_empty());
-            spec["xff_trusted_cidrs"] = cidrs.cloned().collect();
-        }
+    /// Changes the fields of a new or stored spec that the flags name.
+    pub(super) fn apply(&self, spec: &mut Partial<LoadBalancerSpec>) -> Result<()> {
+        // A new backend takes its defaults from a listener, so those come first.
+        self.apply_to_listeners(spec);
+        self.apply_to_backends(spec)?;
+
+        spec.set_nonempty(field!(certificates), self.certificates.read()?);
         if !self.acme.is_empty() {
-            spec["acme"]["domains"] = json!(self.acme);
-            put(&mut spec["acme"], "email", self.acme_email.as_deref());
+            spec.set(field!(acme?.domains), &self.acme);
+            spec.set_some(field!(acme?.email), self.acme_email.as_deref());
         }
-        put(spec, "threads", self.threads);
-        put(spec, "node", self.node.as_deref().map(name_or_null));
+
+        spec.set_some(field!(threads), self.threads);
+        spec.set_some(field!(drain_timeout), self.drain_timeout);
+        spec.set_clearable(field!(node), self.node.as_deref());
+        // An address and a floating IP replace each other.
         if self.address.is_some() || self.floating_ip.is_some() {
-            spec["address"] = json!(self.address);
-            spec["floating_ip"] = self.floating_ip.as_deref().map_or(Value::Null, name_or_null);
+            let floating_ip = self.floating_ip.as_deref().filter(|name| !name.is_empty());
+            spec.set_or_clear(field!(address), self.address);
+            spec.set_or_clear(field!(floating_ip), floating_ip);
         }
-        put(spec, "drain_timeout", self.drain_timeout.map(|timeout| timeout.0));
-        for (name, value) in &self.limit {
-            let value = value.parse::<u64>().map_or_else(|_| json!(value), Value::from);
-            spec["protection"][name.replace('-', "_")] = value;
+
+        if !self.xff_trusted_cidr.is_empty() {
+            let mut cidrs = self.xff_trusted_cidr.clone();
+            cidrs.retain(|cidr| !cidr.is_empty());
+            spec.set(field!(xff_trusted_cidrs), cidrs);
         }
+        self.apply_limits(spec);
         Ok(())
     }
 
-    fn apply_to_backend(&self, spec: &mut Value) -> Result<()> {
-        let listener = spec["listeners"][0].clone();
-        let Some(backends) = spec["backends"].as_array_mut() else { return Ok(()) };
-        let name = self.backend.as_deref();
-        let found = backends.iter().position(|it| name.is_none_or(|name| it["name"] == name));
-        let index = found.unwrap_or_else(|| {
-            let protocol = match listener["protocol"].as_str() {
-                Some("http" | "https") => "http",
-                Some("udp") => "udp",
-                _ => "tcp",
-            };
-            let (name, port) = (name.unwrap_or("default"), &listener["port"]);
-            backends.push(json!({"name": name, "labels": {}, "port": port, "protocol": protocol}));
-            backends.len() - 1
-        });
-        let backend = &mut backends[index];
-        if !self.target_label.is_empty() {
-            let labels = self.target_label.iter().map(|(key, value)| (key.clone(), json!(value)));
-            backend["labels"] = labels.collect::<Map<_, _>>().into();
+    fn apply_to_listeners(&self, spec: &mut Partial<LoadBalancerSpec>) {
+        let mut listeners = spec.items(field!(listeners));
+        if !self.listen.is_empty() {
+            listeners = self.listen.iter().map(|new| keep_options(new, &listeners)).collect();
         }
-        put(backend, "port", self.target_port);
-        put(backend, "protocol", self.target_protocol.as_deref());
-        put(backend, "network", self.target_network.as_deref());
-        put(backend, "algorithm", self.algorithm.as_ref().map(|name| name.replace('-', "_")));
-        put(backend, "slow_start", self.slow_start.map(|time| time.0));
-        put(backend, "proxy_protocol", self.proxy_protocol.as_deref());
-        put(backend, "sticky_cookie", self.sticky_cookie.as_deref().map(name_or_null));
-        for (field, value) in self.health.iter().filter_map(Value::as_object).flatten() {
-            backend["health"][field] = value.clone();
+
+        for listener in &mut listeners {
+            if field!(Listener, protocol).equals(listener.as_json(), ListenerProtocol::Http) {
+                listener.set_some(field!(redirect_https), self.redirect_https);
+            }
+        }
+        spec.set_nonempty(field!(listeners), listeners);
+    }
+
+    /// Changes the backend that `--backend` names, or else the first one. A missing one is added.
+    fn apply_to_backends(&self, spec: &mut Partial<LoadBalancerSpec>) -> Result<()> {
+        let mut backends = spec.items(field!(backends));
+        let name = self.backend.as_deref();
+        let is_selected =
+            |backend: &Partial<Backend>| name.is_none_or(|name| backend.get(field!(name)) == name);
+
+        if let Some(index) = backends.iter().position(is_selected) {
+            self.configure_backend(&mut backends[index])?;
+        } else {
+            let mut added = new_backend(name.unwrap_or("default"), spec);
+            self.configure_backend(&mut added)?;
+            backends.push(added);
+        }
+        spec.set(field!(backends), backends);
+        Ok(())
+    }
+
+    fn configure_backend(&self, backend: &mut Partial<Backend>) -> Result<()> {
+        let labels: BTreeMap<String, String> = self.target_label.iter().cloned().collect();
+        backend.set_nonempty(field!(labels), labels);
+        backend.set_some(field!(port), self.target_port);
+        backend.set_some(field!(protocol), self.target_protocol.as_deref());
+        backend.set_some(field!(network), self.target_network.as_deref());
+
+        let algorithm = self.algorithm.as_ref().map(|name| name.replace('-', "_"));
+        backend.set_some(field!(algorithm), algorithm);
+        backend.set_some(field!(slow_start), self.slow_start);
+        backend.set_some(field!(proxy_protocol), self.proxy_protocol.as_ref());
+        backend.set_clearable(field!(sticky_cookie), self.sticky_cookie.as_deref());
+
+        let mut health = backend.nested(field!(health));
+        if let Some(given) = &self.health {
+            health.extend(given.clone());
         }
         // A node of an earlier release rejects a field that it does not know, even if it is null.
-        if let Some(health) = backend.get_mut("health").and_then(Value::as_object_mut) {
-            health.retain(|_, value| !value.is_null());
-        }
+        health.retain(|_, value| !value.is_null());
+        backend.set_nonempty(field!(health), health);
+
         self.target_tls.apply(backend)
+    }
+
+    /// Applies `--limit`. The user names these fields, so only the server can check them.
+    fn apply_limits(&self, spec: &mut Partial<LoadBalancerSpec>) {
+        let limits = self.limit.iter().map(|(name, text)| {
+            let value =
+                text.parse::<u64>().map_or_else(|_| Value::from(text.as_str()), Value::from);
+            (name.replace('-', "_"), value)
+        });
+
+        let mut protection = spec.nested(field!(protection));
+        protection.extend(Partial::from_json(Value::Object(limits.collect())));
+        spec.set_nonempty(field!(protection), protection);
     }
 }
 
-/// An empty name removes the field.
-pub(super) fn name_or_null(name: &str) -> Value {
-    if name.is_empty() { Value::Null } else { name.into() }
+/// A backend with the port of the first listener, and the protocol that suits it.
+fn new_backend(name: &str, spec: &Partial<LoadBalancerSpec>) -> Partial<Backend> {
+    let listener = &spec.get(field!(listeners))[0];
+    let protocol = match field!(Listener, protocol).decode(listener) {
+        Ok(ListenerProtocol::Http | ListenerProtocol::Https) => BackendProtocol::Http,
+        Ok(ListenerProtocol::Udp) => BackendProtocol::Udp,
+        _ => BackendProtocol::Tcp,
+    };
+
+    let mut backend = Partial::<Backend>::new();
+    backend.set(field!(name), name);
+    backend.set(field!(labels), BTreeMap::<String, String>::new());
+    backend.set_or_clear(field!(port), field!(Listener, port).decode(listener).ok());
+    backend.set(field!(protocol), protocol);
+    backend
 }
 
 /// A listener keeps its other options if its protocol and port stay the same.
-fn keep_options(new: &Value, old: &[Value]) -> Value {
-    let is_same = |old: &&Value| old["protocol"] == new["protocol"] && old["port"] == new["port"];
+fn keep_options(new: &Partial<Listener>, old: &[Partial<Listener>]) -> Partial<Listener> {
+    let is_same = |old: &&Partial<Listener>| {
+        old.get(field!(protocol)) == new.get(field!(protocol))
+            && old.get(field!(port)) == new.get(field!(port))
+    };
     let mut listener = old.iter().find(is_same).unwrap_or(new).clone();
-    put(&mut listener, "backend", new.get("backend").cloned());
+    listener.set_some(field!(backend), new.get(field!(backend)).as_str());
     listener
 }
 
-fn listener(text: &str) -> Result<Value, String> {
+fn listener(text: &str) -> Result<Partial<Listener>, String> {
     let mut parts = text.splitn(3, ':');
     let protocol = parts.next().filter(|protocol| PROTOCOLS.contains(protocol));
     let port = parts.next().and_then(|port| port.parse::<u16>().ok());
@@ -183,32 +231,47 @@ fn listener(text: &str) -> Result<Value, String> {
         let protocols = PROTOCOLS.join(", ");
         return Err(format!("write PROTOCOL:PORT, such as http:8080; protocols: {protocols}"));
     };
-    let mut listener = json!({"protocol": protocol.replace('-', "_"), "port": port});
-    put(&mut listener, "backend", parts.next());
+
+    let mut listener = Partial::<Listener>::new();
+    listener.set(field!(protocol), protocol.replace('-', "_"));
+    listener.set(field!(port), port);
+    listener.set_some(field!(backend), parts.next());
     Ok(listener)
 }
 
-fn health_check(text: &str) -> Result<Value, String> {
+fn health_check(text: &str) -> Result<Partial<HealthCheck>, String> {
     match text.split_once(':') {
         Some(("http", rest)) if rest.starts_with("//") => health_url(text),
         Some(("http", path)) if path.starts_with('/') => {
-            Ok(json!({"kind": "http", "path": path, "host": null}))
+            let mut check = Partial::<HealthCheck>::new();
+            check.set(field!(kind), CheckKind::Http);
+            check.set(field!(path), path);
+            check.clear(field!(host));
+            Ok(check)
         }
         Some(("https", _)) => {
             Err("write http://HOST/PATH; a check uses TLS if --target-tls is on".to_owned())
         }
-        None if ["http", "tcp", "auto", "none"].contains(&text) => Ok(json!({"kind": text})),
+        None if ["http", "tcp", "auto", "none"].contains(&text) => {
+            Ok(Partial::<HealthCheck>::new().with(field!(kind), text))
+        }
         _ => Err("write http:/PATH, http://HOST/PATH, tcp, auto or none".to_owned()),
     }
 }
 
-fn health_url(text: &str) -> Result<Value, String> {
+fn health_url(text: &str) -> Result<Partial<HealthCheck>, String> {
     let invalid = || "write http://HOST/PATH or http://HOST:PORT/PATH".to_owned();
     let url: http::Uri = text.parse().map_err(|_| invalid())?;
     let host = url.authority().ok_or_else(invalid)?.as_str();
     let query = url.query().map(|query| format!("?{query}")).unwrap_or_default();
     let path = format!("{}{query}", url.path());
-    Ok(json!({"kind": "http", "host": host, "port": url.port_u16(), "path": path}))
+
+    let mut check = Partial::<HealthCheck>::new();
+    check.set(field!(kind), CheckKind::Http);
+    check.set(field!(host), host);
+    check.set(field!(path), path);
+    check.set_or_clear(field!(port), url.port_u16());
+    Ok(check)
 }
 
 pub(super) fn pair(text: &str) -> Result<(String, String), String> {
@@ -221,7 +284,7 @@ pub(super) fn pair(text: &str) -> Result<(String, String), String> {
 #[cfg(test)]
 mod tests {
     use clap::Parser;
-    use novacron_model::network::balancer::{CheckKind, LoadBalancerSpec};
+    use serde_json::json;
 
     use super::*;
 
@@ -231,16 +294,16 @@ mod tests {
         spec: SpecFlags,
     }
 
-    fn apply(spec: &mut Value, line: &str) -> LoadBalancerSpec {
+    fn apply(spec: &mut Partial<LoadBalancerSpec>, line: &str) -> LoadBalancerSpec {
         Flags::parse_from(line.split(' ')).spec.apply(spec).unwrap();
-        let spec: LoadBalancerSpec = novacron_model::strict::decode(spec).unwrap();
+        let spec: LoadBalancerSpec = novacron_model::strict::decode(spec.as_json()).unwrap();
         spec.check().unwrap();
         spec
     }
 
     #[test]
     fn a_health_url_sets_the_host_the_port_and_the_path() {
-        let mut spec = json!({"backends": []});
+        let mut spec = Partial::new();
         let line = "create --listen http:80 --target-label a=b --health http://a.test:81/up?full=1";
         let health = apply(&mut spec, line).backends.remove(0).health;
         assert_eq!(health.host.as_deref(), Some("a.test:81"));
@@ -248,12 +311,12 @@ mod tests {
         let health = apply(&mut spec, "set --health http://a.test").backends.remove(0).health;
         assert_eq!((health.port, health.path.as_str()), (None, "/"));
         apply(&mut spec, "set --health http:/up");
-        assert_eq!(spec["backends"][0]["health"], json!({"kind": "http", "path": "/up"}));
+        assert_eq!(spec.as_json()["backends"][0]["health"], json!({"kind": "http", "path": "/up"}));
     }
 
     #[test]
     fn a_verification_flag_turns_on_tls_to_the_targets() {
-        let mut spec = json!({"backends": []});
+        let mut spec = Partial::new();
         let mut tls = |line| apply(&mut spec, line).backends.remove(0).tls;
         assert_eq!(tls("create --listen http:80 --target-label a=b"), None);
         assert!(tls("set --target-tls-skip-verify").unwrap().insecure_skip_verify);
@@ -264,7 +327,7 @@ mod tests {
 
     #[test]
     fn an_empty_name_unpins_the_node_and_releases_the_floating_ip() {
-        let mut spec = json!({"backends": []});
+        let mut spec = Partial::new();
         let line = "create --listen http:80 --target-label tier=web --node a --floating-ip front";
         assert!(apply(&mut spec, line).node.is_some());
         let unpinned = apply(&mut spec, "set --node=");
@@ -274,7 +337,7 @@ mod tests {
 
     #[test]
     fn flags_create_a_spec_and_change_only_what_they_name() {
-        let mut spec = json!({"backends": []});
+        let mut spec = Partial::new();
         let line = "create --listen http:8080 --target-label tier=web --target-port 80 \
                     --health http:/healthz";
         let first = apply(&mut spec, line).backends.remove(0);

@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use novacron_model::Seconds;
-use serde_json::{Value, json};
+use novacron_model::network::balancer::{DeniedSource, HttpRoute, LoadBalancerSpec, Redirect};
 
 use super::change;
 use super::flags::pair;
-use crate::args::{LabelArgs, WaitArgs, put, typed};
+use crate::args::{LabelArgs, WaitArgs, typed};
 use crate::client::now;
 use crate::failure::{Failure, NOT_FOUND, Result};
+use crate::partial::{Field, Partial, field};
 use crate::session::Session;
 
 #[derive(Debug, Clone, Args)]
@@ -46,16 +47,24 @@ pub struct RouteArgs {
 impl RouteArgs {
     pub(super) async fn run(self, session: &Session) -> Result<()> {
         let headers: BTreeMap<_, _> = self.header.into_iter().collect();
-        let mut route = json!({"headers": headers});
-        put(&mut route, "host", self.host);
-        put(&mut route, "path", self.path);
-        put(&mut route, "backend", self.backend);
+        let mut route = Partial::<HttpRoute>::new();
+        route.set(field!(headers), headers);
+        route.set_some(field!(host), self.host);
+        route.set_some(field!(path), self.path);
+        route.set_some(field!(backend), self.backend);
         if let Some(location) = self.redirect {
-            route["redirect"] = json!({"location": location, "status": self.status.unwrap_or(302)});
+            route.set(field!(redirect), Redirect { location, status: self.status.unwrap_or(302) });
         }
-        let is_same = |it: &Value| ["host", "path", "headers"].iter().all(|f| it[*f] == route[*f]);
+
+        let is_same = |other: &Partial<HttpRoute>| {
+            other.get(field!(host)) == route.get(field!(host))
+                && other.get(field!(path)) == route.get(field!(path))
+                && other.get(field!(headers)) == route.get(field!(headers))
+        };
         let entry = (!self.remove).then(|| route.clone());
-        let modify = |spec: &mut Value| replace_entry(&self.name, spec, "routes", is_same, entry);
+        let modify = |spec: &mut Partial<LoadBalancerSpec>| {
+            replace_entry(&self.name, spec, field!(LoadBalancerSpec, routes), is_same, entry)
+        };
         change(session, &self.name, &LabelArgs::default(), &self.wait, modify).await
     }
 }
@@ -79,11 +88,14 @@ pub struct DenyArgs {
 
 impl DenyArgs {
     pub(super) async fn run(self, session: &Session) -> Result<()> {
-        let mut denied = json!({"source": self.source});
-        put(&mut denied, "until", self.duration.map(|it| now().plus(it).to_string()));
-        let is_same = |it: &Value| it["source"] == self.source;
+        let until = self.duration.map(|duration| now().plus(duration));
+        let denied = Partial::from_model(&DeniedSource { source: self.source.clone(), until });
+
+        let is_same = |other: &Partial<DeniedSource>| *other.get(field!(source)) == self.source;
         let entry = (!self.remove).then_some(denied);
-        let modify = |spec: &mut Value| replace_entry(&self.name, spec, "deny", is_same, entry);
+        let modify = |spec: &mut Partial<LoadBalancerSpec>| {
+            replace_entry(&self.name, spec, field!(LoadBalancerSpec, deny), is_same, entry)
+        };
         change(session, &self.name, &LabelArgs::default(), &self.wait, modify).await
     }
 }
@@ -104,31 +116,33 @@ pub struct AllowArgs {
 
 impl AllowArgs {
     pub(super) async fn run(self, session: &Session) -> Result<()> {
-        let is_same = |it: &Value| *it == self.source;
-        let entry = (!self.remove).then(|| json!(self.source));
-        let modify = |spec: &mut Value| replace_entry(&self.name, spec, "allow", is_same, entry);
+        let is_same = |other: &Partial<String>| *other.as_json() == self.source;
+        let entry = (!self.remove).then(|| Partial::from_model(&self.source));
+        let modify = |spec: &mut Partial<LoadBalancerSpec>| {
+            replace_entry(&self.name, spec, field!(LoadBalancerSpec, allow), is_same, entry)
+        };
         change(session, &self.name, &LabelArgs::default(), &self.wait, modify).await
     }
 }
 
 /// Replaces or appends an entry of a list in the spec. Without an entry, removes the existing one.
-fn replace_entry(
+fn replace_entry<T>(
     balancer: &str,
-    spec: &mut Value,
-    list: &str,
-    is_same: impl Fn(&Value) -> bool,
-    entry: Option<Value>,
+    spec: &mut Partial<LoadBalancerSpec>,
+    list: Field<LoadBalancerSpec, Vec<T>>,
+    is_same: impl Fn(&Partial<T>) -> bool,
+    entry: Option<Partial<T>>,
 ) -> Result<()> {
-    let mut entries = spec[list].as_array().cloned().unwrap_or_default();
+    let mut entries = spec.items(list);
     match (entries.iter().position(is_same), entry) {
         (Some(index), Some(entry)) => entries[index] = entry,
         (None, Some(entry)) => entries.push(entry),
         (Some(index), None) => drop(entries.remove(index)),
         (None, None) => {
-            return Err(Failure::new(NOT_FOUND, format!("spec.{list} has no such entry"))
+            return Err(Failure::new(NOT_FOUND, format!("spec.{} has no such entry", list.name()))
                 .hint(format!("`novacron lb show {balancer}` lists the entries")));
         }
     }
-    spec[list] = entries.into();
+    spec.set(list, entries);
     Ok(())
 }

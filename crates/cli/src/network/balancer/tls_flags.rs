@@ -3,13 +3,13 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use serde_json::{Value, json};
+use novacron_model::Secret;
+use novacron_model::network::balancer::{Backend, Certificate};
 
-use super::flags::name_or_null;
-use crate::args::put;
 use crate::certificate_file::{CertificateFile, Password};
 use crate::failure::{Failure, Result};
 use crate::input::display_name;
+use crate::partial::{Partial, field};
 
 #[derive(Debug, Clone, Args)]
 pub(super) struct CertificateFlags {
@@ -29,23 +29,26 @@ pub(super) struct CertificateFlags {
 }
 
 impl CertificateFlags {
-    /// The value of `spec.certificates`, if the flags set it.
-    pub fn read(&self) -> Result<Option<Value>> {
+    /// The value of `spec.certificates`; empty if the flags do not set it.
+    pub fn read(&self) -> Result<Vec<Certificate>> {
         if self.certificate.is_empty() {
-            return Ok(None);
+            return Ok(Vec::new());
         }
         if !self.key.is_empty() && self.certificate.len() != self.key.len() {
             return Err(Failure::usage("give one --key for each --certificate"));
         }
+
         let mut password = Password::new(self.password_stdin)?;
         let mut intermediates = String::new();
         for path in &self.chain {
             intermediates += CertificateFile::read(path, &mut password)?.certificates(path)?;
         }
+
         let mut entries = Vec::new();
         for (index, path) in self.certificate.iter().enumerate() {
             let file = CertificateFile::read(path, &mut password)?;
             let chain = format!("{}{intermediates}", file.certificates(path)?);
+
             let key_path = self.key.get(index).unwrap_or(path);
             let key_file = if key_path == path {
                 file
@@ -56,9 +59,9 @@ impl CertificateFlags {
                 let message = format!("{} has no private key", display_name(key_path));
                 return Err(Failure::usage(message).hint("give the key's file with --key"));
             }
-            entries.push(json!({"chain": chain, "key": key_file.key}));
+            entries.push(Certificate { chain, key: Secret::Plain(key_file.key) });
         }
-        Ok(Some(entries.into()))
+        Ok(entries)
     }
 }
 
@@ -81,7 +84,8 @@ pub(super) struct TargetTlsFlags {
 }
 
 impl TargetTlsFlags {
-    pub fn apply(&self, backend: &mut Value) -> Result<()> {
+    /// Turns TLS to the targets on or off. Any of its options turns it on.
+    pub fn apply(&self, backend: &mut Partial<Backend>) -> Result<()> {
         let has_options =
             self.server_name.is_some() || self.ca.is_some() || self.skip_verify.is_some();
         match self.enabled {
@@ -90,25 +94,24 @@ impl TargetTlsFlags {
                 return Err(Failure::usage("--target-tls=false allows no other TLS flag"));
             }
             Some(false) => {
-                backend["tls"] = Value::Null;
+                backend.clear(field!(tls));
                 return Ok(());
             }
             _ => {}
         }
-        let tls = &mut backend["tls"];
-        if tls.is_null() {
-            *tls = json!({});
-        }
-        put(tls, "server_name", self.server_name.as_deref().map(name_or_null));
-        put(tls, "insecure_skip_verify", self.skip_verify);
+
+        let mut tls = backend.nested(field!(tls?));
+        tls.set_clearable(field!(server_name), self.server_name.as_deref());
+        tls.set_some(field!(insecure_skip_verify), self.skip_verify);
         match self.ca.as_deref() {
             None => {}
-            Some("") => tls["ca_certificate"] = Value::Null,
+            Some("") => tls.clear(field!(ca_certificate)),
             Some(path) => {
                 let file = CertificateFile::read(path.as_ref(), &mut Password::new(false)?)?;
-                tls["ca_certificate"] = file.certificates(path.as_ref())?.into();
+                tls.set(field!(ca_certificate), file.certificates(path.as_ref())?);
             }
         }
+        backend.set(field!(tls), tls);
         Ok(())
     }
 }
