@@ -2,8 +2,10 @@
 
 use clap::Subcommand;
 use http::Method;
-use novacron_model::identity::session::{RecoveryCodes, SecondFactorOffer};
-use serde_json::{Value, json};
+use novacron_model::identity::session::{
+    ChangePassword, RecoveryCodes, SecondFactorChoice, SecondFactorOffer,
+};
+use serde_json::Value;
 
 use crate::client::ApiRequest;
 use crate::decode::decode;
@@ -31,7 +33,12 @@ pub async fn run(session: &Session, command: AccountCommand) -> Result<()> {
         AccountCommand::SecondFactor { remove: true } => {
             let password = prompt::hidden("Password: ", "password")?;
             let code = prompt::hidden("2FA code or recovery code: ", "code")?;
-            let choice = json!({"password": password, "second_factor": code});
+            let choice = SecondFactorChoice {
+                password,
+                second_factor: Some(code),
+                secret: None,
+                code: None,
+            };
             let response = set_second_factor(session, &choice).await?;
             session.report("two-factor authentication is disabled", &response)
         }
@@ -44,7 +51,8 @@ async fn change_password(session: &Session) -> Result<()> {
     if prompt::is_terminal() && prompt::hidden("Repeat password: ", "new password")? != new {
         return Err(Failure::usage("the passwords do not match; nothing was changed"));
     }
-    let body = json!({"password": current, "new_password": new});
+
+    let body = ChangePassword { password: current, new_password: new };
     session.client.call(ApiRequest::post("/v1/session/password", &body)).await?;
     output::line("password changed; your other sessions are signed out")
 }
@@ -56,17 +64,24 @@ async fn add_second_factor(session: &Session) -> Result<()> {
     output::note(format!(
         "scan this QR code with an authenticator app, or enter this secret: {secret}"
     ));
+
     let code = prompt::hidden("Code from the app: ", "code")?;
     let password = prompt::hidden("Password: ", "password")?;
-    let choice = json!({"password": password, "secret": secret, "code": code});
+    let choice = SecondFactorChoice {
+        password,
+        second_factor: None,
+        secret: Some(secret),
+        code: Some(code),
+    };
     let response = set_second_factor(session, &choice).await?;
+
     if session.is_table() {
         output::note("save these recovery codes; each works once, and they are not shown again:");
     }
     session.print(&response, |recovery: &RecoveryCodes| recovery.codes.join("\n"))
 }
 
-async fn set_second_factor(session: &Session, choice: &Value) -> Result<Value> {
+async fn set_second_factor(session: &Session, choice: &SecondFactorChoice) -> Result<Value> {
     let call = ApiRequest::new(Method::PUT, "/v1/session/second-factor").json(choice);
     Ok(session.client.call(call).await?.value)
 }

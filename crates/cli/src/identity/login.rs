@@ -3,20 +3,19 @@
 use std::time::Duration;
 
 use clap::Args;
-use novacron_model::identity::provider::{PENDING, SLOW_DOWN, SignInAttempt};
-use novacron_model::identity::session::Session as LoginSession;
-use serde_json::json;
+use novacron_model::identity::provider::{BeginSignIn, PENDING, SLOW_DOWN, SignInAttempt};
+use novacron_model::identity::session::{Session as LoginSession, SignIn};
 
 use crate::client::address::Address;
 use crate::client::contexts::{Context, Contexts};
 use crate::client::login::tokens;
-use crate::client::now;
 use crate::client::target::LOCAL;
-use crate::client::{ApiRequest, ApiResponse, Client};
+use crate::client::{ApiRequest, ApiResponse, Client, now};
 use crate::context::trust;
 use crate::decode::decode;
 use crate::failure::{DENIED, Failure, Result};
 use crate::globals::Globals;
+use crate::partial::{Partial, field};
 use crate::session::Session;
 use crate::table::{self, Column, text};
 use crate::{output, prompt};
@@ -83,13 +82,17 @@ async fn password_login(client: &Client, args: LoginArgs) -> Result<ApiResponse>
         None => prompt::line("Name: ")?,
     };
     let password = prompt::hidden("Password: ", "password")?;
-    let mut credentials = json!({"user": user, "password": password, "tokens": true});
-    if let Some(code) = args.code {
-        credentials["second_factor"] = code.into();
-    }
+
+    let mut credentials = SignIn {
+        user: Some(user),
+        password: Some(password),
+        second_factor: args.code,
+        tokens: true,
+        ..SignIn::default()
+    };
     match client.call(ApiRequest::post("/v1/session", &credentials)).await {
-        Err(failure) if failure.field.as_deref() == Some("second_factor") => {
-            credentials["second_factor"] = prompt::hidden("2FA code: ", "code")?.into();
+        Err(failure) if failure.field.as_deref() == Some(field!(SignIn, second_factor).name()) => {
+            credentials.second_factor = Some(prompt::hidden("2FA code: ", "code")?);
             client.call(ApiRequest::post("/v1/session", &credentials)).await
         }
         response => response,
@@ -99,15 +102,20 @@ async fn password_login(client: &Client, args: LoginArgs) -> Result<ApiResponse>
 /// Runs the OAuth device flow: polls until the user approves at the provider or the attempt expires
 /// (RFC 8628, section 3.5).
 async fn device_login(client: &Client, name: &str) -> Result<ApiResponse> {
-    let call = ApiRequest::post("/v1/session/attempts", &json!({"provider": name, "device": true}));
+    let body =
+        Partial::<BeginSignIn>::new().with(field!(provider), name).with(field!(device), true);
+    let call = ApiRequest::post("/v1/session/attempts", &body);
     let attempt: SignInAttempt = decode(&client.call(call).await?.value)?;
-    let (url, code) = (
-        crate::client::text::one_line(&attempt.url),
-        crate::client::text::one_line(&text(&attempt.user_code)),
-    );
+
+    let url = crate::client::text::one_line(&attempt.url);
+    let code = crate::client::text::one_line(&text(&attempt.user_code));
     output::note(format!("open {url}\nand confirm the code {code}"));
-    let credentials =
-        json!({"provider": {"name": name, "attempt": attempt.attempt}, "tokens": true});
+
+    let mut credentials = Partial::<SignIn>::new();
+    credentials.set(field!(provider?.name), name);
+    credentials.set(field!(provider?.attempt), attempt.attempt);
+    credentials.set(field!(tokens), true);
+
     let mut pause =
         Duration::from_secs(attempt.interval.map_or(0, |seconds| seconds.0).clamp(1, 60));
     loop {

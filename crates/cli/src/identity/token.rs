@@ -1,15 +1,14 @@
 //! `novacron token …`: API tokens for scripts and contexts.
 
 use clap::Subcommand;
-use novacron_model::identity::token::TokenPurpose;
+use novacron_model::identity::token::{TokenPurpose, TokenSpec};
+use novacron_model::request::NewToken;
 use novacron_model::{Object, Seconds, Token};
-use serde_json::json;
 
-use crate::args::{LabelArgs, draft, put, typed};
-use crate::client::ApiRequest;
-use crate::client::now;
-use crate::decode::decode_field;
+use crate::args::{LabelArgs, draft, typed};
+use crate::client::{ApiRequest, now};
 use crate::failure::Result;
+use crate::partial::{Partial, field};
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, text};
@@ -84,17 +83,18 @@ pub enum TokenCommand {
 pub async fn run(session: &Session, command: TokenCommand) -> Result<()> {
     match command {
         TokenCommand::Create { name, description, user, expires, role, only_project, labels } => {
-            let mut spec = json!({});
-            put(&mut spec, "description", description);
-            put(&mut spec, "role", role);
-            put(&mut spec, "project", only_project);
-            put(&mut spec, "user", user.map(|name| json!({"name": name})));
-            put(&mut spec, "expires", expires.map(|life| now().plus(life).to_string()));
+            let mut spec = Partial::<TokenSpec>::new();
+            spec.set_some(field!(description), description);
+            spec.set_some(field!(role), role);
+            spec.set_some(field!(project), only_project);
+            spec.set_some(field!(user?.name), user);
+            spec.set_some(field!(expires), expires.map(|life| now().plus(life)));
+
             let response = session.create(&NOUN, &draft(&name, &labels, &spec)).await?;
             if session.is_table() {
                 output::note("save this secret now; it is not shown again:");
             }
-            session.report(&decode_field::<String>(&response.value, "secret")?, &response.value)
+            session.report(&field!(NewToken, secret).decode(&response.value)?, &response.value)
         }
         TokenCommand::List { list: args, all } => {
             let is_api = |token: &Object<Token>| token.spec.purpose == TokenPurpose::Api;

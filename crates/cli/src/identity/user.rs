@@ -1,16 +1,17 @@
 //! `novacron user …`: user accounts and service accounts.
 
 use clap::{Args, Subcommand};
-use novacron_model::identity::session::SignInLink;
-use novacron_model::identity::user::UserKind;
+use novacron_model::identity::session::{ResetPassword, SignInLink};
+use novacron_model::identity::user::{UserKind, UserSpec};
 use novacron_model::{Object, Time, User};
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use crate::args::{LabelArgs, draft, put};
+use crate::args::{LabelArgs, draft};
 use crate::client::ApiRequest;
 use crate::decode::decode;
 use crate::failure::Result;
 use crate::output;
+use crate::partial::{Partial, field};
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, text};
@@ -128,10 +129,10 @@ pub struct PersonArgs {
 }
 
 impl PersonArgs {
-    fn spec(self) -> Value {
-        let mut spec = json!({});
-        put(&mut spec, "full_name", self.full_name);
-        put(&mut spec, "email", self.email);
+    fn spec(self) -> Partial<UserSpec> {
+        let mut spec = Partial::<UserSpec>::new();
+        spec.set_some(field!(full_name), self.full_name);
+        spec.set_some(field!(email), self.email);
         spec
     }
 }
@@ -140,19 +141,22 @@ pub async fn run(session: &Session, command: UserCommand) -> Result<()> {
     match command {
         UserCommand::Create { name, service, organization, person, labels } => {
             let mut spec = person.spec();
-            put(&mut spec, "kind", service.then_some("service"));
-            put(&mut spec, "organization", organization);
+            spec.set_some(field!(kind), service.then_some(UserKind::Service));
+            spec.set_some(field!(organization), organization);
+
             let mut user = session.create(&NOUN, &draft(&name, &labels, &spec)).await?.value;
             let created = format!("{} created", NOUN.display_name(&name));
             if service {
                 return session.report(&created, &user);
             }
+
             let link = invite(session, &name, false).await?;
             if session.is_table() {
                 output::note(format!(
                     "{created}; set a password with this one-time link within three days:"
                 ));
             }
+
             let url = decode::<SignInLink>(&link)?.url;
             user["invitation"] = link;
             output::value(session.format, &user, || url)
@@ -161,7 +165,7 @@ pub async fn run(session: &Session, command: UserCommand) -> Result<()> {
         UserCommand::Show { name } => session.show(&NOUN, &name).await,
         UserCommand::Set { name, person, disabled, labels } => {
             let mut spec = person.spec();
-            put(&mut spec, "disabled", disabled);
+            spec.set_some(field!(disabled), disabled);
             set::set(session, &NOUN, &name, &labels, spec).await
         }
         UserCommand::Edit { name } => edit::edit(session, &NOUN, &name).await,
@@ -169,7 +173,8 @@ pub async fn run(session: &Session, command: UserCommand) -> Result<()> {
         UserCommand::ResetPassword { name, second_factor } => {
             let link = invite(session, &name, second_factor).await?;
             if session.is_table() {
-                let has_code = link["url"].as_str().is_some_and(|url| url.contains('#'));
+                let has_code =
+                    field!(SignInLink, url).decode(&link).is_ok_and(|url| url.contains('#'));
                 output::note(if has_code {
                     "set a password with this one-time link within three days:"
                 } else {
@@ -180,7 +185,7 @@ pub async fn run(session: &Session, command: UserCommand) -> Result<()> {
         }
         UserCommand::Unlock { name } => {
             let path = format!("{}/unlock", NOUN.path(&session.project, &name));
-            let user = session.client.call(ApiRequest::post(path, &json!({}))).await?.value;
+            let user = session.client.call(ApiRequest::post_empty(path)).await?.value;
             session.report(&format!("{} unlocked", NOUN.display_name(&name)), &user)
         }
     }
@@ -189,12 +194,14 @@ pub async fn run(session: &Session, command: UserCommand) -> Result<()> {
 /// Creates a one-time link for setting the user's password.
 async fn invite(session: &Session, name: &str, second_factor: bool) -> Result<Value> {
     let path = format!("{}/reset-password", NOUN.path(&session.project, name));
-    let body = json!({"second_factor": second_factor});
+    let body = ResetPassword { second_factor };
     Ok(session.client.call(ApiRequest::post(path, &body)).await?.value)
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
     use crate::decode::fixture;
 

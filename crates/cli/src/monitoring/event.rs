@@ -7,9 +7,10 @@ use serde_json::Value;
 use crate::client::path::query;
 use crate::client::sse::EventStream;
 use crate::client::{ApiRequest, segment};
-use crate::decode::{decode, decode_field};
+use crate::decode::decode;
 use crate::failure::{Failure, Result};
 use crate::output;
+use crate::partial::field;
 use crate::session::Session;
 use crate::table::{Column, seconds, text};
 use crate::verbs::list::Page;
@@ -107,7 +108,7 @@ fn path(session: &Session, args: &EventsArgs, more: &[(&str, &str)]) -> String {
 }
 
 fn sequence(event: &Value) -> u64 {
-    decode_field(event, "sequence").unwrap_or(0)
+    field!(Event, sequence).decode(event).unwrap_or(0)
 }
 
 fn print(session: &Session, event: &Value) -> Result<()> {

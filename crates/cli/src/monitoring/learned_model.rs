@@ -2,13 +2,14 @@
 
 use clap::Subcommand;
 use novacron_model::monitoring::forecast::{HeldOutError, Unit};
-use novacron_model::monitoring::learned_model::Training;
+use novacron_model::monitoring::learned_model::{ModelSpec, Training};
 use novacron_model::{Model, Object, Seconds};
-use serde_json::json;
 
 use crate::args::{LabelArgs, WaitArgs, typed};
 use crate::client::ApiRequest;
+use crate::decode::object_name;
 use crate::failure::Result;
+use crate::partial::{Partial, field};
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, NONE, duration, seconds, text};
@@ -100,16 +101,17 @@ pub async fn run(session: &Session, command: ModelCommand) -> Result<()> {
         ModelCommand::Show { name } => session.show(&NOUN, &name).await,
         ModelCommand::Train { name, wait } => train(session, name, &wait).await,
         ModelCommand::Set { name, interval, labels } => {
-            let spec = interval.map_or(json!({}), |interval| json!({"interval": interval}));
+            let mut spec = Partial::<ModelSpec>::new();
+            spec.set_some(field!(interval), interval);
             set::set(session, &NOUN, &name, &labels, spec).await
         }
     }
 }
 
 async fn train(session: &Session, name: Option<String>, wait: &WaitArgs) -> Result<()> {
-    let request = |name: &str| {
-        ApiRequest::post(format!("{}/train", NOUN.path(&session.project, name)), &json!({}))
-    };
+    let request =
+        |name: &str| ApiRequest::post_empty(format!("{}/train", NOUN.path(&session.project, name)));
+
     if let Some(name) = name {
         let response = session.client.call(request(&name)).await?;
         let Some(id) = response.task.clone().filter(|_| !wait.no_wait) else {
@@ -118,9 +120,10 @@ async fn train(session: &Session, name: Option<String>, wait: &WaitArgs) -> Resu
         task::done(session, &id, wait.timeout).await?;
         return session.show(&NOUN, &name).await;
     }
+
     let all = ListArgs::default();
     for model in list::objects(session, &NOUN.collection(&session.project), &all, |_| true).await? {
-        let call = request(model["meta"]["name"].as_str().unwrap_or_default());
+        let call = request(object_name(&model).unwrap_or_default());
         if let Some(id) = session.client.call(call).await?.task.filter(|_| !wait.no_wait) {
             task::done(session, &id, wait.timeout).await?;
         }

@@ -9,9 +9,10 @@ use serde_json::Value;
 
 use crate::client::now;
 use crate::client::path::query;
-use crate::decode::{decode, decode_field};
+use crate::decode::decode;
 use crate::failure::Result;
 use crate::output;
+use crate::partial::field;
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{self, Column, NONE, seconds, size, text};
@@ -60,8 +61,11 @@ pub async fn vms(session: &Session, args: &TopArgs) -> Result<()> {
     let names = args.names.join(",");
     let pairs = (!names.is_empty()).then_some(("names", names.as_str()));
     let items = top(session, &(path + &query(pairs))).await?;
-    for name in args.names.iter().filter(|name| !items.iter().any(|item| item["name"] == **name)) {
-        output::note(format!("there is no VM \"{name}\""));
+
+    for name in &args.names {
+        if !items.iter().any(|item| field!(MetricSummary, name).equals(item, name)) {
+            output::note(format!("there is no VM \"{name}\""));
+        }
     }
     show(session, items, !args.names.is_empty(), "no VM is reporting metrics")
 }
@@ -100,7 +104,7 @@ async fn top(session: &Session, path: &str) -> Result<Vec<Value>> {
 
 /// The newest sample of a VM or node, if it is reporting metrics.
 fn current(item: &Value) -> Option<MetricSample> {
-    decode_field(item, "now").ok()
+    field!(MetricSummary, now?).decode(item).ok()
 }
 
 /// Prints the items. A table omits items without metrics unless they were `named`; JSON and YAML

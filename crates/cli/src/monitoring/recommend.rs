@@ -3,14 +3,14 @@
 use clap::Args;
 use novacron_model::monitoring::forecast::Unit;
 use novacron_model::monitoring::recommendation::{Recommendation, RecommendationList};
-use novacron_model::{Bytes, Seconds, Vm};
+use novacron_model::{Bytes, Object, Seconds, Vm};
 use serde_json::{Value, json};
 
 use crate::args::typed;
-use crate::client::now;
-use crate::client::{ApiRequest, segment};
+use crate::client::{ApiRequest, now, segment};
 use crate::decode::decode;
 use crate::failure::{Failure, NOT_FOUND, Result};
+use crate::partial::{Partial, field};
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{self, Column, text};
@@ -101,7 +101,9 @@ fn select(mut list: RecommendationList, names: &[String]) -> Result<Recommendati
 
 /// Fails if the VM was changed since the recommendation was made.
 async fn resize(session: &Session, item: &Recommendation) -> Result<Value> {
-    let patch = json!({"spec": {"cpus": item.recommended_cpus, "memory": item.recommended_memory}});
+    let patch = Partial::<Object<Vm>>::new()
+        .with(field!(spec.cpus), item.recommended_cpus)
+        .with(field!(spec.memory), item.recommended_memory);
     let call = ApiRequest::patch(VMS.path(&session.project, &item.vm), &patch)
         .header(http::header::IF_MATCH, format!("\"{}\"", item.revision));
     Ok(session.client.call(call).await?.value)

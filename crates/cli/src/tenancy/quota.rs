@@ -1,16 +1,16 @@
 //! `novacron quota …`: resource quotas for projects, organizations, users and the whole system.
 
+use std::collections::BTreeMap;
+
 use clap::{Args, Subcommand};
-use novacron_model::tenancy::project::ProjectStatus;
 use novacron_model::tenancy::quota::{QuotaResource, QuotaSpec, QuotaStatus, QuotaSubject};
-use novacron_model::{Bytes, Name, Object, ProjectName, Quota, Seconds, Time};
+use novacron_model::{Bytes, Name, Object, Project, ProjectName, Quota, Seconds, Time};
 use serde_json::{Value, json};
 
-use crate::args::{LabelArgs, draft, memory_size, put, storage_size, typed};
-use crate::client::ApiRequest;
-use crate::client::now;
-use crate::decode::decode_field;
+use crate::args::{LabelArgs, draft, memory_size, storage_size, typed};
+use crate::client::{ApiRequest, now};
 use crate::failure::{DENIED, Failure, NOT_FOUND, Result};
+use crate::partial::{Partial, field};
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{self, Column, duration, text};
@@ -41,7 +41,7 @@ pub enum QuotaCommand {
         burst: Option<Seconds>,
         /// API rate limit in requests per second; `none` removes the limit
         #[arg(long, value_name = "N", value_parser = rate)]
-        requests: Option<Value>,
+        requests: Option<Partial<QuotaSpec>>,
     },
     /// Show usage and limits of the current project, an organization, a user or the system
     Show {
@@ -101,11 +101,15 @@ fn limit(text: &str) -> Result<Limit, String> {
     Ok((resource, amount))
 }
 
-fn rate(text: &str) -> Result<Value, String> {
-    match text {
-        "none" => Ok(Value::Null),
-        _ => text.parse::<u32>().map(Value::from).map_err(|_| "write a number, or none".to_owned()),
+/// Parses `--requests` into the merge patch that sets or clears it.
+fn rate(text: &str) -> Result<Partial<QuotaSpec>, String> {
+    let mut patch = Partial::<QuotaSpec>::new();
+    match text.parse::<u32>() {
+        Ok(rate) => patch.set(field!(requests), rate),
+        Err(_) if text == "none" => patch.clear(field!(requests)),
+        Err(_) => return Err("write a number, or none".to_owned()),
     }
+    Ok(patch)
 }
 
 pub async fn run(session: &Session, command: QuotaCommand) -> Result<()> {
@@ -133,24 +137,28 @@ async fn set(
     hard: &[Limit],
     soft: &[Limit],
     burst: Option<Seconds>,
-    requests: Option<Value>,
+    requests: Option<Partial<QuotaSpec>>,
 ) -> Result<()> {
     if hard.is_empty() && soft.is_empty() && burst.is_none() && requests.is_none() {
         return Err(Failure::usage("nothing to set").hint("add a limit, such as --hard vms=10"));
     }
-    let spec = |limits: fn(&[Limit]) -> Value| {
-        let mut spec = json!({"hard": limits(hard), "soft": limits(soft)});
-        put(&mut spec, "burst", burst.map(|burst| burst.0));
-        put(&mut spec, "requests", requests.clone());
-        spec
-    };
+
+    let mut spec = Partial::<QuotaSpec>::new();
+    spec.set(field!(hard), changes(hard));
+    spec.set(field!(soft), changes(soft));
+    spec.set_some(field!(burst), burst);
+    if let Some(requests) = requests {
+        spec.extend(requests);
+    }
+
     let name = holder.to_string();
-    let patch = json!({"spec": spec(|limits| changes(limits).collect())});
+    let patch = Partial::<Object<Quota>>::new().with(field!(spec), &spec);
     let response = match session.client.call(ApiRequest::patch(NOUN.path("", &name), &patch)).await
     {
         Err(failure) if failure.exit == NOT_FOUND => {
-            let spec =
-                spec(|limits| changes(limits).filter(|(_, amount)| !amount.is_null()).collect());
+            // A new quota has no limits to remove.
+            spec.set(field!(hard), amounts(hard));
+            spec.set(field!(soft), amounts(soft));
             session.create(&NOUN, &draft(&name, &LabelArgs::default(), &spec)).await?
         }
         response => response?,
@@ -158,8 +166,12 @@ async fn set(
     print(session, &response.value)
 }
 
-fn changes(limits: &[Limit]) -> impl Iterator<Item = (String, Value)> {
-    limits.iter().map(|(resource, amount)| (resource.as_str().to_owned(), json!(amount)))
+fn changes(limits: &[Limit]) -> BTreeMap<QuotaResource, Option<u64>> {
+    limits.iter().copied().collect()
+}
+
+fn amounts(limits: &[Limit]) -> BTreeMap<QuotaResource, u64> {
+    limits.iter().filter_map(|&(resource, amount)| Some((resource, amount?))).collect()
 }
 
 /// Prints a quota. A caller who may not read quotas still sees those of their own projects, from
@@ -171,13 +183,15 @@ async fn show(session: &Session, holder: &QuotaSubject) -> Result<()> {
         {
             let project = session.read(&project::NOUN, name.as_str()).await?;
             if session.is_table() {
-                let status: ProjectStatus = decode_field(&project, "status")?;
+                let status = field!(Object<Project>, status).decode(&project)?;
                 let spec = QuotaSpec { hard: status.quota, ..QuotaSpec::default() };
                 let status = QuotaStatus { used: status.used, ..QuotaStatus::default() };
                 return output::line(format_usage(&spec, &status));
             }
-            let status = &project["status"];
-            json!({"spec": {"hard": status["quota"]}, "status": {"used": status["used"]}})
+
+            let hard = field!(Object<Project>, status.quota).get(&project);
+            let used = field!(Object<Project>, status.used).get(&project);
+            json!({"spec": {"hard": hard}, "status": {"used": used}})
         }
         (quota, _) => session.with_kind(NOUN.kind, quota?),
     };
