@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 
 use clap::Args;
+use novacron_model::request::Draft;
 use novacron_model::units::Measure;
-use novacron_model::{Bytes, Error, Seconds};
-use serde::Serialize;
-use serde_json::{Value, json};
+use novacron_model::{Bytes, Error, Kind, Seconds};
+
+use crate::partial::{Partial, field};
 
 /// A clap value parser that appends the error's hint to its message.
 pub fn typed<T: FromStr<Err = Error>>(text: &str) -> Result<T, String> {
@@ -100,23 +101,23 @@ fn label(text: &str) -> Result<(String, Option<String>), String> {
 }
 
 /// Builds the request body that creates an object with the given name, labels and spec.
-pub fn draft(name: &str, labels: &LabelArgs, spec: &impl Serialize) -> Value {
-    let labels = labels.values();
-    if labels.is_empty() {
-        return json!({"meta": {"name": name}, "spec": spec});
-    }
-    json!({"meta": {"name": name, "labels": labels}, "spec": spec})
-}
-
-/// Sets `object[key]` if `value` is `Some`.
-pub fn put<T: Serialize>(object: &mut Value, key: &str, value: Option<T>) {
-    if let Some(value) = value {
-        object[key] = json!(value);
-    }
+pub fn draft<K: Kind>(
+    name: &str,
+    labels: &LabelArgs,
+    spec: &Partial<K::Spec>,
+) -> Partial<Draft<K>> {
+    let mut draft = Partial::<Draft<K>>::new();
+    draft.set(field!(meta.name), name);
+    draft.set_nonempty(field!(meta.labels), labels.values());
+    draft.set(field!(spec), spec);
+    draft
 }
 
 #[cfg(test)]
 mod tests {
+    use novacron_model::Vm;
+    use serde_json::json;
+
     use super::*;
 
     #[test]
@@ -129,7 +130,7 @@ mod tests {
         }
         let args = LabelArgs { labels: vec![("a".into(), Some("1".into())), ("b".into(), None)] };
         assert_eq!(json!(args.patch()), json!({"a": "1", "b": null}));
-        let draft = draft("web", &args, &json!({}));
+        let draft = json!(draft::<Vm>("web", &args, &Partial::new()));
         assert_eq!(draft, json!({"meta": {"name": "web", "labels": {"a": "1"}}, "spec": {}}));
     }
 

@@ -20,12 +20,6 @@ fn undecodable(reason: &str) -> Failure {
         .hint("the server may be newer than this client; compare them with `novacron version`")
 }
 
-/// Decodes one top-level field, for a command that must work even if the others do not decode. A
-/// missing field is `null`.
-pub fn decode_field<T: DeserializeOwned>(value: &Value, field: &str) -> Result<T> {
-    decode(&value[field])
-}
-
 /// The metadata of an object of any kind, even one that does not decode.
 pub fn object_meta(object: &Value) -> &Value {
     // All kinds have the same metadata.

@@ -34,7 +34,6 @@ mod local_api;
 mod monitoring;
 mod network;
 mod output;
-#[allow(dead_code, reason = "not all commands use it yet")]
 mod partial;
 mod prompt;
 mod reference;

@@ -13,16 +13,16 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use clap::Args;
-use novacron_model::network::{Cidr, NetworkKind, NetworkState};
+use novacron_model::network::{Cidr, NetworkKind, NetworkSpec, NetworkState};
 use novacron_model::{Kind, Network, Object};
-use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use crate::args::{put, typed};
+use crate::args::typed;
 use crate::client::ApiRequest;
 use crate::client::text::one_line;
 use crate::failure::{Failure, Result};
 use crate::output;
+use crate::partial::{Partial, field};
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, labels, lines, text};
@@ -70,51 +70,64 @@ impl Resource for Network {
     type Create = CreateFlags;
     type Set = SetFlags;
 
-    fn create_spec(flags: &CreateFlags) -> Result<Value> {
-        let mut spec = match (&flags.bridge, flags.subnets.is_empty()) {
-            (Some(bridge), _) => json!({"kind": "bridge", "bridge": bridge}),
-            (None, _) if flags.uplink.is_some() => {
-                json!({"kind": "bridge", "uplink": flags.uplink})
-            }
-            (None, false) => json!({"kind": "managed"}),
-            (None, true) => json!({"kind": "user"}),
+    fn create_spec(flags: &CreateFlags) -> Result<Partial<NetworkSpec>> {
+        let mut spec = Partial::<NetworkSpec>::new();
+        let kind = if let Some(bridge) = &flags.bridge {
+            spec.set(field!(bridge), bridge);
+            NetworkKind::Bridge
+        } else if let Some(uplink) = &flags.uplink {
+            spec.set(field!(uplink), uplink);
+            NetworkKind::Bridge
+        } else if flags.subnets.is_empty() {
+            NetworkKind::User
+        } else {
+            NetworkKind::Managed
         };
+        spec.set(field!(kind), kind);
+
         for subnet in &flags.subnets {
-            let field = if subnet.is_ipv4() { "subnet" } else { "subnet6" };
-            if spec.get(field).is_some() {
+            let field = if subnet.is_ipv4() {
+                field!(NetworkSpec, subnet)
+            } else {
+                field!(NetworkSpec, subnet6)
+            };
+            if spec.has(field) {
                 return Err(Failure::usage("a network has one IPv4 and at most one IPv6 subnet"));
             }
-            spec[field] = json!(subnet);
+            spec.set(field, subnet);
         }
-        put(&mut spec, "mtu", flags.mtu);
-        put(&mut spec, "vlan", flags.vlan);
-        put(&mut spec, "filter", flags.filter.then_some(true));
-        if !flags.guest_addresses.is_empty() {
-            spec["guest_addresses"] = json!(flags.guest_addresses);
-        }
-        flags.managed.put(&mut spec);
+
+        spec.set_some(field!(mtu), flags.mtu);
+        spec.set_some(field!(vlan), flags.vlan);
+        spec.set_if_true(field!(filter), flags.filter);
+        spec.set_nonempty(field!(guest_addresses), &flags.guest_addresses);
+        flags.managed.apply(&mut spec);
         Ok(spec)
     }
 
-    fn set_spec(flags: &SetFlags) -> Result<Value> {
-        let mut spec = json!({});
-        put(&mut spec, "subnet", flags.subnet.map(|subnet| subnet.to_string()));
-        put(&mut spec, "mtu", flags.mtu);
-        flags.managed.put(&mut spec);
-        let cleared = [
-            ("mtu", flags.no_mtu),
-            ("dns_servers", flags.dns.no_dns_servers),
-            ("search_domains", flags.dns.no_search_domains),
-            ("router", flags.no_router),
-        ];
-        for (field, _) in cleared.into_iter().filter(|(_, is_cleared)| *is_cleared) {
-            spec[field] = Value::Null;
+    fn set_spec(flags: &SetFlags) -> Result<Partial<NetworkSpec>> {
+        let mut spec = Partial::<NetworkSpec>::new();
+        spec.set_some(field!(subnet), flags.subnet);
+        spec.set_some(field!(mtu), flags.mtu);
+        flags.managed.apply(&mut spec);
+
+        if flags.no_mtu {
+            spec.clear(field!(mtu));
+        }
+        if flags.dns.no_dns_servers {
+            spec.clear(field!(dns_servers));
+        }
+        if flags.dns.no_search_domains {
+            spec.clear(field!(search_domains));
+        }
+        if flags.no_router {
+            spec.clear(field!(router));
         }
         Ok(spec)
     }
 }
 
-#[derive(Debug, Clone, Args, Serialize)]
+#[derive(Debug, Clone, Args)]
 pub struct CreateFlags {
     /// Linux bridge on the nodes to attach guests to (br0); the daemon must run as root
     #[arg(long, group = "lan")]
@@ -142,7 +155,7 @@ pub struct CreateFlags {
     managed: ManagedFlags,
 }
 
-#[derive(Debug, Clone, Args, Serialize)]
+#[derive(Debug, Clone, Args)]
 pub struct SetFlags {
     /// Larger IPv4 subnet with the same start (10.10.0.0/22)
     #[arg(long, value_name = "CIDR", value_parser = typed::<Cidr>)]
@@ -162,7 +175,7 @@ pub struct SetFlags {
     no_router: bool,
 }
 
-#[derive(Debug, Clone, Args, Serialize)]
+#[derive(Debug, Clone, Args)]
 struct ManagedFlags {
     /// DNS server for the guests [default: the network's own]; may be repeated
     #[arg(long = "dns-server", value_name = "ADDRESS")]
@@ -176,19 +189,19 @@ struct ManagedFlags {
 }
 
 impl ManagedFlags {
-    fn put(&self, spec: &mut Value) {
-        if !self.dns_servers.is_empty() {
-            spec["dns_servers"] = json!(self.dns_servers);
-        }
-        if !self.search_domains.is_empty() {
-            let domains = self.search_domains.iter().map(|domain| domain.trim_end_matches('.'));
-            spec["search_domains"] = domains.collect();
-        }
-        put(spec, "router", self.router.as_deref());
+    fn apply(&self, spec: &mut Partial<NetworkSpec>) {
+        let domains: Vec<String> = self
+            .search_domains
+            .iter()
+            .map(|domain| domain.trim_end_matches('.').to_owned())
+            .collect();
+        spec.set_nonempty(field!(dns_servers), &self.dns_servers);
+        spec.set_nonempty(field!(search_domains), domains);
+        spec.set_some(field!(router), self.router.as_deref());
     }
 }
 
-#[derive(Debug, Clone, Args, Serialize)]
+#[derive(Debug, Clone, Args)]
 struct ClearDnsFlags {
     /// Use the network's own DNS server
     #[arg(long, conflicts_with = "dns_servers")]
@@ -203,9 +216,9 @@ async fn patch_spec<K: Kind>(
     session: &Session,
     noun: &ResourceKind<K>,
     read: &Object<K>,
-    spec: Value,
+    spec: Partial<K::Spec>,
 ) -> Result<Value> {
-    let patch = Value::Object([("spec".to_owned(), spec)].into_iter().collect());
+    let patch = Partial::<Object<K>>::new().with(field!(spec), spec);
     let call = ApiRequest::patch(noun.path(&session.project, read.name()), &patch)
         .header(http::header::IF_MATCH, format!("\"{}\"", read.meta.revision));
     Ok(session.client.call(call).await?.value)
@@ -254,6 +267,8 @@ fn nodes(network: &Object<Network>) -> String {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
     use crate::decode::fixture;
 

@@ -1,6 +1,7 @@
 //! The context of a command: the API endpoint and project that the flags, the environment or a
 //! context select.
 
+use novacron_model::request::Draft;
 use novacron_model::tenancy::project;
 use novacron_model::{Kind, Object};
 use serde::de::DeserializeOwned;
@@ -11,6 +12,7 @@ use crate::client::{ApiRequest, Client, now};
 use crate::decode::decode;
 use crate::failure::Result;
 use crate::globals::{Format, Globals};
+use crate::partial::Partial;
 use crate::resource_kind::ResourceKind;
 use crate::table::Column;
 use crate::{output, table};
@@ -52,7 +54,7 @@ impl Session {
     pub async fn create<K: Kind>(
         &self,
         noun: &ResourceKind<K>,
-        draft: &Value,
+        draft: &Partial<Draft<K>>,
     ) -> Result<crate::client::ApiResponse> {
         let key = uuid::Uuid::new_v4().to_string();
         let header = http::HeaderName::from_static("idempotency-key");
@@ -60,6 +62,7 @@ impl Session {
             ApiRequest::post(noun.collection(&self.project), draft)
                 .header(header.clone(), key.clone())
         };
+
         match self.client.call(call()).await {
             Err(failure) if failure.is_unreachable() => self.client.call(call()).await,
             response => response,

@@ -1,15 +1,17 @@
 //! The flags that describe a scaling group. Each serializes as the field of the spec that it sets.
 
 use clap::{Args, ValueEnum};
-use novacron_model::autoscaling::policy::{ScalingSchedule, ScalingStep, ScalingTarget};
+use novacron_model::autoscaling::group::{MemberCheck, ScalingGroupSpec};
+use novacron_model::autoscaling::policy::{
+    PredictiveMode, ScalingPolicy, ScalingSchedule, ScalingStep, ScalingTarget,
+};
 use novacron_model::{Bytes, Seconds};
-use serde::Serialize;
-use serde_json::Value;
 
 use super::rules;
 use crate::args::{memory_size, typed};
+use crate::partial::{Partial, field};
 
-#[derive(Debug, Clone, Args, Serialize)]
+#[derive(Debug, Clone, Args)]
 pub struct GroupFlags {
     /// Template that members are created from; changing it starts a rollout
     #[arg(long, value_name = "TEMPLATE")]
@@ -34,7 +36,7 @@ pub struct GroupFlags {
     rollout: RolloutFlags,
 }
 
-#[derive(Debug, Clone, Args, Serialize)]
+#[derive(Debug, Clone, Args)]
 pub struct PolicyFlags {
     /// Fewest members [default: 1]
     #[arg(long, value_name = "N")]
@@ -81,7 +83,7 @@ pub struct PolicyFlags {
     vertical: VerticalFlags,
 }
 
-#[derive(Debug, Clone, Args, Serialize)]
+#[derive(Debug, Clone, Args)]
 struct VerticalFlags {
     /// Scale vertically: hot-plug CPUs into members, up to this number
     #[arg(long, value_name = "N")]
@@ -94,7 +96,7 @@ struct VerticalFlags {
     utilization: Option<f64>,
 }
 
-#[derive(Debug, Clone, Args, Serialize)]
+#[derive(Debug, Clone, Args)]
 struct HealthFlags {
     /// Health check for running members [default: auto]
     #[arg(long = "health-check", value_enum, value_name = "CHECK")]
@@ -107,11 +109,10 @@ struct HealthFlags {
     startup_timeout: Option<Seconds>,
     /// Replace a member that is unhealthy for this long [default: 60s]
     #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
-    #[serde(rename = "timeout")]
     unhealthy_timeout: Option<Seconds>,
 }
 
-#[derive(Debug, Clone, Args, Serialize)]
+#[derive(Debug, Clone, Args)]
 struct RolloutFlags {
     /// Number of members that a rollout replaces at once [default: 1]
     #[arg(long = "rollout-batch", value_name = "N")]
@@ -124,8 +125,7 @@ struct RolloutFlags {
     max_failures: Option<u32>,
 }
 
-#[derive(Debug, Clone, Copy, ValueEnum, Serialize)]
-#[serde(rename_all = "snake_case")]
+#[derive(Debug, Clone, Copy, ValueEnum)]
 enum Predictive {
     #[value(alias = "true")]
     On,
@@ -135,8 +135,17 @@ enum Predictive {
     Off,
 }
 
-#[derive(Debug, Clone, Copy, ValueEnum, Serialize)]
-#[serde(rename_all = "snake_case")]
+impl From<Predictive> for PredictiveMode {
+    fn from(flag: Predictive) -> Self {
+        match flag {
+            Predictive::On => Self::On,
+            Predictive::ForecastOnly => Self::ForecastOnly,
+            Predictive::Off => Self::Off,
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
 enum Check {
     /// The load balancer's health check, if the group has one
     Auto,
@@ -146,21 +155,62 @@ enum Check {
     Running,
 }
 
-/// The flags that were given, as a spec or a merge patch.
-pub fn given(flags: &impl Serialize) -> Value {
-    let mut value = serde_json::to_value(flags).unwrap_or_default();
-    prune(&mut value);
-    value
+impl From<Check> for MemberCheck {
+    fn from(flag: Check) -> Self {
+        match flag {
+            Check::Auto => Self::Auto,
+            Check::Agent => Self::Agent,
+            Check::Running => Self::Running,
+        }
+    }
 }
 
-/// Removes nulls, and the lists and objects that are then empty. Returns whether anything is left.
-fn prune(value: &mut Value) -> bool {
-    match value {
-        Value::Object(fields) => {
-            fields.retain(|_, field| prune(field));
-            !fields.is_empty()
-        }
-        Value::Array(items) => !items.is_empty(),
-        other => !other.is_null(),
+impl GroupFlags {
+    /// The flags that were given, as a spec or a merge patch.
+    pub fn spec(&self) -> Partial<ScalingGroupSpec> {
+        let mut spec = Partial::<ScalingGroupSpec>::new();
+        spec.set_some(field!(template), self.template.as_ref());
+        spec.set_some(field!(template_version), self.template_version);
+        spec.set_some(field!(load_balancer), self.load_balancer.as_ref());
+        spec.set_some(field!(backend), self.backend.as_ref());
+        spec.set_some(field!(warm), self.warm);
+        spec.set_nonempty(field!(policy), self.policy.settings());
+
+        spec.set_some(field!(health.check), self.health.check.map(MemberCheck::from));
+        spec.set_some(field!(health.warm_up), self.health.warm_up);
+        spec.set_some(field!(health.startup_timeout), self.health.startup_timeout);
+        spec.set_some(field!(health.timeout), self.health.unhealthy_timeout);
+
+        spec.set_some(field!(rollout.batch), self.rollout.batch);
+        spec.set_some(field!(rollout.pause), self.rollout.pause);
+        spec.set_some(field!(rollout.max_failures), self.rollout.max_failures);
+        spec
+    }
+}
+
+impl PolicyFlags {
+    /// The given fields of `spec.policy`.
+    pub fn settings(&self) -> Partial<ScalingPolicy> {
+        let mut policy = Partial::<ScalingPolicy>::new();
+        policy.set_some(field!(min), self.min);
+        policy.set_some(field!(max), self.max);
+        policy.set_some(field!(size), self.size);
+
+        policy.set_nonempty(field!(targets), &self.targets);
+        policy.set_nonempty(field!(steps), &self.steps);
+        policy.set_nonempty(field!(schedules), &self.schedules);
+        policy.set_some(field!(predictive), self.predictive.map(PredictiveMode::from));
+        policy.set_some(field!(season), self.season);
+
+        policy.set_some(field!(interval), self.interval);
+        policy.set_some(field!(window), self.window);
+        policy.set_some(field!(stabilization), self.stabilization);
+        policy.set_some(field!(scale_out_cooldown), self.scale_out_cooldown);
+        policy.set_some(field!(scale_in_cooldown), self.scale_in_cooldown);
+
+        policy.set_some(field!(vertical?.max_cpus), self.vertical.max_cpus);
+        policy.set_some(field!(vertical?.max_memory), self.vertical.max_memory);
+        policy.set_some(field!(vertical?.utilization), self.vertical.utilization);
+        policy
     }
 }

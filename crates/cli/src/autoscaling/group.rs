@@ -1,18 +1,17 @@
 //! `novacron scaling-group …`
 
 use clap::{Args, Subcommand, ValueEnum};
-use novacron_model::autoscaling::group::ScalingMember;
+use novacron_model::autoscaling::group::{MemberSpread, ScalingGroupSpec, ScalingMember};
 use novacron_model::autoscaling::policy::{PredictiveMode, ScalingDecision, ScalingInput};
 use novacron_model::{Object, ScalingGroup};
-use serde::Serialize;
-use serde_json::{Value, json};
 
-use super::flags::{GroupFlags, given};
+use super::flags::GroupFlags;
 use super::rules;
 use super::simulate::{self, SimulateArgs};
 use crate::client::ApiRequest;
 use crate::client::text::one_line;
 use crate::failure::{Failure, Result};
+use crate::partial::{Partial, field};
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, lines, seconds, text};
@@ -46,7 +45,8 @@ impl ScalingGroupCommand {
             Self::Standard(command) => Box::pin(command.run(session)).await,
             Self::Decisions { name } => {
                 let group = session.read(&GROUP, &name).await?;
-                let decisions = group["status"]["decisions"].as_array();
+                let decisions =
+                    field!(Object<ScalingGroup>, status.decisions).get(&group).as_array();
                 session.print_list(DECISION_COLUMNS, decisions.map_or(&[][..], Vec::as_slice))
             }
             Self::Retry { name } => {
@@ -98,35 +98,40 @@ impl Resource for ScalingGroup {
     type Create = CreateFlags;
     type Set = SetFlags;
 
-    fn create_spec(flags: &CreateFlags) -> Result<Value> {
+    fn create_spec(flags: &CreateFlags) -> Result<Partial<ScalingGroupSpec>> {
         if flags.group.template.is_none() || flags.group.policy.max.is_none() {
             return Err(Failure::usage("a scaling group needs --template and --max"));
         }
-        let mut spec = given(&flags.group);
-        spec["spread"] = json!(flags.spread);
-        Ok(spec)
+        Ok(flags.group.spec().with(field!(spread), MemberSpread::from(flags.spread)))
     }
 
-    fn set_spec(flags: &SetFlags) -> Result<Value> {
-        let mut spec = given(&flags.group);
+    fn set_spec(flags: &SetFlags) -> Result<Partial<ScalingGroupSpec>> {
+        let mut spec = flags.group.spec();
         // A version number belongs to the previous template.
         if flags.group.template.is_some() && flags.group.template_version.is_none() {
-            spec["template_version"] = Value::Null;
+            spec.clear(field!(template_version));
         }
+
         for setting in &flags.clear {
             match setting {
+                Setting::Targets => spec.clear(field!(policy.targets)),
+                Setting::Steps => spec.clear(field!(policy.steps)),
+                Setting::Schedules => spec.clear(field!(policy.schedules)),
+                Setting::Season => spec.clear(field!(policy.season)),
+                Setting::Size => spec.clear(field!(policy.size)),
+                Setting::Vertical => spec.clear(field!(policy.vertical)),
                 Setting::Lb => {
-                    (spec["load_balancer"], spec["backend"]) = (Value::Null, Value::Null);
+                    spec.clear(field!(load_balancer));
+                    spec.clear(field!(backend));
                 }
-                Setting::TemplateVersion => spec["template_version"] = Value::Null,
-                other => spec["policy"][text(other)] = Value::Null,
+                Setting::TemplateVersion => spec.clear(field!(template_version)),
             }
         }
         Ok(spec)
     }
 }
 
-#[derive(Debug, Clone, Args, Serialize)]
+#[derive(Debug, Clone, Args)]
 pub struct CreateFlags {
     #[command(flatten)]
     group: GroupFlags,
@@ -135,7 +140,7 @@ pub struct CreateFlags {
     spread: Spread,
 }
 
-#[derive(Debug, Clone, Args, Serialize)]
+#[derive(Debug, Clone, Args)]
 pub struct SetFlags {
     #[command(flatten)]
     group: GroupFlags,
@@ -144,16 +149,24 @@ pub struct SetFlags {
     clear: Vec<Setting>,
 }
 
-#[derive(Debug, Clone, Copy, ValueEnum, Serialize)]
-#[serde(rename_all = "snake_case")]
+#[derive(Debug, Clone, Copy, ValueEnum)]
 enum Spread {
     Node,
     Zone,
     None,
 }
 
-#[derive(Debug, Clone, Copy, ValueEnum, Serialize)]
-#[serde(rename_all = "snake_case")]
+impl From<Spread> for MemberSpread {
+    fn from(flag: Spread) -> Self {
+        match flag {
+            Spread::Node => Self::Node,
+            Spread::Zone => Self::Zone,
+            Spread::None => Self::None,
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
 enum Setting {
     Targets,
     Steps,

@@ -1,15 +1,22 @@
 //! The command-line forms of targets, steps and schedules.
 
 use novacron_model::autoscaling::policy::{
-    ScalingMetric, ScalingSchedule, ScalingStep, ScalingTarget,
+    ScalingDay, ScalingMetric, ScalingSchedule, ScalingStep, ScalingTarget,
 };
 use novacron_model::calendar::TimeOfDay;
-use serde_json::{Value, json};
 
 use crate::args::typed;
 use crate::table::text;
 
-const DAYS: [&str; 7] = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"];
+const DAYS: [ScalingDay; 7] = [
+    ScalingDay::Mon,
+    ScalingDay::Tue,
+    ScalingDay::Wed,
+    ScalingDay::Thu,
+    ScalingDay::Fri,
+    ScalingDay::Sat,
+    ScalingDay::Sun,
+];
 
 /// `cpu=60%`, `requests=200` or `query=50:PROMQL`.
 pub fn target(rule: &str) -> Result<ScalingTarget, String> {
@@ -38,36 +45,43 @@ pub fn step(rule: &str) -> Result<ScalingStep, String> {
 /// `mon-fri 08:00-18:00 Europe/Berlin min=5`; the days and the time zone are optional.
 pub fn schedule(rule: &str) -> Result<ScalingSchedule, String> {
     let usage = "write [DAYS] FROM-UNTIL [ZONE] min=N, such as 'mon-fri 08:00-18:00 min=5'";
-    let mut fields = json!({});
+    let mut min = None;
+    let mut period = None;
+    let mut days = Vec::new();
+    let mut time_zone = None;
+
     for word in rule.split_whitespace() {
-        if let Some(min) = word.strip_prefix("min=") {
-            fields["min"] = min.parse::<u32>().map_err(|_| usage)?.into();
+        if let Some(count) = word.strip_prefix("min=") {
+            min = Some(count.parse::<u32>().map_err(|_| usage)?);
         } else if word.contains(':') {
             let (from, until) = word.split_once('-').ok_or(usage)?;
             let until = if until == "24:00" { "00:00" } else { until };
-            fields["from"] = json!(typed::<TimeOfDay>(from)?);
-            fields["until"] = json!(typed::<TimeOfDay>(until)?);
-        } else if let Some(days) = days(word) {
-            fields["days"] = days;
-        } else if fields["from"].is_null() || !fields["time_zone"].is_null() {
+            period = Some((typed::<TimeOfDay>(from)?, typed::<TimeOfDay>(until)?));
+        } else if let Some(listed) = parse_days(word) {
+            days = listed;
+        } else if period.is_none() || time_zone.is_some() {
             return Err(format!("\"{word}\" is not a list of days; {usage}"));
         } else {
-            fields["time_zone"] = word.into();
+            time_zone = Some(word.to_owned());
         }
     }
-    serde_json::from_value(fields).map_err(|_| usage.to_owned())
+
+    let (from, until) = period.ok_or(usage)?;
+    let min = min.ok_or(usage)?;
+    Ok(ScalingSchedule { days, from, until, time_zone, min })
 }
 
 /// `mon-fri`, `sat,sun` or `fri-mon`.
-fn days(ranges: &str) -> Option<Value> {
-    let position = |day: &str| DAYS.iter().position(|name| name.eq_ignore_ascii_case(day));
+fn parse_days(ranges: &str) -> Option<Vec<ScalingDay>> {
+    let position = |day: &str| DAYS.iter().position(|known| text(known).eq_ignore_ascii_case(day));
     let mut days = Vec::new();
     for range in ranges.split(',') {
         let (first, last) = range.split_once('-').unwrap_or((range, range));
-        let (first, last) = (position(first)?, position(last)?);
+        let first = position(first)?;
+        let last = position(last)?;
         days.extend((0..=(last + 7 - first) % 7).map(|offset| DAYS[(first + offset) % 7]));
     }
-    Some(days.into())
+    Some(days)
 }
 
 fn metric(name: &str) -> Result<ScalingMetric, String> {

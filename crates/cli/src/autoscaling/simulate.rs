@@ -3,17 +3,19 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use novacron_model::autoscaling::policy::MEMBERS_MAX;
-use novacron_model::autoscaling::simulation::{ScalingOutcome, ScalingSimulation, VALUES_MAX};
+use novacron_model::autoscaling::policy::{MEMBERS_MAX, ScalingPolicy};
+use novacron_model::autoscaling::simulation::{
+    ScalingOutcome, ScalingSimulation, ScalingSimulationRequest, VALUES_MAX,
+};
 use novacron_model::{Seconds, Time};
-use serde_json::{Value, json};
 
-use super::flags::{PolicyFlags, given};
+use super::flags::PolicyFlags;
 use super::group::GROUP;
 use super::rules;
-use crate::args::{put, typed};
+use crate::args::typed;
 use crate::client::{ApiRequest, segment};
 use crate::failure::{Failure, Result};
+use crate::partial::{Partial, field};
 use crate::series::{ReadOptions, Usage, file};
 use crate::session::Session;
 use crate::table::{self, Column, text};
@@ -44,28 +46,34 @@ pub struct SimulateArgs {
 pub async fn run(session: &Session, args: &SimulateArgs) -> Result<()> {
     let usage = Usage { steps_max: VALUES_MAX, holds_values: true };
     let series = file::read(&args.series, &args.reading, usage)?;
-    let (mut policy, mut startup) = (json!({"max": MEMBERS_MAX}), args.startup);
+
+    // The flags replace the settings of the group, if one is named.
+    let mut policy = Partial::<ScalingPolicy>::new().with(field!(max), MEMBERS_MAX);
+    let mut startup = args.startup;
     if let Some(name) = &args.name {
         let group = session.get(&GROUP, name).await?;
-        (policy, startup) = (json!(group.spec.policy), startup.or(group.status.fleet.startup));
+        policy = Partial::from_model(&group.spec.policy);
+        startup = startup.or(group.status.fleet.startup);
     }
-    if let Value::Object(fields) = given(&args.policy) {
-        for (field, value) in fields {
-            policy[field] = value;
-        }
-    }
-    if args.name.is_none()
-        && ["targets", "steps", "schedules"].iter().all(|it| policy[*it].is_null())
-    {
+    policy.extend(args.policy.settings());
+
+    let has_rules =
+        policy.has(field!(targets)) || policy.has(field!(steps)) || policy.has(field!(schedules));
+    if args.name.is_none() && !has_rules {
         return Err(Failure::usage("there is no policy to simulate")
             .hint("name a scaling group, or add a rule such as --target cpu=60%"));
     }
+
     let scale = |value: &Option<f64>| value.map(|value| value * args.scale);
-    let values = file::encode(&series.values.iter().map(scale).collect::<Vec<_>>())?;
-    let mut body = json!({"policy": policy, "values": values, "step": series.step});
-    put(&mut body, "start", series.start.map(|start| start.to_string()));
-    put(&mut body, "startup", startup.map(|startup| startup.0));
-    put(&mut body, "capacity", args.capacity);
+    let values = file::round_to_fit(&series.values.iter().map(scale).collect::<Vec<_>>())?;
+    let mut body = Partial::<ScalingSimulationRequest>::new();
+    body.set(field!(policy), policy);
+    body.set(field!(values), values);
+    body.set(field!(step), series.step);
+    body.set_some(field!(start), series.start);
+    body.set_some(field!(startup), startup);
+    body.set_some(field!(capacity), args.capacity);
+
     let path = format!("/v1/projects/{}/scaling-simulations", segment(&session.project));
     let response = session.client.call(ApiRequest::post(path, &body)).await?;
     session.print(&response.value, summary)

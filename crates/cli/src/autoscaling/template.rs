@@ -3,23 +3,22 @@
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args, Subcommand};
-use novacron_model::autoscaling::template::TemplateVersion;
+use novacron_model::autoscaling::template::{LaunchRequest, TemplateSpec, TemplateVersion};
 use novacron_model::compute::driver::Driver;
+use novacron_model::compute::vm::Run;
 use novacron_model::text::count;
 use novacron_model::{Bytes, Object, Template};
-use serde::Serialize;
-use serde_json::{Value, json};
 
-use crate::args::{LabelArgs, WaitArgs, draft, memory_size, put, typed, whole_mib};
+use crate::args::{LabelArgs, WaitArgs, memory_size, typed, whole_mib};
 use crate::client::ApiRequest;
 use crate::compute::vm;
 use crate::failure::Result;
-use crate::input;
+use crate::partial::{Partial, field};
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, lines, seconds, size, text};
-use crate::task;
 use crate::verbs::{Help, Resource, StandardCommand};
+use crate::{input, task};
 
 #[derive(Debug, Clone, Subcommand)]
 pub enum TemplateCommand {
@@ -61,12 +60,16 @@ impl TemplateCommand {
 }
 
 async fn launch(session: &Session, args: &LaunchArgs) -> Result<()> {
-    let mut body = draft(&args.name, &args.labels, &Value::Null)["meta"].take();
-    put(&mut body, "version", args.template_version);
-    put(&mut body, "node", args.node.as_deref());
-    put(&mut body, "run", args.no_start.then_some("stopped"));
+    let mut body = Partial::<LaunchRequest>::new();
+    body.set(field!(name), &args.name);
+    body.set_nonempty(field!(labels), args.labels.values());
+    body.set_some(field!(version), args.template_version);
+    body.set_some(field!(node), args.node.as_deref());
+    body.set_some(field!(run), args.no_start.then_some(Run::Stopped));
+
     let path = ResourceKind::<Template>::new(&[]).path(&session.project, &args.template);
     let response = session.client.call(ApiRequest::post(path + "/launch", &body)).await?;
+
     let done = if args.no_start { "created" } else { "is running" };
     let sentence = format!("{} {done}", vm::NOUN.display_name(&args.name));
     let vm_path = vm::NOUN.path(&session.project, &args.name);
@@ -98,20 +101,20 @@ impl Resource for Template {
     type Create = CreateFlags;
     type Set = Flags;
 
-    fn create_spec(flags: &CreateFlags) -> Result<Value> {
+    fn create_spec(flags: &CreateFlags) -> Result<Partial<TemplateSpec>> {
         flags.flags.spec()
     }
 
-    fn set_spec(flags: &Flags) -> Result<Value> {
+    fn set_spec(flags: &Flags) -> Result<Partial<TemplateSpec>> {
         let mut spec = flags.spec()?;
         if flags.from.is_some() {
-            spec["from"]["copied"] = Value::Null;
+            spec.clear(field!(from?.copied));
         }
         Ok(spec)
     }
 }
 
-#[derive(Debug, Clone, Args, Serialize)]
+#[derive(Debug, Clone, Args)]
 #[command(
     group = ArgGroup::new("source").args(["from", "image", "container_image"]).required(true)
 )]
@@ -120,7 +123,7 @@ pub struct CreateFlags {
     flags: Flags,
 }
 
-#[derive(Debug, Clone, Args, Serialize)]
+#[derive(Debug, Clone, Args)]
 pub struct Flags {
     /// Copy this VM's definition, labels and disks
     #[arg(long, value_name = "VM")]
@@ -153,29 +156,34 @@ pub struct Flags {
 }
 
 impl Flags {
-    fn spec(&self) -> Result<Value> {
+    fn spec(&self) -> Result<Partial<TemplateSpec>> {
         let mut spec = self.spec_without_files();
         if let Some(path) = &self.unattend {
-            spec["vm"]["unattend"] = json!(input::read_text(path)?);
+            spec.set(field!(vm.unattend), input::read_text(path)?);
         } else if self.no_unattend {
-            spec["vm"]["unattend"] = Value::Null;
+            spec.clear(field!(vm.unattend));
         }
         Ok(spec)
     }
 
-    fn spec_without_files(&self) -> Value {
+    fn spec_without_files(&self) -> Partial<TemplateSpec> {
+        let mut spec = Partial::<TemplateSpec>::new();
         if let Some(vm) = &self.from {
-            return json!({"from": {"vm": vm, "no_disks": self.no_disks}});
+            spec.set(field!(from?.vm), vm);
+            spec.set(field!(from?.no_disks), self.no_disks);
+            return spec;
         }
-        let mut vm = json!({});
-        put(&mut vm, "image", self.image.clone());
+
+        spec.set_some(field!(vm.image), self.image.as_ref());
         if let Some(reference) = &self.container_image {
-            vm = json!({"image": null, "container": {"image": reference}});
+            spec.clear(field!(vm.image));
+            spec.set(field!(vm.container?.image), reference);
         }
-        put(&mut vm, "driver", self.driver.map(Driver::as_str));
-        put(&mut vm, "cpus", self.cpus);
-        put(&mut vm, "memory", self.memory.map(whole_mib));
-        if vm == json!({}) { vm } else { json!({"vm": vm}) }
+
+        spec.set_some(field!(vm.driver), self.driver);
+        spec.set_some(field!(vm.cpus), self.cpus);
+        spec.set_some(field!(vm.memory), self.memory.map(whole_mib));
+        spec
     }
 }
 

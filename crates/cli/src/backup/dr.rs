@@ -1,16 +1,14 @@
 //! `novacron dr …`: disaster recovery plans.
 
 use clap::{Args, Subcommand};
-use novacron_model::backup::dr_plan::{DrRun, DrRunVm, DrVm, DrVmState};
+use novacron_model::backup::dr_plan::{DrPlanSpec, DrRequest, DrRun, DrRunVm, DrVm, DrVmState};
 use novacron_model::{DrPlan, Object, Seconds, Time};
-use serde::Serialize;
-use serde_json::{Value, json};
 
 use super::policy::interval;
-use crate::args::{WaitArgs, put, typed};
-use crate::client::ApiRequest;
-use crate::client::now;
+use crate::args::{WaitArgs, typed};
+use crate::client::{ApiRequest, now};
 use crate::failure::{Failure, Result};
+use crate::partial::{Partial, field};
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, duration, lines, seconds, text};
@@ -58,37 +56,41 @@ impl Resource for DrPlan {
     type Create = PlanFlags;
     type Set = PlanFlags;
 
-    fn create_spec(flags: &PlanFlags) -> Result<Value> {
+    fn create_spec(flags: &PlanFlags) -> Result<Partial<DrPlanSpec>> {
         if flags.repository.is_none() || flags.vms.is_empty() {
             return Err(Failure::usage("a DR plan needs --repository and at least one --vm"));
         }
         Self::set_spec(flags)
     }
 
-    fn set_spec(flags: &PlanFlags) -> Result<Value> {
-        let steps = flags.vms.iter().zip(1_u32..);
-        let vms: Vec<Value> = steps
-            .flat_map(|(names, order)| {
-                names.split(',').map(move |name| json!({"name": name.trim(), "order": order}))
-            })
-            .collect();
-        let networks: Vec<Value> =
-            flags.networks.iter().map(|(from, to)| json!({"from": from, "to": to})).collect();
-        let mut spec = json!({});
-        put(&mut spec, "vms", Some(vms).filter(|vms| !vms.is_empty()));
-        put(&mut spec, "networks", Some(networks).filter(|networks| !networks.is_empty()));
-        put(&mut spec, "repository", flags.repository.clone());
-        put(&mut spec, "pool", flags.pool.clone());
-        put(&mut spec, "instant", flags.instant);
-        put(&mut spec, "keep_identity", flags.keep_identity);
-        put(&mut spec, "boot_timeout", flags.boot_timeout.map(|time| time.0));
-        put(&mut spec, "rpo_target", flags.rpo_target.map(|time| time.0));
-        put(&mut spec, "scan_interval", flags.scan_interval.map(|time| time.0));
+    fn set_spec(flags: &PlanFlags) -> Result<Partial<DrPlanSpec>> {
+        // The VMs of one `--vm` flag start together.
+        let mut vms = Vec::new();
+        for (names, order) in flags.vms.iter().zip(1_u32..) {
+            for name in names.split(',') {
+                vms.push(
+                    Partial::<DrVm>::new()
+                        .with(field!(name), name.trim())
+                        .with(field!(order), order),
+                );
+            }
+        }
+
+        let mut spec = Partial::<DrPlanSpec>::new();
+        spec.set_nonempty(field!(vms), vms);
+        spec.set_nonempty(field!(networks), super::restore::network_mappings(&flags.networks));
+        spec.set_some(field!(repository), flags.repository.as_ref());
+        spec.set_some(field!(pool), flags.pool.as_ref());
+        spec.set_some(field!(instant), flags.instant);
+        spec.set_some(field!(keep_identity), flags.keep_identity);
+        spec.set_some(field!(boot_timeout), flags.boot_timeout);
+        spec.set_some(field!(rpo_target), flags.rpo_target);
+        spec.set_some(field!(scan_interval), flags.scan_interval);
         Ok(spec)
     }
 }
 
-#[derive(Debug, Clone, Args, Serialize)]
+#[derive(Debug, Clone, Args)]
 pub struct PlanFlags {
     /// Repository that receives the other cluster's backups
     #[arg(long)]
@@ -164,14 +166,15 @@ pub async fn run(session: &Session, command: DrCommand) -> Result<()> {
             ("failover", args)
         }
     };
-    let mut body = json!({});
-    put(&mut body, "before", args.before.map(|time| time.to_string()));
+
+    let body = DrRequest { before: args.before };
     let path = format!("{}/{verb}", noun.path(&session.project, &args.plan));
     let response = session.client.call(ApiRequest::post(path, &body)).await?;
     let Some(id) = response.task.as_ref().filter(|_| !args.wait.no_wait) else {
         return task::wait_and_report(session, response, &args.wait, "", None).await;
     };
     task::done(session, id, args.wait.timeout).await?;
+
     session.print(&session.read(&noun, &args.plan).await?, |plan: &Object<DrPlan>| {
         let run = if verb == "test" { &plan.status.last_test } else { &plan.status.last_failover };
         let title = format!("{verb} of {} succeeded", noun.display_name(plan.name()));

@@ -1,10 +1,12 @@
 //! `novacron device-class …`, and the host devices in `vm show` and `node show`.
 
 use clap::Args;
+use novacron_model::compute::device_class::DeviceClassSpec;
 use novacron_model::compute::host_device::{DeviceBus, HostDevice};
 use novacron_model::{DeviceClass, Node, Object, Vm};
-use serde::Serialize;
 
+use crate::failure::Result;
+use crate::partial::{Partial, field};
 use crate::table::{Column, lines, text};
 use crate::verbs::{Help, Resource};
 
@@ -28,13 +30,22 @@ impl Resource for DeviceClass {
     ];
     type Create = Flags;
     type Set = Flags;
+
+    fn create_spec(flags: &Flags) -> Result<Partial<DeviceClassSpec>> {
+        Self::set_spec(flags)
+    }
+
+    fn set_spec(flags: &Flags) -> Result<Partial<DeviceClassSpec>> {
+        let mut spec = Partial::<DeviceClassSpec>::new();
+        spec.set_nonempty(field!(patterns as "match"), &flags.patterns);
+        Ok(spec)
+    }
 }
 
-#[derive(Debug, Clone, Args, Serialize)]
+#[derive(Debug, Clone, Args)]
 pub struct Flags {
     /// Devices in the class: 10de:2236, 0000:41:00.0, usb:046d:c52b or mdev:TYPE; may be repeated
     #[arg(long = "match", value_name = "PATTERN", value_delimiter = ',')]
-    #[serde(rename = "match", skip_serializing_if = "Vec::is_empty")]
     patterns: Vec<String>,
 }
 

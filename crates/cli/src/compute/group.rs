@@ -1,11 +1,11 @@
 //! `novacron group …`
 
 use clap::{Args, ValueEnum};
+use novacron_model::compute::group::{GroupPolicy, GroupSpec, GroupTopology};
 use novacron_model::{Group, Object};
-use serde::Serialize;
-use serde_json::{Value, json};
 
 use crate::failure::Result;
+use crate::partial::{Partial, field};
 use crate::table::{Column, text};
 use crate::verbs::{Help, Resource};
 
@@ -32,12 +32,22 @@ impl Resource for Group {
     type Create = CreateFlags;
     type Set = SetFlags;
 
-    fn set_spec(flags: &SetFlags) -> Result<Value> {
-        Ok(flags.strict.map_or(json!({}), |strict| json!({"preferred": !strict})))
+    fn create_spec(flags: &CreateFlags) -> Result<Partial<GroupSpec>> {
+        let mut spec = Partial::<GroupSpec>::new();
+        spec.set(field!(policy), GroupPolicy::from(flags.policy));
+        spec.set(field!(over), GroupTopology::from(flags.over));
+        spec.set(field!(preferred), flags.prefer);
+        Ok(spec)
+    }
+
+    fn set_spec(flags: &SetFlags) -> Result<Partial<GroupSpec>> {
+        let mut spec = Partial::<GroupSpec>::new();
+        spec.set_some(field!(preferred), flags.strict.map(|strict| !strict));
+        Ok(spec)
     }
 }
 
-#[derive(Debug, Clone, Args, Serialize)]
+#[derive(Debug, Clone, Args)]
 pub struct CreateFlags {
     /// Placement policy for the group's VMs
     #[arg(long, value_enum)]
@@ -47,11 +57,10 @@ pub struct CreateFlags {
     over: Over,
     /// Make the rule a preference: violate it rather than leave a VM unscheduled
     #[arg(long)]
-    #[serde(rename = "preferred")]
     prefer: bool,
 }
 
-#[derive(Debug, Clone, Args, Serialize)]
+#[derive(Debug, Clone, Args)]
 pub struct SetFlags {
     /// Leave a VM unscheduled rather than violate the rule
     #[arg(long, value_name = "true|false", num_args = 0..=1, default_missing_value = "true")]
@@ -62,8 +71,7 @@ fn rule(preferred: bool) -> &'static str {
     if preferred { "preferred" } else { "strict" }
 }
 
-#[derive(Debug, Clone, Copy, ValueEnum, Serialize)]
-#[serde(rename_all = "snake_case")]
+#[derive(Debug, Clone, Copy, ValueEnum)]
 pub enum Policy {
     /// Run the VMs on the same node or in the same zone
     Affinity,
@@ -71,17 +79,35 @@ pub enum Policy {
     AntiAffinity,
 }
 
-#[derive(Debug, Clone, Copy, ValueEnum, Serialize)]
-#[serde(rename_all = "snake_case")]
+impl From<Policy> for GroupPolicy {
+    fn from(flag: Policy) -> Self {
+        match flag {
+            Policy::Affinity => Self::Affinity,
+            Policy::AntiAffinity => Self::AntiAffinity,
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
 pub enum Over {
     Node,
     Zone,
+}
+
+impl From<Over> for GroupTopology {
+    fn from(flag: Over) -> Self {
+        match flag {
+            Over::Node => Self::Node,
+            Over::Zone => Self::Zone,
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use expect_test::expect;
     use novacron_model::Time;
+    use serde_json::json;
 
     use super::*;
     use crate::decode::fixture;

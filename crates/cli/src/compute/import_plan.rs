@@ -11,15 +11,19 @@ use clap::{Args, Subcommand};
 use http_body_util::BodyExt;
 use novacron_model::compute::bulk_import::check::BulkImportCheck;
 use novacron_model::compute::bulk_import::status::BulkImportProgress;
+use novacron_model::compute::bulk_import::{
+    BulkImportSpec, CutoverRequest, ImportStartRequest, ImportTestRequest, RollbackRequest,
+};
 use novacron_model::text::count;
 use novacron_model::{BulkImport, Error, Object, Time};
 use serde_json::{Value, json};
 
 use self::flags::PlanFlags;
-use crate::args::{WaitArgs, put};
+use crate::args::WaitArgs;
 use crate::client::{ApiRequest, broken, segment};
 use crate::decode::decode;
 use crate::failure::{Failure, Result};
+use crate::partial::{Partial, field};
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, seconds};
@@ -41,11 +45,11 @@ impl Resource for BulkImport {
     type Create = flags::CreateFlags;
     type Set = PlanFlags;
 
-    fn create_spec(flags: &flags::CreateFlags) -> Result<Value> {
+    fn create_spec(flags: &flags::CreateFlags) -> Result<Partial<BulkImportSpec>> {
         flags.spec()
     }
 
-    fn set_spec(flags: &PlanFlags) -> Result<Value> {
+    fn set_spec(flags: &PlanFlags) -> Result<Partial<BulkImportSpec>> {
         flags.spec()
     }
 }
@@ -133,11 +137,12 @@ pub async fn run(session: &Session, command: ImportPlanCommand) -> Result<()> {
         ImportPlanCommand::Standard(command) => command.run(session).await,
         ImportPlanCommand::Check { plan, changes } => check(session, &plan, changes).await,
         ImportPlanCommand::Start { plan, ignore_capacity, wait } => {
-            let body = json!({"ignore_capacity": ignore_capacity});
-            perform(session, &plan, "start", &body, &wait).await
+            let body = Partial::from_model(&ImportStartRequest { ignore_capacity });
+            perform(session, &plan, "start", body.as_json(), &wait).await
         }
         ImportPlanCommand::Test(args) => {
-            perform(session, &args.plan, "test", &json!({"vms": args.vms}), &args.wait).await
+            let body = Partial::<ImportTestRequest>::new().with(field!(vms), &args.vms);
+            perform(session, &args.plan, "test", body.as_json(), &args.wait).await
         }
         ImportPlanCommand::Screenshot { plan, vm, file } => {
             screenshot(session, &plan, &vm, file).await
@@ -146,8 +151,10 @@ pub async fn run(session: &Session, command: ImportPlanCommand) -> Result<()> {
         ImportPlanCommand::Rollback { args, force, yes } => {
             let question = "Data written to the copies will not be on the sources. Roll back?";
             prompt::confirm_on_terminal(question, yes)?;
-            let body = json!({"vms": args.vms, "force": force});
-            perform(session, &args.plan, "rollback", &body, &args.wait).await
+            let body = Partial::<RollbackRequest>::new()
+                .with(field!(vms), &args.vms)
+                .with(field!(force), force);
+            perform(session, &args.plan, "rollback", body.as_json(), &args.wait).await
         }
     }
 }
@@ -180,19 +187,26 @@ async fn screenshot(session: &Session, plan: &str, vm: &str, file: Option<PathBu
 }
 
 async fn cutover(session: &Session, cutover: &CutoverArgs) -> Result<()> {
-    let (args, now) = (&cutover.args, jiff::Zoned::now());
+    let args = &cutover.args;
+    let now = jiff::Zoned::now();
     let start = cutover.at.as_deref().map(|text| time::parse(text, &now)).transpose()?;
     let deadline = cutover.deadline.as_deref();
     let deadline =
         deadline.map(|text| time::parse(text, start.as_ref().unwrap_or(&now))).transpose()?;
+
     let instant = |time: &jiff::Zoned| Time(time.timestamp().as_millisecond());
-    let mut body = json!({"vms": args.vms, "keep_stopped": cutover.keep_stopped});
-    put(&mut body, "start_at", start.as_ref().map(|time| instant(time).to_string()));
-    put(&mut body, "deadline_at", deadline.as_ref().map(|time| instant(time).to_string()));
+    let mut body = Partial::<CutoverRequest>::new();
+    body.set(field!(vms), &args.vms);
+    body.set(field!(keep_stopped), cutover.keep_stopped);
+    body.set_some(field!(start_at), start.as_ref().map(instant));
+    body.set_some(field!(deadline_at), deadline.as_ref().map(instant));
+
     prompt::confirm_on_terminal("This shuts the source VMs down. Cut over?", cutover.yes)?;
     let Some(start) = start.filter(|_| !args.wait.no_wait) else {
-        return perform(session, &args.plan, "cutover", &body, &args.wait).await;
+        return perform(session, &args.plan, "cutover", body.as_json(), &args.wait).await;
     };
+
+    // A scheduled cutover is not waited for.
     let request = ApiRequest::post(path(session, &args.plan, "cutover"), &body);
     let response = session.client.call(request).await?;
     let sentence = format!(

@@ -1,10 +1,13 @@
 //! `novacron profile …`, and the tuning options in `vm show`.
 
 use clap::Args;
+use novacron_model::compute::profile::ProfileSpec;
+use novacron_model::compute::vm::NumaPolicy;
 use novacron_model::{Object, Profile, Vm};
-use serde::Serialize;
 
 use super::vm::Numa;
+use crate::failure::Result;
+use crate::partial::{Partial, field};
 use crate::table::{Column, NONE, lines, text};
 use crate::verbs::{Help, Resource};
 
@@ -40,9 +43,30 @@ impl Resource for Profile {
     ];
     type Create = Flags;
     type Set = Flags;
+
+    fn create_spec(flags: &Flags) -> Result<Partial<ProfileSpec>> {
+        Self::set_spec(flags)
+    }
+
+    fn set_spec(flags: &Flags) -> Result<Partial<ProfileSpec>> {
+        let mut spec = Partial::<ProfileSpec>::new();
+        spec.set_some(field!(io_threads), flags.io_threads);
+        spec.set_some(field!(io_uring), flags.io_uring);
+        spec.set_some(field!(direct_io), flags.direct_io);
+        spec.set_some(field!(net_queues), flags.net_queues);
+        spec.set_some(field!(vhost_net), flags.vhost_net);
+
+        spec.set_some(field!(numa), flags.numa.map(NumaPolicy::from));
+        spec.set_some(field!(pinned), flags.pinned);
+        spec.set_some(field!(huge_pages), flags.huge_pages);
+        spec.set_some(field!(ksm), flags.ksm);
+        spec.set_some(field!(cpu_weight), flags.cpu_weight);
+        spec.set_some(field!(cpu_limit), flags.cpu_limit);
+        Ok(spec)
+    }
 }
 
-#[derive(Debug, Clone, Args, Serialize)]
+#[derive(Debug, Clone, Args)]
 pub struct Flags {
     /// Threads that serve the virtio disks, 0 to 16
     #[arg(long, value_name = "N")]

@@ -41,6 +41,7 @@ mod transfer;
 
 pub use columns::NOUN;
 pub use hardware::format_pending;
+pub use import::import_networks;
 pub use placement::Numa;
 
 #[derive(Debug, Clone, Subcommand)]
@@ -154,7 +155,7 @@ pub enum QualifiedCommand {
 
 pub async fn run_qualified(session: &Session, command: QualifiedCommand) -> Result<()> {
     match command {
-        QualifiedCommand::Common(command) => run(session, *command).await,
+        QualifiedCommand::Common(command) => Box::pin(run(session, *command)).await,
         QualifiedCommand::Metrics { name } => metrics::print_last_hour(session, &NOUN, &name).await,
     }
 }

@@ -4,15 +4,16 @@ mod ldap;
 
 use clap::{Args, Subcommand};
 use http::header::IF_MATCH;
-use novacron_model::identity::provider::GroupRole;
+use novacron_model::identity::provider::{BeginSignIn, GroupRole, ProviderSpec};
 use novacron_model::{Object, Provider};
-use serde_json::{Value, json};
+use serde_json::json;
 
-use crate::args::{LabelArgs, draft, put};
+use crate::args::{LabelArgs, draft};
 use crate::client::ApiRequest;
 use crate::decode::decode;
 use crate::failure::{Failure, NOT_FOUND, Result};
 use crate::identity::grant;
+use crate::partial::{Partial, field};
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, text};
@@ -124,27 +125,22 @@ pub struct ProviderArgs {
 
 impl ProviderArgs {
     /// Builds a spec with only the fields that were given.
-    fn spec(&self) -> Result<Value> {
-        let mut spec = json!({});
-        for (field, id, secret, question) in [
-            ("client", &self.client_id, self.client_secret, "Client secret: "),
-            (
-                "device_client",
-                &self.device_client_id,
-                self.device_client_secret,
-                "Device client secret: ",
-            ),
-        ] {
-            if let Some(id) = id {
-                spec[field]["id"] = id.as_str().into();
-            }
-            if secret {
-                spec[field]["secret"] = prompt::hidden(question, "secret")?.into();
-            }
+    fn spec(&self) -> Result<Partial<ProviderSpec>> {
+        let mut spec = Partial::<ProviderSpec>::new();
+        spec.set_some(field!(client.id), self.client_id.as_ref());
+        if self.client_secret {
+            spec.set(field!(client.secret), prompt::hidden("Client secret: ", "secret")?);
         }
-        put(&mut spec, "scopes", Some(self.scopes.clone()).filter(|scopes| !scopes.is_empty()));
-        put(&mut spec, "groups_claim", self.groups_claim.clone());
-        put(&mut spec, "ldap", self.ldap.spec()?);
+
+        spec.set_some(field!(device_client?.id), self.device_client_id.as_ref());
+        if self.device_client_secret {
+            let secret = prompt::hidden("Device client secret: ", "secret")?;
+            spec.set(field!(device_client?.secret), secret);
+        }
+
+        spec.set_nonempty(field!(scopes), &self.scopes);
+        spec.set_some(field!(groups_claim), self.groups_claim.as_ref());
+        spec.set_nonempty(field!(ldap), self.ldap.spec()?);
         Ok(spec)
     }
 }
@@ -153,16 +149,16 @@ pub async fn run(session: &Session, command: ProviderCommand) -> Result<()> {
     match command {
         ProviderCommand::Create { provider, issuer, kind, organization } => {
             let mut spec = provider.spec()?;
-            spec["kind"] = kind.into();
-            put(&mut spec, "issuer", issuer);
-            put(&mut spec, "organization", organization);
+            spec.set(field!(kind), kind);
+            spec.set_some(field!(issuer), issuer);
+            spec.set_some(field!(organization), organization);
             create(session, &provider, &spec).await
         }
         ProviderCommand::List(args) => list::list(session, &NOUN, &args).await,
         ProviderCommand::Show { name } => session.show(&NOUN, &name).await,
         ProviderCommand::Set(args) => {
             let spec = args.spec()?;
-            let changes_directory = !spec["ldap"].is_null();
+            let changes_directory = spec.has(field!(ldap));
             set::set(session, &NOUN, &args.name, &args.labels, spec).await?;
             if changes_directory {
                 ldap::warn_about_failures(session, &args.name).await?;
@@ -177,43 +173,65 @@ pub async fn run(session: &Session, command: ProviderCommand) -> Result<()> {
 
 /// Creates the provider and starts a trial sign-in, so that a wrong issuer is reported now rather
 /// than to the first user.
-async fn create(session: &Session, args: &ProviderArgs, spec: &Value) -> Result<()> {
+async fn create(
+    session: &Session,
+    args: &ProviderArgs,
+    spec: &Partial<ProviderSpec>,
+) -> Result<()> {
     let created = session.create(&NOUN, &draft(&args.name, &args.labels, spec)).await?.value;
     let display_name = NOUN.display_name(&args.name);
-    if !spec["ldap"].is_null() {
+    if spec.has(field!(ldap)) {
         session.report(&format!("{display_name} created"), &created)?;
         return ldap::warn_about_failures(session, &args.name).await;
     }
+
     session.print(&created, |provider: &Object<Provider>| {
         let uri = text(&provider.status.redirect_uri);
         format!("{display_name} created; register this redirect URI there:\n{uri}")
     })?;
-    let trial = ApiRequest::post("/v1/session/attempts", &json!({"provider": args.name}));
+
+    let body = Partial::<BeginSignIn>::new().with(field!(provider), &args.name);
+    let trial = ApiRequest::post("/v1/session/attempts", &body);
     if let Err(failure) = session.client.call(trial).await {
         output::note(format!("warning: {}", failure.message));
     }
     Ok(())
 }
 
-/// Grants a role to a provider's group (`has`), or revokes it.
-pub async fn assign(session: &Session, name: &str, role: &Value, granted: bool) -> Result<()> {
+/// Grants a role to a provider's group (`granted`), or revokes it.
+pub async fn assign(
+    session: &Session,
+    name: &str,
+    role: &Partial<GroupRole>,
+    granted: bool,
+) -> Result<()> {
     let path = NOUN.path("", name);
     let read = session.client.call(ApiRequest::get(&path)).await?;
+
     // The patch replaces the whole list, so it stays JSON to keep unknown fields.
-    let mut roles = read.value["spec"]["roles"].as_array().cloned().unwrap_or_default();
+    let mut roles = field!(Object<Provider>, spec).partial(&read.value).items(field!(roles));
     if !granted && !roles.contains(role) {
-        let message = format!("group {} does not have role {} there", role["group"], role["role"]);
+        let message = format!(
+            "group {} does not have role {} there",
+            role.get(field!(group)),
+            role.get(field!(role))
+        );
         return Err(
             Failure::new(NOT_FOUND, message).hint(format!("see `novacron provider show {name}`"))
         );
     }
     roles.retain(|other| other != role);
-    roles.extend(granted.then(|| role.clone()));
-    let call = ApiRequest::patch(path, &json!({"spec": {"roles": roles}}));
+    if granted {
+        roles.push(role.clone());
+    }
+
+    let body = Partial::<Object<Provider>>::new().with(field!(spec.roles), roles);
+    let call = ApiRequest::patch(path, &body);
     let response =
         session.client.call(call.header(IF_MATCH, read.etag.unwrap_or_default())).await?;
+
     let when = if granted { "from the next sign-in" } else { "(revoked)" };
-    session.report(&format!("{} {when}", format_mapping(&decode(role)?)), &response.value)
+    session.report(&format!("{} {when}", format_mapping(&decode(role.as_json())?)), &response.value)
 }
 
 /// `group "ops" is admin of project "team"`

@@ -2,16 +2,17 @@
 
 use clap::{Args, Subcommand};
 use novacron_model::identity::grant::GrantSpec;
-use novacron_model::{Grant, Meta, Object, Role};
-use serde::Serialize;
-use serde_json::{Value, json};
+use novacron_model::identity::provider::GroupRole;
+use novacron_model::identity::role::RoleSpec;
+use novacron_model::request::{Draft, DraftMeta};
+use novacron_model::{Grant, Object, Role};
+use serde_json::Value;
 
-use crate::args::put;
 use crate::client::ApiRequest;
-use crate::decode::decode_field;
 use crate::failure::{Failure, NOT_FOUND, Result};
 use crate::identity::{grant, provider};
 use crate::output;
+use crate::partial::{Partial, field};
 use crate::session::Session;
 use crate::table::{Column, text};
 use crate::verbs::{Help, ListArgs, Resource, StandardCommand, list};
@@ -34,9 +35,21 @@ impl Resource for Role {
     ];
     type Create = CreateFlags;
     type Set = SetFlags;
+
+    fn create_spec(flags: &CreateFlags) -> Result<Partial<RoleSpec>> {
+        let CreateFlags { permissions, description } = flags.clone();
+        Self::set_spec(&SetFlags { permissions, description })
+    }
+
+    fn set_spec(flags: &SetFlags) -> Result<Partial<RoleSpec>> {
+        let mut spec = Partial::<RoleSpec>::new();
+        spec.set_nonempty(field!(permissions), &flags.permissions);
+        spec.set_some(field!(description), flags.description.as_ref());
+        Ok(spec)
+    }
 }
 
-#[derive(Debug, Clone, Args, Serialize)]
+#[derive(Debug, Clone, Args)]
 pub struct CreateFlags {
     /// Permission to include (vm:start, vm:*, *:read); may be repeated
     #[arg(long = "permission", value_name = "KIND:VERB", required = true)]
@@ -46,7 +59,7 @@ pub struct CreateFlags {
     description: Option<String>,
 }
 
-#[derive(Debug, Clone, Args, Serialize)]
+#[derive(Debug, Clone, Args)]
 pub struct SetFlags {
     /// Replace the role's permissions (vm:start, vm:*, *:read); may be repeated
     #[arg(long = "permission", value_name = "KIND:VERB")]
@@ -97,29 +110,48 @@ pub struct GrantArgs {
 }
 
 impl GrantArgs {
-    /// Builds the grant's spec.
-    fn spec(&self, session: &Session) -> Value {
-        let mut spec = json!({"role": self.role});
-        put(&mut spec, "user", self.user.as_ref().map(|name| json!({"name": name})));
-        put(&mut spec, "group", self.group.clone());
-        put(&mut spec, "organization", self.organization.clone());
-        if !self.system && self.organization.is_none() {
-            spec["project"] = session.project.as_str().into();
-        }
+    /// The grant to a user.
+    fn spec(&self, session: &Session) -> Partial<GrantSpec> {
+        let mut spec = Partial::<GrantSpec>::new();
+        spec.set(field!(role), &self.role);
+        spec.set_some(field!(user.name), self.user.as_ref());
+        spec.set_some(field!(organization), self.organization.as_ref());
+        spec.set_some(field!(project), self.project(session));
         spec
+    }
+
+    /// The grant to a provider's group.
+    fn group_role(&self, session: &Session) -> Partial<GroupRole> {
+        let mut mapping = Partial::<GroupRole>::new();
+        mapping.set(field!(role), &self.role);
+        mapping.set_some(field!(group), self.group.as_ref());
+        mapping.set_some(field!(organization), self.organization.as_ref());
+        mapping.set_some(field!(project), self.project(session));
+        mapping
+    }
+
+    /// The current project, unless the grant has a wider scope.
+    fn project<'a>(&self, session: &'a Session) -> Option<&'a str> {
+        if self.system || self.organization.is_some() {
+            return None;
+        }
+        Some(&session.project)
     }
 }
 
 pub async fn run(session: &Session, command: RoleCommand) -> Result<()> {
     match command {
         RoleCommand::Grant(ref args @ GrantArgs { provider: Some(ref name), .. }) => {
-            provider::assign(session, name, &args.spec(session), true).await
+            provider::assign(session, name, &args.group_role(session), true).await
         }
         RoleCommand::Revoke(ref args @ GrantArgs { provider: Some(ref name), .. }) => {
-            provider::assign(session, name, &args.spec(session), false).await
+            provider::assign(session, name, &args.group_role(session), false).await
         }
         RoleCommand::Grant(args) => {
-            let draft = json!({"meta": {}, "spec": args.spec(session)});
+            // The server names a grant.
+            let draft = Partial::<Draft<Grant>>::new()
+                .with(field!(meta), Partial::<DraftMeta>::new())
+                .with(field!(spec), args.spec(session));
             let response = session.create(&grant::NOUN, &draft).await?;
             session.print(&response.value, |grant: &Object<Grant>| {
                 format!("{} now", format_grant(&grant.spec))
@@ -134,11 +166,13 @@ async fn revoke(session: &Session, args: &GrantArgs) -> Result<()> {
     let wanted = args.spec(session);
     // Compared as JSON, because the names on the command line need not be valid.
     let matches = |grant: &Value| {
-        let spec = &grant["spec"];
-        let fields = ["role", "organization", "project"];
-        fields.iter().all(|field| spec[*field] == wanted[*field])
-            && spec["user"]["name"] == wanted["user"]["name"]
+        let spec = field!(Object<Grant>, spec).partial(grant);
+        spec.get(field!(role)) == wanted.get(field!(role))
+            && spec.get(field!(organization)) == wanted.get(field!(organization))
+            && spec.get(field!(project)) == wanted.get(field!(project))
+            && spec.get(field!(user.name)) == wanted.get(field!(user.name))
     };
+
     let all = ListArgs::default();
     let grants = list::objects(session, &grant::NOUN.collection(""), &all, matches).await?;
     let Some(first) = grants.first() else {
@@ -146,9 +180,10 @@ async fn revoke(session: &Session, args: &GrantArgs) -> Result<()> {
             format!("user \"{}\" does not have role \"{}\" there", text(&args.user), args.role);
         return Err(Failure::new(NOT_FOUND, message).hint("`novacron grant list` lists all grants"));
     };
+
     // The role may have been granted both directly and through a group.
     for grant in &grants {
-        let meta: Meta = decode_field(grant, "meta")?;
+        let meta = field!(Object<Grant>, meta).decode(grant)?;
         session.client.call(ApiRequest::delete(grant::NOUN.path("", &meta.name))).await?;
         if let Some(name) = meta.owner.strip_prefix("provider ") {
             output::note(format!(
@@ -156,6 +191,7 @@ async fn revoke(session: &Session, args: &GrantArgs) -> Result<()> {
             ));
         }
     }
+
     session.print(first, |grant: &Object<Grant>| format!("{} (revoked)", format_grant(&grant.spec)))
 }
 
@@ -167,6 +203,8 @@ fn format_grant(grant: &GrantSpec) -> String {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
     use crate::decode::decode;
 

@@ -3,16 +3,18 @@
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand, ValueEnum};
-use novacron_model::monitoring::alert::{AlertScope, AlertState, NAME_LABEL, SEVERITY_LABEL};
+use novacron_model::monitoring::alert::{
+    AlertScope, AlertState, NAME_LABEL, SEVERITY_LABEL, Severity,
+};
+use novacron_model::monitoring::silence::SilenceSpec;
 use novacron_model::{Alert, AlertRule, Object, Seconds, Silence};
-use serde::Serialize;
-use serde_json::{Value, json};
 
 use crate::args::{LabelArgs, draft, typed};
 use crate::client::now;
 use crate::client::text::one_line;
 use crate::decode::decode;
 use crate::failure::{Failure, NOT_FOUND, Result};
+use crate::partial::{Partial, field};
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, seconds, text};
@@ -59,7 +61,7 @@ pub enum AlertCommand {
     },
 }
 
-#[derive(Debug, Clone, Args, Serialize)]
+#[derive(Debug, Clone, Args)]
 pub struct SilenceFlags {
     /// Label that an alert must have; `*` matches any text; may be repeated
     #[arg(long = "match", value_name = "LABEL=VALUE", value_parser = label_pair)]
@@ -75,7 +77,7 @@ pub struct SilenceFlags {
     scope: Option<ScopeFlag>,
 }
 
-#[derive(Debug, Clone, Args, Serialize)]
+#[derive(Debug, Clone, Args)]
 pub struct ExtendFlags {
     /// End the silence this long from now
     #[arg(long = "for", value_name = "DURATION", value_parser = typed::<Seconds>)]
@@ -88,19 +90,36 @@ pub struct ExtendFlags {
 pub(super) const SCOPE_HELP: &str = "Cover the whole cluster or only the project [default: cluster \
     for operators in the default project, otherwise project]";
 
-#[derive(Debug, Clone, Copy, ValueEnum, Serialize)]
-#[serde(rename_all = "snake_case")]
+#[derive(Debug, Clone, Copy, ValueEnum)]
 pub enum ScopeFlag {
     Project,
     Cluster,
 }
 
-#[derive(Debug, Clone, Copy, ValueEnum, Serialize)]
-#[serde(rename_all = "snake_case")]
+impl From<ScopeFlag> for AlertScope {
+    fn from(flag: ScopeFlag) -> Self {
+        match flag {
+            ScopeFlag::Project => Self::Project,
+            ScopeFlag::Cluster => Self::Cluster,
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
 pub enum SeverityFlag {
     Info,
     Warning,
     Critical,
+}
+
+impl From<SeverityFlag> for Severity {
+    fn from(flag: SeverityFlag) -> Self {
+        match flag {
+            SeverityFlag::Info => Self::Info,
+            SeverityFlag::Warning => Self::Warning,
+            SeverityFlag::Critical => Self::Critical,
+        }
+    }
 }
 
 impl Resource for Silence {
@@ -124,18 +143,20 @@ impl Resource for Silence {
     type Create = SilenceFlags;
     type Set = ExtendFlags;
 
-    fn create_spec(flags: &SilenceFlags) -> Result<Value> {
-        Ok(without_nulls(json!({
-            "matchers": label_map(&flags.matchers),
-            "ends": now().plus(flags.duration),
-            "comment": flags.comment,
-            "scope": flags.scope,
-        })))
+    fn create_spec(flags: &SilenceFlags) -> Result<Partial<SilenceSpec>> {
+        let mut spec = Partial::<SilenceSpec>::new();
+        spec.set_nonempty(field!(matchers), label_map(&flags.matchers));
+        spec.set(field!(ends), now().plus(flags.duration));
+        spec.set_some(field!(comment), flags.comment.as_ref());
+        spec.set_some(field!(scope), flags.scope.map(AlertScope::from));
+        Ok(spec)
     }
 
-    fn set_spec(flags: &ExtendFlags) -> Result<Value> {
-        let ends = flags.duration.map(|duration| now().plus(duration));
-        Ok(without_nulls(json!({"ends": ends, "comment": flags.comment})))
+    fn set_spec(flags: &ExtendFlags) -> Result<Partial<SilenceSpec>> {
+        let mut spec = Partial::<SilenceSpec>::new();
+        spec.set_some(field!(ends), flags.duration.map(|duration| now().plus(duration)));
+        spec.set_some(field!(comment), flags.comment.as_ref());
+        Ok(spec)
     }
 }
 
@@ -173,16 +194,19 @@ async fn silence(session: &Session, name: Option<String>, flags: &SilenceFlags) 
     if let Some(name) = name {
         let (scope, mut matchers) = subject(session, name).await?;
         matchers.extend(flags.matchers.iter().cloned());
-        spec["matchers"] = json!(matchers);
+        spec.set(field!(matchers), matchers);
         if flags.scope.is_none() {
-            spec["scope"] = json!(scope);
+            spec.set(field!(scope), scope);
         }
     }
+
     let name = format!("silence-{:08x}", now().0 & 0xffff_ffff);
     let noun = ResourceKind::new(Silence::COLUMNS);
     let created = session.create(&noun, &draft(&name, &LabelArgs::default(), &spec)).await?;
+
     session.print(&created.value, |silence: &Object<Silence>| {
-        let (matchers, ends) = (format_labels(&silence.spec.matchers), seconds(silence.spec.ends));
+        let matchers = format_labels(&silence.spec.matchers);
+        let ends = seconds(silence.spec.ends);
         format!("silenced {matchers} until {ends}\nto end it: novacron silence delete {name}")
     })
 }
@@ -232,16 +256,6 @@ pub(super) fn label_pair(text: &str) -> Result<(String, String), String> {
     Ok((name.trim().to_owned(), value.trim_matches('"').to_owned()))
 }
 
-/// A JSON object of the pairs; null if there are none.
-pub(super) fn label_map(pairs: &[(String, String)]) -> Value {
-    let map: BTreeMap<String, String> = pairs.iter().cloned().collect();
-    json!(Some(map).filter(|map| !map.is_empty()))
-}
-
-/// Removes the fields of options that were not given.
-pub(super) fn without_nulls(mut spec: Value) -> Value {
-    if let Some(fields) = spec.as_object_mut() {
-        fields.retain(|_, value| !value.is_null());
-    }
-    spec
+pub(super) fn label_map(pairs: &[(String, String)]) -> BTreeMap<String, String> {
+    pairs.iter().cloned().collect()
 }

@@ -3,18 +3,17 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use novacron_model::monitoring::alert::{AlertScope, Severity};
+use novacron_model::monitoring::alert_route::{AlertReceiver, AlertRouteSpec};
 use novacron_model::{AlertRoute, Object, Seconds};
-use serde::Serialize;
-use serde_json::{Value, json};
 
-use super::alert::{
-    SCOPE_HELP, ScopeFlag, SeverityFlag, format_labels, label_map, label_pair, without_nulls,
-};
+use super::alert::{SCOPE_HELP, ScopeFlag, SeverityFlag, format_labels, label_map, label_pair};
 use crate::args::typed;
 use crate::client::ApiRequest;
 use crate::client::text::one_line;
 use crate::decode::decode;
 use crate::failure::{Failure, Result, TIMEOUT};
+use crate::partial::{Partial, field};
 use crate::prompt;
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
@@ -64,7 +63,7 @@ impl Resource for AlertRoute {
     type Create = RouteFlags;
     type Set = RouteFlags;
 
-    fn create_spec(flags: &RouteFlags) -> Result<Value> {
+    fn create_spec(flags: &RouteFlags) -> Result<Partial<AlertRouteSpec>> {
         if flags.receiver().is_none() {
             return Err(Failure::usage("an alert route needs a receiver")
                 .hint("give --webhook, --slack, --alertmanager, or --smtp with --to and --from"));
@@ -72,34 +71,34 @@ impl Resource for AlertRoute {
         Self::set_spec(flags)
     }
 
-    fn set_spec(flags: &RouteFlags) -> Result<Value> {
-        let url = match flags.receiver() {
-            Some((_, "-")) => Some(prompt::hidden("URL: ", "URL")?),
-            given => given.map(|(_, url)| url.to_owned()),
-        };
-        let password = flags.password.then(|| prompt::hidden("Password: ", "password"));
-        let password = password.transpose()?;
-        let listed = |items: &[String]| json!(Some(items).filter(|items| !items.is_empty()));
-        Ok(without_nulls(json!({
-            "scope": flags.scope,
-            "receiver": flags.receiver().map(|(receiver, _)| receiver),
-            "url": url,
-            "username": flags.username,
-            "password": password,
-            "to": listed(&flags.to),
-            "from": flags.from,
-            "matchers": label_map(&flags.matchers),
-            "min_severity": flags.min_severity,
-            "group_by": listed(&flags.group_by),
-            "group_wait": flags.group_wait,
-            "group_interval": flags.group_interval,
-            "repeat_interval": flags.repeat_interval,
-            "skip_resolved": flags.skip_resolved,
-        })))
+    fn set_spec(flags: &RouteFlags) -> Result<Partial<AlertRouteSpec>> {
+        let mut spec = Partial::<AlertRouteSpec>::new();
+        if let Some((receiver, url)) = flags.receiver() {
+            let url = if url == "-" { prompt::hidden("URL: ", "URL")? } else { url.to_owned() };
+            spec.set(field!(receiver), receiver);
+            spec.set(field!(url), url);
+        }
+        if flags.password {
+            spec.set(field!(password), prompt::hidden("Password: ", "password")?);
+        }
+        spec.set_some(field!(username), flags.username.as_ref());
+        spec.set_nonempty(field!(to), &flags.to);
+        spec.set_some(field!(from), flags.from.as_ref());
+
+        spec.set_some(field!(scope), flags.scope.map(AlertScope::from));
+        spec.set_nonempty(field!(matchers), label_map(&flags.matchers));
+        spec.set_some(field!(min_severity), flags.min_severity.map(Severity::from));
+
+        spec.set_nonempty(field!(group_by), &flags.group_by);
+        spec.set_some(field!(group_wait), flags.group_wait);
+        spec.set_some(field!(group_interval), flags.group_interval);
+        spec.set_some(field!(repeat_interval), flags.repeat_interval);
+        spec.set_some(field!(skip_resolved), flags.skip_resolved);
+        Ok(spec)
     }
 }
 
-#[derive(Debug, Clone, Args, Serialize)]
+#[derive(Debug, Clone, Args)]
 pub struct RouteFlags {
     /// Post JSON in Alertmanager's webhook format to this URL; `-` reads the URL from stdin
     #[arg(long, value_name = "URL", group = "receiver")]
@@ -152,12 +151,12 @@ pub struct RouteFlags {
 
 impl RouteFlags {
     /// The kind of receiver and its URL.
-    fn receiver(&self) -> Option<(&'static str, &str)> {
+    fn receiver(&self) -> Option<(AlertReceiver, &str)> {
         let all = [
-            ("webhook", &self.webhook),
-            ("slack", &self.slack),
-            ("alertmanager", &self.alertmanager),
-            ("email", &self.smtp),
+            (AlertReceiver::Webhook, &self.webhook),
+            (AlertReceiver::Slack, &self.slack),
+            (AlertReceiver::Alertmanager, &self.alertmanager),
+            (AlertReceiver::Email, &self.smtp),
         ];
         all.into_iter().find_map(|(receiver, url)| Some((receiver, url.as_deref()?)))
     }
@@ -177,8 +176,9 @@ pub async fn run(session: &Session, command: AlertRouteCommand) -> Result<()> {
 async fn test(session: &Session, name: &str) -> Result<()> {
     let noun = ResourceKind::new(AlertRoute::COLUMNS);
     let path = format!("{}/test", noun.path(&session.project, name));
-    let response = session.client.call(ApiRequest::post(path, &json!({}))).await?;
+    let response = session.client.call(ApiRequest::post_empty(path)).await?;
     let requested = decode::<Object<AlertRoute>>(&response.value)?.status.test;
+
     for _ in 0..POLLS {
         let current = session.read(&noun, name).await?;
         let delivery = decode::<Object<AlertRoute>>(&current)?.status.delivery;
@@ -188,6 +188,7 @@ async fn test(session: &Session, name: &str) -> Result<()> {
             None => return session.report("the receiver accepted the test notification", &current),
         }
     }
+
     Err(Failure::new(TIMEOUT, "the test notification has not been sent yet")
         .hint(format!("see `novacron alert-route show {name}`")))
 }

@@ -1,16 +1,15 @@
 //! `novacron alert-rule …`
 
 use clap::Args;
+use novacron_model::monitoring::alert::{AlertScope, Severity};
+use novacron_model::monitoring::alert_rule::AlertRuleSpec;
 use novacron_model::{AlertRule, Object, Seconds};
-use serde::Serialize;
-use serde_json::{Value, json};
 
-use super::alert::{
-    SCOPE_HELP, ScopeFlag, SeverityFlag, format_labels, label_map, label_pair, without_nulls,
-};
+use super::alert::{SCOPE_HELP, ScopeFlag, SeverityFlag, format_labels, label_map, label_pair};
 use crate::args::typed;
 use crate::client::text::one_line;
 use crate::failure::Result;
+use crate::partial::{Partial, field};
 use crate::table::{Column, duration, text};
 use crate::verbs::{Help, Resource};
 
@@ -41,20 +40,21 @@ impl Resource for AlertRule {
     type Create = CreateRuleFlags;
     type Set = SetRuleFlags;
 
-    fn create_spec(flags: &CreateRuleFlags) -> Result<Value> {
+    fn create_spec(flags: &CreateRuleFlags) -> Result<Partial<AlertRuleSpec>> {
         let mut spec = flags.shared.spec();
-        (spec["expr"], spec["scope"]) = (json!(flags.expr), json!(flags.scope));
-        Ok(without_nulls(spec))
+        spec.set(field!(expr), &flags.expr);
+        spec.set_some(field!(scope), flags.scope.map(AlertScope::from));
+        Ok(spec)
     }
 
-    fn set_spec(flags: &SetRuleFlags) -> Result<Value> {
+    fn set_spec(flags: &SetRuleFlags) -> Result<Partial<AlertRuleSpec>> {
         let mut spec = flags.shared.spec();
-        spec["expr"] = json!(flags.expr);
-        Ok(without_nulls(spec))
+        spec.set_some(field!(expr), flags.expr.as_ref());
+        Ok(spec)
     }
 }
 
-#[derive(Debug, Clone, Args, Serialize)]
+#[derive(Debug, Clone, Args)]
 pub struct CreateRuleFlags {
     /// Query; each series that it returns is an alert
     #[arg(long, value_name = "PROMQL", allow_hyphen_values = true)]
@@ -65,7 +65,7 @@ pub struct CreateRuleFlags {
     scope: Option<ScopeFlag>,
 }
 
-#[derive(Debug, Clone, Args, Serialize)]
+#[derive(Debug, Clone, Args)]
 pub struct SetRuleFlags {
     /// Query; each series that it returns is an alert
     #[arg(long, value_name = "PROMQL", allow_hyphen_values = true)]
@@ -74,7 +74,7 @@ pub struct SetRuleFlags {
     shared: RuleFlags,
 }
 
-#[derive(Debug, Clone, Args, Serialize)]
+#[derive(Debug, Clone, Args)]
 struct RuleFlags {
     /// How long the condition must hold before the alert fires [default: 0s]
     #[arg(long = "for", value_name = "DURATION", value_parser = typed::<Seconds>)]
@@ -97,15 +97,15 @@ struct RuleFlags {
 }
 
 impl RuleFlags {
-    fn spec(&self) -> Value {
-        json!({
-            "for": self.pending,
-            "keep_firing_for": self.keep_firing_for,
-            "severity": self.severity,
-            "summary": self.summary,
-            "labels": label_map(&self.alert_labels),
-            "disabled": self.disabled,
-        })
+    fn spec(&self) -> Partial<AlertRuleSpec> {
+        let mut spec = Partial::<AlertRuleSpec>::new();
+        spec.set_some(field!(pending as "for"), self.pending);
+        spec.set_some(field!(keep_firing_for), self.keep_firing_for);
+        spec.set_some(field!(summary), self.summary.as_ref());
+        spec.set_some(field!(disabled), self.disabled);
+        spec.set_some(field!(severity), self.severity.map(Severity::from));
+        spec.set_nonempty(field!(labels), label_map(&self.alert_labels));
+        spec
     }
 }
 

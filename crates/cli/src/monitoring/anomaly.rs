@@ -3,20 +3,20 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use novacron_model::monitoring::anomaly::{Anomaly, AnomalyList, DetectedAnomaly, Detection};
+use novacron_model::monitoring::anomaly::{
+    Anomaly, AnomalyList, DetectedAnomaly, Detection, DetectionRequest,
+};
 use novacron_model::monitoring::forecast::{SuppliedSeries, Unit};
-use serde_json::{Value, json};
 
-use crate::args::put;
-use crate::client::ApiRequest;
 use crate::client::environment::{PROJECT_ENV, variable};
-use crate::client::now;
 use crate::client::path::query;
 use crate::client::text::one_line;
+use crate::client::{ApiRequest, now};
 use crate::decode::decode;
 use crate::failure::Result;
 use crate::globals::Globals;
 use crate::output;
+use crate::partial::field;
 use crate::series::{ReadOptions, Usage, file, format_time};
 use crate::session::Session;
 use crate::table::{self, Column, duration, seconds};
@@ -50,11 +50,11 @@ pub struct SeriesFile {
 
 impl SeriesFile {
     /// The series as the API takes it.
-    pub fn read(&self) -> Result<Value> {
+    pub fn read(&self) -> Result<SuppliedSeries> {
         let usage = Usage { steps_max: SuppliedSeries::VALUES_MAX, holds_values: false };
         let series = file::read(&self.path, &self.reading, usage)?;
-        let values = file::encode(&series.values)?;
-        Ok(json!({"values": values, "start": series.start, "step": series.step}))
+        let values = file::round_to_fit(&series.values)?;
+        Ok(SuppliedSeries { values, times: None, start: series.start, step: Some(series.step) })
     }
 }
 
@@ -72,8 +72,7 @@ pub async fn run(session: &Session, globals: &Globals, command: AnomalyCommand) 
     match command {
         AnomalyCommand::List { open } => list(session, globals, open).await,
         AnomalyCommand::Detect { file, min_change } => {
-            let mut body = json!({"series": file.read()?});
-            put(&mut body, "resolution", min_change);
+            let body = DetectionRequest { series: file.read()?, resolution: min_change };
             let response =
                 session.client.call(ApiRequest::post("/v1/anomalies/detect", &body)).await?;
             session.print(&response.value, format_detection)
@@ -84,16 +83,19 @@ pub async fn run(session: &Session, globals: &Globals, command: AnomalyCommand) 
 async fn list(session: &Session, globals: &Globals, open: bool) -> Result<()> {
     let project = globals.project.clone().or_else(|| variable(PROJECT_ENV));
     let path = format!("/v1/anomalies{}", query(project.as_deref().map(|name| ("project", name))));
-    let mut response = session.client.get(&path).await?;
-    if let Some(items) = response["items"].as_array_mut() {
-        items.retain(|item| !open || item["ended"].is_null());
+    let response = session.client.get(&path).await?;
+
+    let mut listed = field!(AnomalyList, items).get(&response).clone();
+    if open && let Some(items) = listed.as_array_mut() {
+        items.retain(|item| field!(Anomaly, ended).get(item).is_null());
     }
-    let AnomalyList { items } = decode(&response)?;
+
+    let items: Vec<Anomaly> = decode(&listed)?;
     if session.is_table() && items.is_empty() {
         output::note("no anomalies");
         return Ok(());
     }
-    session.report(&table::lines(items.iter().map(format_anomaly)), &response["items"])
+    session.report(&table::lines(items.iter().map(format_anomaly)), &listed)
 }
 
 /// A heading and the sentence, which a table would cut off before it names the cause.

@@ -1,12 +1,12 @@
 //! `novacron dashboard …`
 
 use clap::Args;
+use novacron_model::monitoring::dashboard::{DashboardPanel, DashboardSpec};
 use novacron_model::{Dashboard, Object};
-use serde::Serialize;
-use serde_json::{Value, json};
 
 use crate::client::text::one_line;
 use crate::failure::Result;
+use crate::partial::{Partial, field};
 use crate::table::{Column, lines, text};
 use crate::verbs::{Help, Resource};
 
@@ -31,16 +31,28 @@ impl Resource for Dashboard {
     ];
     type Create = PanelFlags;
     type Set = PanelFlags;
+
+    fn create_spec(flags: &PanelFlags) -> Result<Partial<DashboardSpec>> {
+        Self::set_spec(flags)
+    }
+
+    fn set_spec(flags: &PanelFlags) -> Result<Partial<DashboardSpec>> {
+        let mut spec = Partial::<DashboardSpec>::new();
+        spec.set_nonempty(field!(panels), &flags.panels);
+        Ok(spec)
+    }
 }
 
-#[derive(Debug, Clone, Args, Serialize)]
+#[derive(Debug, Clone, Args)]
 pub struct PanelFlags {
     /// Chart of a query; may be repeated
     #[arg(long = "panel", value_name = "TITLE=PROMQL", value_parser = panel)]
-    panels: Vec<Value>,
+    panels: Vec<Partial<DashboardPanel>>,
 }
 
-fn panel(text: &str) -> Result<Value, String> {
+fn panel(text: &str) -> Result<Partial<DashboardPanel>, String> {
     let (title, expr) = text.split_once('=').ok_or("write TITLE=QUERY")?;
-    Ok(json!({"title": title.trim(), "expr": expr.trim()}))
+    Ok(Partial::<DashboardPanel>::new()
+        .with(field!(title), title.trim())
+        .with(field!(expr), expr.trim()))
 }

@@ -1,20 +1,21 @@
 //! `novacron forecast`: forecasts of a series, and of the time until capacity runs out.
 
 use clap::{Args, Subcommand, ValueEnum};
-use novacron_model::monitoring::forecast::{CapacityOutlook, CapacityPlan, Forecast};
+use novacron_model::monitoring::anomaly::ResourceMetric;
+use novacron_model::monitoring::forecast::{
+    CapacityOutlook, CapacityPlan, Forecast, ForecastRequest,
+};
 use novacron_model::{Seconds, Time};
-use serde::Serialize;
-use serde_json::{Value, json};
 
 use super::anomaly::SeriesFile;
-use crate::args::{put, typed};
-use crate::client::ApiRequest;
+use crate::args::typed;
 use crate::client::environment::{PROJECT_ENV, variable};
-use crate::client::now;
 use crate::client::text::one_line;
+use crate::client::{ApiRequest, now};
 use crate::failure::Result;
 use crate::globals::Globals;
 use crate::output;
+use crate::partial::{Partial, field};
 use crate::series::format_time;
 use crate::session::Session;
 use crate::table::{self, Column, NONE, duration};
@@ -62,8 +63,7 @@ pub struct SubjectArgs {
     options: ForecastOptions,
 }
 
-#[derive(Debug, Clone, Copy, ValueEnum, Serialize)]
-#[serde(rename_all = "snake_case")]
+#[derive(Debug, Clone, Copy, ValueEnum)]
 enum Metric {
     Cpu,
     CpuSteal,
@@ -74,7 +74,21 @@ enum Metric {
     Network,
 }
 
-#[derive(Debug, Clone, Args, Serialize)]
+impl From<Metric> for ResourceMetric {
+    fn from(flag: Metric) -> Self {
+        match flag {
+            Metric::Cpu => Self::Cpu,
+            Metric::CpuSteal => Self::CpuSteal,
+            Metric::Memory => Self::Memory,
+            Metric::DiskLatency => Self::DiskLatency,
+            Metric::DiskRead => Self::DiskRead,
+            Metric::DiskWrite => Self::DiskWrite,
+            Metric::Network => Self::Network,
+        }
+    }
+}
+
+#[derive(Debug, Clone, Args)]
 pub struct ForecastOptions {
     /// How far to look ahead
     #[arg(long, value_name = "DURATION", default_value = "24h", value_parser = typed::<Seconds>)]
@@ -116,37 +130,52 @@ const OUTLOOKS: &[Column<CapacityOutlook>] = &[
 ];
 
 pub async fn run(session: &Session, globals: &Globals, command: ForecastCommand) -> Result<()> {
-    let (mut body, options) = match command {
+    let mut body = Partial::<ForecastRequest>::new();
+    let options = match command {
         ForecastCommand::Vm(SubjectArgs { name, metric, options }) => {
-            (json!({"project": session.project, "vm": name, "metric": metric}), options)
+            body.set(field!(project), &session.project);
+            body.set(field!(vm), name);
+            body.set(field!(metric), ResourceMetric::from(metric));
+            options
         }
         ForecastCommand::Node(SubjectArgs { name, metric, options }) => {
-            (json!({"node": name, "metric": metric}), options)
+            body.set(field!(node), name);
+            body.set(field!(metric), ResourceMetric::from(metric));
+            options
         }
         ForecastCommand::Query { expression, options } => {
-            let mut body = json!({"query": expression});
-            put(&mut body, "project", globals.project.clone().or_else(|| variable(PROJECT_ENV)));
-            (body, options)
+            let project = globals.project.clone().or_else(|| variable(PROJECT_ENV));
+            body.set_some(field!(project), project);
+            body.set(field!(query), expression);
+            options
         }
-        ForecastCommand::File { file, options } => (json!({"series": file.read()?}), options),
-        ForecastCommand::Capacity { window } => {
-            let path = format!("/v1/cluster/capacity-plan?window={}s", window.0);
-            let plan = session.client.get(&path).await?;
-            warn(&plan);
-            return session
-                .print(&plan, |plan: &CapacityPlan| table::list(OUTLOOKS, &plan.items, now()));
+        ForecastCommand::File { file, options } => {
+            body.set(field!(series), file.read()?);
+            options
         }
+        ForecastCommand::Capacity { window } => return print_capacity_plan(session, window).await,
     };
-    if let (Some(body), Value::Object(options)) = (body.as_object_mut(), json!(options)) {
-        body.extend(options);
-    }
+
+    body.set(field!(horizon), options.horizon);
+    body.set(field!(level), options.level);
+    body.set_some(field!(step), options.step);
+    body.set_some(field!(season), options.season);
+    body.set_some(field!(at), options.at);
+
     let response = session.client.call(ApiRequest::post("/v1/forecasts", &body)).await?;
-    warn(&response.value);
+    warn(&field!(Forecast, warnings).decode(&response.value).unwrap_or_default());
     session.print(&response.value, format_forecast)
 }
 
-fn warn(response: &Value) {
-    for warning in response["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+async fn print_capacity_plan(session: &Session, window: Seconds) -> Result<()> {
+    let path = format!("/v1/cluster/capacity-plan?window={}s", window.0);
+    let plan = session.client.get(&path).await?;
+    warn(&field!(CapacityPlan, warnings).decode(&plan).unwrap_or_default());
+    session.print(&plan, |plan: &CapacityPlan| table::list(OUTLOOKS, &plan.items, now()))
+}
+
+fn warn(warnings: &[String]) {
+    for warning in warnings {
         output::note(one_line(&format!("warning: {warning}")));
     }
 }

@@ -1,11 +1,12 @@
 //! `novacron address-pool …`
 
 use clap::Args;
-use novacron_model::network::address_pool::AddressRange;
+use novacron_model::network::address_pool::{AddressPoolSpec, AddressRange};
 use novacron_model::{AddressPool, Object};
-use serde::Serialize;
 
 use crate::args::typed;
+use crate::failure::Result;
+use crate::partial::{Partial, field};
 use crate::table::{Column, text};
 use crate::verbs::{Help, Resource};
 
@@ -31,9 +32,19 @@ impl Resource for AddressPool {
     ];
     type Create = RangeFlags;
     type Set = RangeFlags;
+
+    fn create_spec(flags: &RangeFlags) -> Result<Partial<AddressPoolSpec>> {
+        Self::set_spec(flags)
+    }
+
+    fn set_spec(flags: &RangeFlags) -> Result<Partial<AddressPoolSpec>> {
+        let mut spec = Partial::<AddressPoolSpec>::new();
+        spec.set_nonempty(field!(ranges), &flags.ranges);
+        Ok(spec)
+    }
 }
 
-#[derive(Debug, Clone, Args, Serialize)]
+#[derive(Debug, Clone, Args)]
 pub struct RangeFlags {
     /// Unused addresses on the nodes' LAN (192.0.2.10-192.0.2.50, 192.0.2.64/28); may be repeated
     #[arg(long = "range", value_name = "RANGE", value_parser = typed::<AddressRange>)]

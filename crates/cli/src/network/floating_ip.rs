@@ -3,15 +3,15 @@
 use std::net::Ipv4Addr;
 
 use clap::{Args, Subcommand};
-use novacron_model::network::floating_ip::{FloatingIpForward, VirtualAddress};
+use novacron_model::network::floating_ip::{FloatingIpForward, FloatingIpSpec, VirtualAddress};
 use novacron_model::{FloatingIp, Object};
-use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::patch_spec;
-use crate::args::{put, typed};
+use crate::args::{LabelArgs, draft, typed};
 use crate::decode::decode;
 use crate::failure::{CONFLICT, Failure, NOT_FOUND, Result};
+use crate::partial::{Partial, field};
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, reference, text};
@@ -51,14 +51,26 @@ impl Resource for FloatingIp {
     type Create = CreateFlags;
     type Set = SetFlags;
 
-    fn set_spec(flags: &SetFlags) -> Result<Value> {
-        let is_given = flags.no_forwards || !flags.forwards.is_empty();
-        let mut spec = if is_given { json!({"forwards": flags.forwards}) } else { json!({}) };
-        if flags.no_virtual_address || flags.virtual_address.is_some() {
-            spec["virtual_address"] = json!(flags.virtual_address);
+    fn create_spec(flags: &CreateFlags) -> Result<Partial<FloatingIpSpec>> {
+        let mut spec = Partial::<FloatingIpSpec>::new();
+        spec.set_some(field!(pool), flags.pool.as_ref());
+        spec.set_some(field!(address), flags.address);
+        spec.set_some(field!(virtual_address), flags.virtual_address.as_ref());
+        spec.set_nonempty(field!(forwards), &flags.forwards);
+        Ok(spec)
+    }
+
+    fn set_spec(flags: &SetFlags) -> Result<Partial<FloatingIpSpec>> {
+        let mut spec = Partial::<FloatingIpSpec>::new();
+        if flags.no_forwards || !flags.forwards.is_empty() {
+            spec.set(field!(forwards), &flags.forwards);
         }
-        if flags.virtual_address.is_some() {
-            spec["vm"] = Value::Null;
+
+        if let Some(target) = &flags.virtual_address {
+            spec.set(field!(virtual_address), target);
+            spec.clear(field!(vm));
+        } else if flags.no_virtual_address {
+            spec.clear(field!(virtual_address));
         }
         Ok(spec)
     }
@@ -66,7 +78,7 @@ impl Resource for FloatingIp {
 
 const NOUN: ResourceKind<FloatingIp> = ResourceKind::new(FloatingIp::COLUMNS);
 
-#[derive(Debug, Clone, Args, Serialize)]
+#[derive(Debug, Clone, Args)]
 pub struct CreateFlags {
     /// Address pool [default: the first with a free address]
     #[arg(long)]
@@ -82,7 +94,7 @@ pub struct CreateFlags {
     forwards: Vec<FloatingIpForward>,
 }
 
-#[derive(Debug, Clone, Args, Serialize)]
+#[derive(Debug, Clone, Args)]
 pub struct SetFlags {
     /// Replace the port forwards (PORT:VM:GUEST[/udp]); may be repeated
     #[arg(long = "forward", value_name = "FORWARD", value_parser = typed::<FloatingIpForward>)]
@@ -132,13 +144,19 @@ pub async fn run(session: &Session, command: FloatingIpCommand) -> Result<()> {
 }
 
 async fn attach(session: &Session, args: &AttachArgs) -> Result<()> {
-    let (vm, name) = (&args.vm, args.floating_ip.as_ref().unwrap_or(&args.vm));
-    let mut spec = json!({"vm": vm});
-    put(&mut spec, "pool", args.pool.as_deref());
+    let vm = &args.vm;
+    let name = args.floating_ip.as_ref().unwrap_or(&args.vm);
+    let mut spec = Partial::<FloatingIpSpec>::new();
+    spec.set(field!(vm), vm);
+    spec.set_some(field!(pool), args.pool.as_deref());
+
     let stored = match session.get(&NOUN, name).await {
         Ok(existing) => {
-            let other = existing.spec.vm.as_ref().filter(|other| other.as_str() != vm);
-            if let Some(other) = other.filter(|_| args.floating_ip.is_none()) {
+            // An address in use is taken over only if the user has named it.
+            if let Some(other) = &existing.spec.vm
+                && other.as_str() != vm
+                && args.floating_ip.is_none()
+            {
                 let message = format!("{} is attached to VM \"{other}\"", NOUN.display_name(name));
                 return Err(Failure::new(CONFLICT, message).hint("name a floating IP after the VM"));
             }
@@ -148,28 +166,35 @@ async fn attach(session: &Session, args: &AttachArgs) -> Result<()> {
                     let hint = "name a floating IP after the VM";
                     return Err(Failure::new(CONFLICT, message).hint(hint));
                 }
-                spec["virtual_address"] = Value::Null;
+                spec.clear(field!(virtual_address));
             }
             patch_spec(session, &NOUN, &existing, spec).await?
         }
         Err(failure) if failure.exit == NOT_FOUND => {
-            session.create(&NOUN, &json!({"meta": {"name": name}, "spec": spec})).await?.value
+            session.create(&NOUN, &draft(name, &LabelArgs::default(), &spec)).await?.value
         }
         Err(failure) => return Err(failure),
     };
-    let address = text(&stored["spec"]["address"]);
+
+    let address = text(field!(Object<FloatingIp>, spec.address).get(&stored));
     session.report(&format!("floating IP {address} attached to VM \"{vm}\""), &stored)
 }
 
 async fn detach(session: &Session, vm: &str) -> Result<()> {
-    let (collection, all) = (NOUN.collection(&session.project), ListArgs::default());
-    let attached = list::objects(session, &collection, &all, |ip| ip["spec"]["vm"] == vm).await?;
+    let collection = NOUN.collection(&session.project);
+    let all = ListArgs::default();
+    let is_attached = |ip: &Value| field!(Object<FloatingIp>, spec.vm).equals(ip, vm);
+    let attached = list::objects(session, &collection, &all, is_attached).await?;
     if attached.is_empty() {
         return Err(Failure::new(NOT_FOUND, format!("VM \"{vm}\" has no floating IP")));
     }
+
     for floating in &attached {
         let floating: Object<FloatingIp> = decode(floating)?;
-        let stored = patch_spec(session, &NOUN, &floating, json!({"vm": null})).await?;
+        let mut spec = Partial::<FloatingIpSpec>::new();
+        spec.clear(field!(vm));
+        let stored = patch_spec(session, &NOUN, &floating, spec).await?;
+
         let address = text(&floating.spec.address);
         session.report(&format!("floating IP {address} detached from VM \"{vm}\""), &stored)?;
     }

@@ -1,15 +1,14 @@
 //! `novacron security-group …`
 
 use clap::{Args, Subcommand};
-use novacron_model::network::security_group::{RuleList, SecurityRule};
+use novacron_model::network::security_group::{RuleList, SecurityGroupSpec, SecurityRule};
 use novacron_model::{Object, SecurityGroup};
-use serde::{Serialize, Serializer};
-use serde_json::json;
 
 use super::patch_spec;
 use crate::args::typed;
 use crate::decode::decode;
 use crate::failure::{Failure, NOT_FOUND, Result};
+use crate::partial::{Partial, field};
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, lines, text};
@@ -35,23 +34,25 @@ impl Resource for SecurityGroup {
     ];
     type Create = RuleFlags;
     type Set = RuleFlags;
+
+    fn create_spec(flags: &RuleFlags) -> Result<Partial<SecurityGroupSpec>> {
+        Self::set_spec(flags)
+    }
+
+    fn set_spec(flags: &RuleFlags) -> Result<Partial<SecurityGroupSpec>> {
+        let mut spec = Partial::<SecurityGroupSpec>::new();
+        spec.set_nonempty(field!(rules), flatten(&flags.rules));
+        Ok(spec)
+    }
 }
 
 const NOUN: ResourceKind<SecurityGroup> = ResourceKind::new(SecurityGroup::COLUMNS);
 
-#[derive(Debug, Clone, Args, Serialize)]
+#[derive(Debug, Clone, Args)]
 pub struct RuleFlags {
     /// Traffic to allow (tcp:80,443, tcp:22:from=group:admin, udp:53:to=10.0.0.0/8); may be repeated
     #[arg(long = "allow", value_name = "RULE", value_parser = typed::<RuleList>)]
-    #[serde(serialize_with = "serialize_rules")]
     rules: Vec<RuleList>,
-}
-
-fn serialize_rules<S: Serializer>(
-    lists: &[RuleList],
-    to: S,
-) -> std::result::Result<S::Ok, S::Error> {
-    to.collect_seq(flatten(lists))
 }
 
 /// Each rule once, in the given order.
@@ -91,6 +92,7 @@ pub async fn run(session: &Session, command: SecurityGroupCommand) -> Result<()>
         SecurityGroupCommand::Allow(args) => (args, true),
         SecurityGroupCommand::Revoke(args) => (args, false),
     };
+
     let group: Object<SecurityGroup> = decode(&session.read(&NOUN, &args.name).await?)?;
     let mut rules = group.spec.rules.clone();
     for rule in flatten(&args.rules) {
@@ -104,7 +106,9 @@ pub async fn run(session: &Session, command: SecurityGroupCommand) -> Result<()>
             }
         }
     }
-    let changed = patch_spec(session, &NOUN, &group, json!({"rules": rules})).await?;
+
+    let spec = Partial::<SecurityGroupSpec>::new().with(field!(rules), rules);
+    let changed = patch_spec(session, &NOUN, &group, spec).await?;
     session.report(&format!("{} changed", NOUN.display_name(&args.name)), &changed)
 }
 

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{ReadOptions, Series, Usage};
 use crate::failure::{Failure, Result};
@@ -40,18 +40,18 @@ pub fn read(path: &Path, options: &ReadOptions, usage: Usage) -> Result<Series> 
     Ok(series)
 }
 
-/// The values as JSON, rounded if the request would otherwise be too large.
-pub fn encode(values: &[Option<f64>]) -> Result<Value> {
-    let fits = |encoded: &Value| encoded.to_string().len() <= VALUES_BYTES_MAX;
-    let exact = json!(values);
-    if fits(&exact) {
-        return Ok(exact);
+/// The values, rounded if the request would otherwise be too large.
+pub fn round_to_fit(values: &[Option<f64>]) -> Result<Vec<Option<f64>>> {
+    let fits = |values: &[Option<f64>]| json!(values).to_string().len() <= VALUES_BYTES_MAX;
+    if fits(values) {
+        return Ok(values.to_vec());
     }
+
     let known = || values.iter().flatten().copied();
     let range = known().fold(f64::MIN, f64::max) - known().fold(f64::MAX, f64::min);
     for digits in DIGITS {
         let round = |value: f64| format!("{value:.*e}", digits - 1).parse().unwrap_or(value);
-        let rounded = json!(values.iter().map(|value| value.map(round)).collect::<Vec<_>>());
+        let rounded: Vec<_> = values.iter().map(|value| value.map(round)).collect();
         if fits(&rounded)
             && known().all(|value| (round(value) - value).abs() <= range * ROUNDING_MAX)
         {
@@ -61,6 +61,7 @@ pub fn encode(values: &[Option<f64>]) -> Result<Value> {
             return Ok(rounded);
         }
     }
+
     Err(Failure::usage(format!("{} values of this size do not fit into a request", values.len()))
         .hint("use a larger --resolution"))
 }
@@ -74,9 +75,9 @@ mod tests {
         let wave = |level: f64| -> Vec<_> {
             (0..100_000).map(|index| Some(level + (f64::from(index) / 229.0).sin())).collect()
         };
-        let rounded = encode(&wave(50.0)).unwrap();
-        assert!((rounded[1].as_f64().unwrap() - 50.004_366_8).abs() < 1e-5, "{}", rounded[1]);
-        assert!(encode(&wave(1e9)).unwrap_err().message.contains("do not fit"));
-        assert_eq!(encode(&wave(50.0)[..9]).unwrap(), json!(wave(50.0)[..9]));
+        let rounded = round_to_fit(&wave(50.0)).unwrap();
+        assert!((rounded[1].unwrap() - 50.004_366_8).abs() < 1e-5, "{:?}", rounded[1]);
+        assert!(round_to_fit(&wave(1e9)).unwrap_err().message.contains("do not fit"));
+        assert_eq!(round_to_fit(&wave(50.0)[..9]).unwrap(), wave(50.0)[..9]);
     }
 }

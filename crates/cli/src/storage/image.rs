@@ -1,12 +1,12 @@
 //! `novacron image …`
 
 use clap::Subcommand;
-use novacron_model::storage::image::ImageSource;
+use novacron_model::storage::image::{ImageSource, ImageSpec};
 use novacron_model::{Image, Object};
-use serde_json::json;
 
 use crate::args::LabelArgs;
 use crate::failure::Result;
+use crate::partial::Partial;
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, NONE, lines, size, text};
@@ -109,7 +109,7 @@ pub async fn run(session: &Session, command: ImageCommand) -> Result<()> {
         ImageCommand::Catalogue => catalogue::list(session).await,
         ImageCommand::Show { name } => session.show(&NOUN, &name).await,
         ImageCommand::Set { name, labels } => {
-            set::set(session, &NOUN, &name, &labels, json!({})).await
+            set::set(session, &NOUN, &name, &labels, Partial::<ImageSpec>::new()).await
         }
         ImageCommand::Edit { name } => edit::edit(session, &NOUN, &name).await,
         ImageCommand::Rename(args) => crate::verbs::rename(session, &NOUN, &args).await,

@@ -8,14 +8,13 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use novacron_model::storage::pool::PoolCost;
+use novacron_model::storage::pool::{PoolCost, PoolKind, PoolSpec};
 use novacron_model::{Bytes, Object, Pool, Seconds};
-use serde::Serialize;
-use serde_json::{Value, json};
 
 use self::san::{SanCredentials, SanFlags};
-use crate::args::{bandwidth, put, typed};
+use crate::args::{bandwidth, typed};
 use crate::failure::{Failure, Result};
+use crate::partial::{Partial, field};
 use crate::prompt;
 use crate::session::Session;
 use crate::table::{Column, duration, lines, size, text};
@@ -74,38 +73,37 @@ impl Resource for Pool {
     type Create = CreateFlags;
     type Set = SetFlags;
 
-    fn create_spec(flags: &CreateFlags) -> Result<Value> {
+    fn create_spec(flags: &CreateFlags) -> Result<Partial<PoolSpec>> {
         let mut spec = flags.changeable.spec()?;
-        put(&mut spec, "path", flags.path.as_deref());
-        spec["shared"] = flags.shared.into();
+        spec.set_some(field!(path), flags.path.as_deref());
+        spec.set(field!(shared), flags.shared);
+
         if let Some((volume_group, thin_pool)) = &flags.lvm {
-            spec["kind"] = if flags.replicated { "drbd" } else { "lvm" }.into();
-            spec["lvm"] = json!({"volume_group": volume_group, "thin_pool": thin_pool});
+            spec.set(field!(kind), if flags.replicated { PoolKind::Drbd } else { PoolKind::Lvm });
+            spec.set(field!(lvm?.volume_group), volume_group);
+            spec.set(field!(lvm?.thin_pool), thin_pool);
         }
-        match &flags.rbd {
-            Some(pool) => (spec["kind"], spec["rbd"]["pool"]) = (json!("rbd"), json!(pool)),
-            None if spec["rbd"].is_object() => {
-                return Err(Failure::usage("--monitor, --ceph-user and --key-file require --rbd"));
-            }
-            None => {}
+        if let Some(pool) = &flags.rbd {
+            spec.set(field!(kind), PoolKind::Rbd);
+            spec.set(field!(rbd?.pool), pool);
+        } else if spec.has(field!(rbd)) {
+            return Err(Failure::usage("--monitor, --ceph-user and --key-file require --rbd"));
         }
         flags.san.apply(&mut spec)?;
-        if let Some(fields) = spec.as_object_mut() {
-            fields.retain(|_, value| !value.is_null());
-        }
+
+        // A new pool has no tier or cost to clear.
+        spec.retain(|_, value| !value.is_null());
         Ok(spec)
     }
 
-    fn set_spec(flags: &SetFlags) -> Result<Value> {
+    fn set_spec(flags: &SetFlags) -> Result<Partial<PoolSpec>> {
         let mut spec = flags.changeable.spec()?;
-        if !flags.portals.is_empty() {
-            spec["san"]["portals"] = json!(flags.portals);
-        }
+        spec.set_nonempty(field!(san?.portals), &flags.portals);
         Ok(spec)
     }
 }
 
-#[derive(Debug, Clone, Args, Serialize)]
+#[derive(Debug, Clone, Args)]
 pub struct CreateFlags {
     /// Absolute path on each node [default: inside the node's data directory]
     #[arg(long, value_name = "DIR")]
@@ -129,7 +127,7 @@ pub struct CreateFlags {
     changeable: ChangeableFlags,
 }
 
-#[derive(Debug, Clone, Args, Serialize)]
+#[derive(Debug, Clone, Args)]
 pub struct SetFlags {
     /// Replace the portals of a SAN pool, each as IP or IP:PORT
     #[arg(long = "portal", value_name = "ADDRESS", value_delimiter = ',')]
@@ -138,7 +136,7 @@ pub struct SetFlags {
     changeable: ChangeableFlags,
 }
 
-#[derive(Debug, Clone, Args, Serialize)]
+#[derive(Debug, Clone, Args)]
 struct ChangeableFlags {
     #[command(flatten)]
     credentials: SanCredentials,
@@ -165,7 +163,7 @@ struct ChangeableFlags {
     tier: Option<String>,
     /// Price per GiB and month (0.08), or none
     #[arg(long, value_name = "PRICE", value_parser = cost)]
-    cost: Option<Value>,
+    cost: Option<Partial<PoolSpec>>,
     /// Encrypt new volumes, unless they have --encrypted=false
     #[arg(long, value_name = "true|false")]
     encrypt_volumes: Option<bool>,
@@ -173,22 +171,25 @@ struct ChangeableFlags {
 
 impl ChangeableFlags {
     /// The merge patch of the spec.
-    fn spec(&self) -> Result<Value> {
-        let (mut spec, mut rbd) = (json!({}), json!({}));
-        put(&mut rbd, "monitors", (!self.monitors.is_empty()).then(|| json!(self.monitors)));
-        put(&mut rbd, "user", self.ceph_user.as_deref());
-        put(&mut rbd, "key", self.key_file.as_deref().map(read_key).transpose()?);
-        put(&mut spec, "rbd", (rbd != json!({})).then_some(rbd));
-        put(&mut spec, "san", self.credentials.spec()?);
-        let mut replication = json!({});
-        put(&mut replication, "resync_rate", self.resync_rate.map(|rate| rate.0));
-        put(&mut replication, "rebuild_delay", self.rebuild_delay.map(|delay| delay.0));
-        put(&mut replication, "verify_interval", self.verify_interval.map(|interval| interval.0));
-        put(&mut spec, "replication", (replication != json!({})).then_some(replication));
-        let tier = |name: &str| if name == "none" { Value::Null } else { json!(name) };
-        put(&mut spec, "tier", self.tier.as_deref().map(tier));
-        put(&mut spec, "cost", self.cost.clone());
-        put(&mut spec, "encrypt_volumes", self.encrypt_volumes);
+    fn spec(&self) -> Result<Partial<PoolSpec>> {
+        let mut spec = Partial::<PoolSpec>::new();
+        spec.set_nonempty(field!(rbd?.monitors), &self.monitors);
+        spec.set_some(field!(rbd?.user), self.ceph_user.as_deref());
+        spec.set_some(field!(rbd?.key), self.key_file.as_deref().map(read_key).transpose()?);
+        spec.set_nonempty(field!(san), self.credentials.spec()?);
+
+        spec.set_some(field!(replication?.resync_rate), self.resync_rate);
+        spec.set_some(field!(replication?.rebuild_delay), self.rebuild_delay);
+        spec.set_some(field!(replication?.verify_interval), self.verify_interval);
+
+        match self.tier.as_deref() {
+            Some("none") => spec.clear(field!(tier)),
+            tier => spec.set_some(field!(tier), tier),
+        }
+        if let Some(cost) = &self.cost {
+            spec.extend(cost.clone());
+        }
+        spec.set_some(field!(encrypt_volumes), self.encrypt_volumes);
         Ok(spec)
     }
 }
@@ -198,12 +199,15 @@ fn thin_pool(text: &str) -> std::result::Result<(String, String), &'static str> 
     Ok((group.to_owned(), pool.to_owned()))
 }
 
-fn cost(text: &str) -> std::result::Result<Value, &'static str> {
+/// Parses `--cost` into the merge patch that sets or clears it.
+fn cost(text: &str) -> std::result::Result<Partial<PoolSpec>, &'static str> {
+    let mut patch = Partial::<PoolSpec>::new();
     match text.parse().ok().and_then(PoolCost::new) {
-        Some(cost) => Ok(json!(cost)),
-        None if text == "none" => Ok(Value::Null),
-        None => Err("give a number between 0 and 1000000, or none"),
+        Some(cost) => patch.set(field!(cost), cost),
+        None if text == "none" => patch.clear(field!(cost)),
+        None => return Err("give a number between 0 and 1000000, or none"),
     }
+    Ok(patch)
 }
 
 fn read_key(path: &Path) -> Result<String> {
@@ -266,6 +270,8 @@ fn nodes(pool: &Object<Pool>) -> String {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
     use crate::decode::fixture;
 

@@ -1,9 +1,11 @@
 //! `novacron organization …`
 
 use clap::Args;
+use novacron_model::tenancy::organization::OrganizationSpec;
 use novacron_model::{Object, Organization};
-use serde::Serialize;
 
+use crate::failure::Result;
+use crate::partial::{Partial, field};
 use crate::table::{Column, labels, text};
 use crate::verbs::{Help, Resource};
 
@@ -25,9 +27,19 @@ impl Resource for Organization {
     ];
     type Create = Flags;
     type Set = Flags;
+
+    fn create_spec(flags: &Flags) -> Result<Partial<OrganizationSpec>> {
+        Self::set_spec(flags)
+    }
+
+    fn set_spec(flags: &Flags) -> Result<Partial<OrganizationSpec>> {
+        let mut spec = Partial::<OrganizationSpec>::new();
+        spec.set_some(field!(description), flags.description.as_ref());
+        Ok(spec)
+    }
 }
 
-#[derive(Debug, Clone, Args, Serialize)]
+#[derive(Debug, Clone, Args)]
 pub struct Flags {
     /// Description of the organization
     #[arg(long, value_name = "TEXT")]

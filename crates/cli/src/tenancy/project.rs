@@ -1,9 +1,11 @@
 //! `novacron project …`
 
 use clap::{Args, ValueEnum};
+use novacron_model::tenancy::project::{PlacementPolicy, ProjectSpec};
 use novacron_model::{Object, Project};
-use serde::Serialize;
 
+use crate::failure::Result;
+use crate::partial::{Partial, field};
 use crate::resource_kind::ResourceKind;
 use crate::table::{Column, labels, text};
 use crate::verbs::{Help, Resource};
@@ -29,11 +31,24 @@ impl Resource for Project {
     ];
     type Create = Flags;
     type Set = Flags;
+
+    fn create_spec(flags: &Flags) -> Result<Partial<ProjectSpec>> {
+        Self::set_spec(flags)
+    }
+
+    fn set_spec(flags: &Flags) -> Result<Partial<ProjectSpec>> {
+        let mut spec = Partial::<ProjectSpec>::new();
+        spec.set_some(field!(description), flags.description.as_ref());
+        spec.set_some(field!(default_network), flags.default_network.as_ref());
+        spec.set_some(field!(encrypt_volumes), flags.encrypt_volumes);
+        spec.set_some(field!(placement), flags.placement.map(PlacementPolicy::from));
+        Ok(spec)
+    }
 }
 
 pub const NOUN: ResourceKind<Project> = ResourceKind::new(Project::COLUMNS);
 
-#[derive(Debug, Clone, Args, Serialize)]
+#[derive(Debug, Clone, Args)]
 pub struct Flags {
     /// Description of the project
     #[arg(long, value_name = "TEXT")]
@@ -49,9 +64,17 @@ pub struct Flags {
     encrypt_volumes: Option<bool>,
 }
 
-#[derive(Debug, Clone, Copy, ValueEnum, Serialize)]
-#[serde(rename_all = "snake_case")]
+#[derive(Debug, Clone, Copy, ValueEnum)]
 pub enum Policy {
     Spread,
     Binpack,
+}
+
+impl From<Policy> for PlacementPolicy {
+    fn from(flag: Policy) -> Self {
+        match flag {
+            Policy::Spread => Self::Spread,
+            Policy::Binpack => Self::Binpack,
+        }
+    }
 }

@@ -17,7 +17,7 @@ pub async fn set<K: Kind>(
     noun: &ResourceKind<K>,
     name: &str,
     labels: &LabelArgs,
-    spec: impl serde::Serialize,
+    spec: Partial<K::Spec>,
 ) -> Result<()> {
     let object = patch(session, noun, name, labels, spec).await?;
     report(session, noun, name, &object)
@@ -29,11 +29,11 @@ pub async fn patch<K: Kind>(
     noun: &ResourceKind<K>,
     name: &str,
     labels: &LabelArgs,
-    spec: impl serde::Serialize,
+    spec: Partial<K::Spec>,
 ) -> Result<Value> {
     let mut patch = Partial::<Object<K>>::new();
     patch.set_some(field!(meta.labels), labels.patch());
-    patch.set_nonempty(field!(spec), Partial::<K::Spec>::from_json(serde_json::json!(spec)));
+    patch.set_nonempty(field!(spec), spec);
     if patch.is_empty() {
         return Err(
             Failure::usage("nothing to set").hint("add an option, such as --label KEY=VALUE")

@@ -10,12 +10,11 @@ use std::fmt::Debug;
 use clap::{Args, Subcommand};
 use novacron_model::key::display_kind;
 use novacron_model::{Kind, Object};
-use serde::Serialize;
-use serde_json::Value;
 
 use super::{DeleteArgs, ListArgs, delete, edit, list, set};
 use crate::args::{LabelArgs, WaitArgs, draft};
-use crate::failure::{Failure, Result};
+use crate::failure::Result;
+use crate::partial::Partial;
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::Column;
@@ -26,20 +25,16 @@ pub trait Resource: Kind {
     const HELP: Help;
     const COLUMNS: &'static [Column<Object<Self>>];
     /// The flags of `create`, apart from the name, `--label` and the flags for waiting.
-    type Create: Args + Serialize + Debug + Clone;
+    type Create: Args + Debug + Clone;
     /// The flags of `set`, apart from the name and `--label`. A switch must be an `Option<bool>`,
     /// so that leaving it out changes nothing.
-    type Set: Args + Serialize + Debug + Clone;
+    type Set: Args + Debug + Clone;
 
-    /// The spec of a new object. By default, each flag sets the field that it serializes as.
-    fn create_spec(flags: &Self::Create) -> Result<Value> {
-        given_flags(flags)
-    }
+    /// The spec of a new object, without the fields whose defaults the server chooses.
+    fn create_spec(flags: &Self::Create) -> Result<Partial<Self::Spec>>;
 
-    /// The merge patch of the spec. By default, each flag sets the field that it serializes as.
-    fn set_spec(flags: &Self::Set) -> Result<Value> {
-        given_flags(flags)
-    }
+    /// The merge patch of the spec.
+    fn set_spec(flags: &Self::Set) -> Result<Partial<Self::Spec>>;
 }
 
 /// The help text that differs between kinds.
@@ -114,23 +109,13 @@ pub async fn create<K: Kind>(
     noun: &ResourceKind<K>,
     name: &str,
     labels: &LabelArgs,
-    spec: &impl Serialize,
+    spec: &Partial<K::Spec>,
     wait: &WaitArgs,
 ) -> Result<()> {
     let response = session.create(noun, &draft(name, labels, spec)).await?;
     let message = format!("{} created", noun.display_name(name));
     let path = noun.path(&session.project, name);
     task::wait_and_report(session, response, wait, &message, Some(path)).await
-}
-
-/// Serializes flags as a spec, without the options and lists that were not given.
-fn given_flags(flags: &impl Serialize) -> Result<Value> {
-    let mut spec = serde_json::to_value(flags)
-        .map_err(|error| Failure::usage(format!("cannot encode the options: {error}")))?;
-    if let Some(fields) = spec.as_object_mut() {
-        fields.retain(|_, value| !value.is_null() && !value.as_array().is_some_and(Vec::is_empty));
-    }
-    Ok(spec)
 }
 
 fn name_help(kind: &str) -> String {
@@ -141,17 +126,4 @@ fn edit_help(kind: &str) -> String {
     let kind = display_kind(kind);
     let article = if kind.starts_with(['a', 'e', 'i', 'o']) { "an" } else { "a" };
     format!("Edit {article} {kind} in your text editor")
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn only_given_flags_become_spec_fields() {
-        let flags = json!({"path": null, "permissions": [], "description": "", "shared": false});
-        assert_eq!(given_flags(&flags), Ok(json!({"description": "", "shared": false})));
-    }
 }

@@ -1,14 +1,14 @@
 //! The flags that define an import plan.
 
 use clap::Args;
+use novacron_model::compute::bulk_import::{BulkImportSpec, BulkImportVm, PoolMapping};
 use novacron_model::{Bytes, Seconds};
-use serde::Serialize;
-use serde_json::{Value, json};
 
-use crate::args::{bandwidth, put, typed};
+use crate::args::{bandwidth, typed};
 use crate::failure::{Failure, Result};
+use crate::partial::{Partial, field};
 
-#[derive(Debug, Clone, Args, Serialize)]
+#[derive(Debug, Clone, Args)]
 pub struct CreateFlags {
     /// The vSphere hypervisor that has the VMs
     #[arg(long, value_name = "HYPERVISOR")]
@@ -17,7 +17,7 @@ pub struct CreateFlags {
     plan: PlanFlags,
 }
 
-#[derive(Debug, Clone, Args, Serialize)]
+#[derive(Debug, Clone, Args)]
 pub struct PlanFlags {
     /// VMs by name or ID that are cut over together, each optionally with the name of its copy;
     /// repeat for each step of the order
@@ -83,71 +83,77 @@ fn limit(text: &str) -> Result<Bytes, String> {
 }
 
 impl CreateFlags {
-    pub fn spec(&self) -> Result<Value> {
+    pub fn spec(&self) -> Result<Partial<BulkImportSpec>> {
         let plan = &self.plan;
         if plan.vms.is_empty() && plan.patterns.is_empty() && plan.folders.is_empty() {
             return Err(Failure::usage("an import plan needs --vm, --pattern or --folder"));
         }
+
         let mut spec = plan.spec()?;
-        spec["hypervisor"] = self.from.as_str().into();
+        spec.set(field!(hypervisor), self.from.as_str());
         Ok(spec)
     }
 }
 
 impl PlanFlags {
     /// A list that is given replaces the stored one.
-    pub fn spec(&self) -> Result<Value> {
-        let steps = self.vms.iter().zip(1_u32..);
-        let vms =
-            steps.flat_map(|(names, order)| names.split(',').map(move |vm| listed_vm(vm, order)));
-        let networks = self.networks.iter().map(|text| match text.rsplit_once('=') {
-            Some((from, to)) => json!({"from": from, "to": to}),
-            None => json!({"to": text}),
-        });
-        let (mapped, others): (Vec<_>, Vec<_>) =
-            self.pools.iter().partition(|text| text.contains('='));
-        if others.len() > 1 {
-            return Err(Failure::usage("only one --pool can be without DATASTORE="));
+    pub fn spec(&self) -> Result<Partial<BulkImportSpec>> {
+        // The VMs of one `--vm` flag have the same order.
+        let mut vms = Vec::new();
+        for (names, order) in self.vms.iter().zip(1_u32..) {
+            vms.extend(names.split(',').map(|vm| listed_vm(vm, order)));
         }
-        let pools = mapped.iter().filter_map(|text| text.rsplit_once('='));
-        let lists: [(&str, Vec<Value>); 5] = [
-            ("vms", vms.collect()),
-            ("patterns", self.patterns.iter().map(|pattern| json!(pattern)).collect()),
-            ("folders", self.folders.iter().map(|folder| json!(folder)).collect()),
-            ("networks", networks.collect()),
-            ("pools", pools.map(|(from, to)| json!({"from": from, "to": to})).collect()),
-        ];
-        let mut spec = json!({});
-        for (field, items) in lists {
-            put(&mut spec, field, Some(items).filter(|items| !items.is_empty()));
+
+        let mut pools = Vec::new();
+        let mut default_pool = None;
+        for text in &self.pools {
+            match text.rsplit_once('=') {
+                Some((from, to)) => {
+                    let mapping =
+                        Partial::<PoolMapping>::new().with(field!(from), from).with(field!(to), to);
+                    pools.push(mapping);
+                }
+                None if default_pool.is_none() => default_pool = Some(text),
+                None => return Err(Failure::usage("only one --pool can be without DATASTORE=")),
+            }
         }
-        put(&mut spec, "pool", others.first().map(|pool| pool.as_str()));
-        put(&mut spec, "node", self.node.clone());
-        put(&mut spec, "disk_bus", self.disk_bus.clone());
-        put(&mut spec, "nic_model", self.nic_model.clone());
-        put(&mut spec, "cold", self.cold);
-        put(&mut spec, "export_snapshot", self.export_snapshot);
-        put(&mut spec, "convert", self.convert);
-        put(&mut spec, "verify", self.verify);
-        put(&mut spec, "max_concurrent", self.max_concurrent);
-        put(
-            &mut spec,
-            "bandwidth",
-            self.bandwidth.map(|limit| json!(Some(limit.0).filter(|limit| *limit > 0))),
-        );
-        put(&mut spec, "sync_interval", self.sync_interval.map(|time| time.0));
-        put(&mut spec, "shutdown_timeout", self.shutdown_timeout.map(|time| time.0));
-        put(&mut spec, "force_shutdown", self.force_shutdown);
-        put(&mut spec, "boot_timeout", self.boot_timeout.map(|time| time.0));
+
+        let mut spec = Partial::<BulkImportSpec>::new();
+        spec.set_nonempty(field!(vms), vms);
+        spec.set_nonempty(field!(patterns), &self.patterns);
+        spec.set_nonempty(field!(folders), &self.folders);
+
+        spec.set_nonempty(field!(networks), crate::compute::vm::import_networks(&self.networks));
+        spec.set_nonempty(field!(pools), pools);
+        spec.set_some(field!(pool), default_pool);
+        spec.set_some(field!(node), self.node.as_ref());
+        spec.set_some(field!(disk_bus), self.disk_bus.as_ref());
+        spec.set_some(field!(nic_model), self.nic_model.as_ref());
+
+        spec.set_some(field!(cold), self.cold);
+        spec.set_some(field!(export_snapshot), self.export_snapshot);
+        spec.set_some(field!(convert), self.convert);
+        spec.set_some(field!(verify), self.verify);
+        spec.set_some(field!(max_concurrent), self.max_concurrent);
+        match self.bandwidth {
+            Some(Bytes(0)) => spec.clear(field!(bandwidth)),
+            rate => spec.set_some(field!(bandwidth), rate),
+        }
+
+        spec.set_some(field!(sync_interval), self.sync_interval);
+        spec.set_some(field!(shutdown_timeout), self.shutdown_timeout);
+        spec.set_some(field!(force_shutdown), self.force_shutdown);
+        spec.set_some(field!(boot_timeout), self.boot_timeout);
         Ok(spec)
     }
 }
 
-fn listed_vm(text: &str, order: u32) -> Value {
+fn listed_vm(text: &str, order: u32) -> Partial<BulkImportVm> {
+    let vm = Partial::<BulkImportVm>::new().with(field!(order), order);
     match text.rsplit_once('=') {
         Some((source, name)) => {
-            json!({"source": source.trim(), "name": name.trim(), "order": order})
+            vm.with(field!(source), source.trim()).with(field!(name), name.trim())
         }
-        None => json!({"source": text.trim(), "order": order}),
+        None => vm.with(field!(source), text.trim()),
     }
 }

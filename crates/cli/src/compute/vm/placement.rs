@@ -36,8 +36,7 @@ pub struct PlacementArgs {
     pub reserve_when_stopped: Option<bool>,
 }
 
-#[derive(Debug, Clone, Copy, ValueEnum, serde::Serialize)]
-#[serde(rename_all = "snake_case")]
+#[derive(Debug, Clone, Copy, ValueEnum)]
 pub enum Numa {
     /// Use one cell if the VM fits, otherwise as few as possible
     Preferred,

@@ -4,15 +4,17 @@ use std::path::PathBuf;
 
 use clap::Args;
 use novacron_model::Seconds;
-use novacron_model::identity::provider::ProviderTest;
-use serde_json::{Value, json};
+use novacron_model::identity::ldap::LdapSpec;
+use novacron_model::identity::provider::{ProviderTest, ProviderTestRequest};
+use serde_json::Value;
 
 use super::NOUN;
-use crate::args::{put, typed};
+use crate::args::typed;
 use crate::client::ApiRequest;
 use crate::client::text::one_line;
 use crate::decode::decode;
 use crate::failure::{Failure, Result};
+use crate::partial::{Partial, field};
 use crate::session::Session;
 use crate::{certificate_file, output, prompt};
 
@@ -52,35 +54,33 @@ pub struct LdapArgs {
 }
 
 impl LdapArgs {
-    /// The given settings as a merge patch; `None` if there are none.
-    pub fn spec(&self) -> Result<Option<Value>> {
-        let mut spec = json!({});
+    /// The given settings as a merge patch.
+    pub fn spec(&self) -> Result<Partial<LdapSpec>> {
+        let mut spec = Partial::<LdapSpec>::new();
         if let Some(path) = &self.ca {
-            spec = json!({"ca": certificate_file::read_ca(path)?, "fingerprint": null});
+            spec.set(field!(ca), certificate_file::read_ca(path)?);
+            spec.clear(field!(fingerprint));
         }
         if let Some(fingerprint) = &self.fingerprint {
-            spec = json!({"ca": null, "fingerprint": fingerprint});
+            spec.clear(field!(ca));
+            spec.set(field!(fingerprint), fingerprint);
         }
-        let urls: Vec<_> = self.urls.iter().map(|url| url.trim()).collect();
-        put(&mut spec, "urls", Some(urls).filter(|urls| !urls.is_empty()));
-        put(&mut spec, "base", self.base.clone());
-        put(&mut spec, "sync_interval", self.sync_interval.map(|interval| interval.0));
-        for (field, value) in [
-            ("bind_user", &self.bind_user),
-            ("user_attribute", &self.user_attribute),
-            ("user_filter", &self.user_filter),
-            ("group_base", &self.group_base),
-        ] {
-            let value =
-                value.as_ref().map(|text| json!(Some(text).filter(|text| !text.is_empty())));
-            put(&mut spec, field, value);
-        }
+
+        let urls: Vec<_> = self.urls.iter().map(|url| url.trim().to_owned()).collect();
+        spec.set_nonempty(field!(urls), urls);
+        spec.set_some(field!(base), self.base.as_ref());
+        spec.set_some(field!(sync_interval), self.sync_interval);
+        spec.set_clearable(field!(user_attribute), self.user_attribute.as_deref());
+        spec.set_clearable(field!(user_filter), self.user_filter.as_deref());
+        spec.set_clearable(field!(group_base), self.group_base.as_deref());
+
+        spec.set_clearable(field!(bind_user), self.bind_user.as_deref());
         if self.bind_user.as_deref() == Some("") {
-            spec["bind_password"] = Value::Null;
+            spec.clear(field!(bind_password));
         } else if self.password_stdin || self.bind_user.is_some() {
-            spec["bind_password"] = prompt::hidden("Password: ", "password")?.into();
+            spec.set(field!(bind_password), prompt::hidden("Password: ", "password")?);
         }
-        Ok(Some(spec).filter(|spec| *spec != json!({})))
+        Ok(spec)
     }
 }
 
@@ -97,18 +97,18 @@ pub struct TestArgs {
     password_stdin: bool,
 }
 
-async fn request_test(session: &Session, name: &str, body: &Value) -> Result<Value> {
+async fn request_test(session: &Session, name: &str, body: &ProviderTestRequest) -> Result<Value> {
     let path = format!("{}/test", NOUN.path("", name));
     Ok(session.client.call(ApiRequest::post(path, body)).await?.value)
 }
 
 pub async fn test(session: &Session, args: TestArgs) -> Result<()> {
-    let mut body = json!({});
-    put(&mut body, "user", args.user);
+    let mut body = ProviderTestRequest { user: args.user, password: None };
     if args.password_stdin {
-        body["password"] = prompt::hidden("Password: ", "password")?.into();
+        body.password = Some(prompt::hidden("Password: ", "password")?);
     }
     let response = request_test(session, &args.name, &body).await?;
+
     session.print(&response, |result: &ProviderTest| {
         let lines = result.steps.iter().map(|step| {
             let outcome = if step.passed { "ok" } else { "FAILED" };
@@ -116,6 +116,7 @@ pub async fn test(session: &Session, args: TestArgs) -> Result<()> {
         });
         lines.collect::<Vec<_>>().join("\n")
     })?;
+
     if decode::<ProviderTest>(&response)?.passed {
         return Ok(());
     }
@@ -124,7 +125,8 @@ pub async fn test(session: &Session, args: TestArgs) -> Result<()> {
 
 /// Reports a wrong setting now rather than to the first user.
 pub async fn warn_about_failures(session: &Session, name: &str) -> Result<()> {
-    let result: ProviderTest = decode(&request_test(session, name, &json!({})).await?)?;
+    let response = request_test(session, name, &ProviderTestRequest::default()).await?;
+    let result: ProviderTest = decode(&response)?;
     for step in result.steps.iter().filter(|step| !step.passed) {
         output::note(format!("warning: {}", one_line(&step.message)));
     }

@@ -2,8 +2,10 @@
 
 use std::path::Path;
 
+use novacron_model::storage::catalogue::CatalogueEntry;
+use novacron_model::storage::image::{ImageSource, ImageSpec};
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::NOUN;
 use super::content::no_such_file;
@@ -12,6 +14,7 @@ use crate::args::{LabelArgs, draft};
 use crate::client::ApiResponse;
 use crate::decode::decode;
 use crate::failure::{Failure, NOT_FOUND, Result};
+use crate::partial::{Partial, field};
 use crate::session::Session;
 use crate::table::{Column, text};
 use crate::verbs::list::Page;
@@ -20,11 +23,23 @@ const PATH: &str = "/v1/catalogue";
 
 /// A catalogue entry. The model's type rejects unknown fields, which a newer server may send.
 #[derive(Deserialize)]
+#[serde(try_from = "Value")]
 struct Entry {
     name: String,
-    #[serde(default)]
     os: String,
     url: String,
+}
+
+impl TryFrom<Value> for Entry {
+    type Error = serde_json::Error;
+
+    fn try_from(json: Value) -> Result<Self, Self::Error> {
+        Ok(Self {
+            name: String::deserialize(field!(CatalogueEntry, name).get(&json))?,
+            os: field!(CatalogueEntry, os).decode(&json).unwrap_or_default(),
+            url: String::deserialize(field!(CatalogueEntry, url).get(&json))?,
+        })
+    }
 }
 
 const COLUMNS: &[Column<Entry>] = &[
@@ -42,7 +57,7 @@ pub async fn begin(
     session: &Session,
     entry: &str,
     image: &str,
-    mut spec: Value,
+    mut spec: Partial<ImageSpec>,
     labels: &LabelArgs,
 ) -> Result<ApiResponse> {
     // `images/disk.qcow2` has the form of an entry but is more likely a mistyped path.
@@ -51,6 +66,7 @@ pub async fn begin(
         Err(_) if has_extension => return Err(no_such_file(Path::new(entry))),
         page => page?,
     };
+
     let entries = page.items.iter().filter_map(|item| decode::<Entry>(item).ok());
     let distribution = entry.split('/').next();
     let mut releases =
@@ -65,9 +81,10 @@ pub async fn begin(
         Failure::new(NOT_FOUND, message)
             .hint("`novacron image catalogue` lists the images that can be imported by name")
     })?;
-    spec["source"] = json!({"catalogue": entry});
-    if spec.get("os").is_none() {
-        spec["os"] = found.os.into();
+
+    spec.set(field!(source), ImageSource::Catalogue(entry.to_owned()));
+    if !spec.has(field!(os)) {
+        spec.set(field!(os), found.os);
     }
     session.create(&NOUN, &draft(image, labels, &spec)).await
 }

@@ -6,15 +6,17 @@ use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 
 use clap::Args;
+use novacron_model::Image;
+use novacron_model::request::Draft;
 use novacron_model::storage::catalogue::{image_name, is_entry};
 use novacron_model::storage::checksum;
-use novacron_model::storage::image::{ImageFormat, ImageMachine};
-use serde_json::json;
+use novacron_model::storage::image::{ImageFormat, ImageMachine, ImageSource, ImageSpec};
 
 use super::{NOUN, catalogue, upload};
-use crate::args::{LabelArgs, WaitArgs, draft, put};
+use crate::args::{LabelArgs, WaitArgs, draft};
 use crate::client::ApiResponse;
 use crate::failure::{Failure, NOT_FOUND, Result};
+use crate::partial::{Partial, field};
 use crate::session::Session;
 use crate::{output, task};
 
@@ -98,9 +100,7 @@ pub async fn import_file(
     pool: Option<&str>,
     format: Option<ImageFormat>,
 ) -> Result<()> {
-    let mut spec = json!({"source": {"upload": {}}});
-    put(&mut spec, "pool", pool);
-    let draft = draft(name, &LabelArgs::default(), &spec);
+    let draft = upload_draft(name, pool);
     task::finish(session, upload::send(session, name, file, &draft, format).await?).await
 }
 
@@ -111,11 +111,16 @@ pub async fn import_stream(
     name: &str,
     pool: Option<&str>,
 ) -> Result<()> {
-    let mut spec = json!({"source": {"upload": {}}});
-    put(&mut spec, "pool", pool);
-    let draft = draft(name, &LabelArgs::default(), &spec);
+    let draft = upload_draft(name, pool);
     let sent = upload::send_stream(session, name, reader, &draft, Some(ImageFormat::Raw)).await?;
     task::finish(session, sent).await
+}
+
+fn upload_draft(name: &str, pool: Option<&str>) -> Partial<Draft<Image>> {
+    let mut spec = Partial::<ImageSpec>::new();
+    spec.set(field!(source), ImageSource::Upload {});
+    spec.set_some(field!(pool), pool);
+    draft(name, &LabelArgs::default(), &spec)
 }
 
 /// Imports an exported VM as an image. Returns the machine description that the export contains.
@@ -140,20 +145,23 @@ pub async fn import_vm_export(
 }
 
 async fn begin(session: &Session, args: &ImportArgs, name: &str) -> Result<ApiResponse> {
-    let mut spec = json!({});
-    put(&mut spec, "sha256", args.sha256.as_deref().map(checksum::parse).transpose()?);
-    put(&mut spec, "format", args.format.as_deref().filter(|format| *format != "auto"));
-    put(&mut spec, "os", args.os.as_deref());
-    put(&mut spec, "pool", args.pool.as_deref());
+    let mut spec = Partial::<ImageSpec>::new();
+    spec.set_some(field!(sha256), args.sha256.as_deref().map(checksum::parse).transpose()?);
+    spec.set_some(field!(format), args.format.as_deref().filter(|format| *format != "auto"));
+    spec.set_some(field!(os), args.os.as_deref());
+    spec.set_some(field!(pool), args.pool.as_deref());
+
     if is_catalogue_entry(&args.source) {
         return catalogue::begin(session, &args.source, name, spec, &args.labels).await;
     }
+
     let implied = raw_format(&args.source).filter(|_| args.format.is_none());
     if is_url(&args.source) {
-        spec["source"] = json!({"url": args.source});
+        spec.set(field!(source), ImageSource::Url(args.source.clone()));
         return upload::create(session, &draft(name, &args.labels, &spec), implied).await;
     }
-    spec["source"] = json!({"upload": {}});
+
+    spec.set(field!(source), ImageSource::Upload {});
     let draft = draft(name, &args.labels, &spec);
     upload::send(session, name, Path::new(&args.source), &draft, implied).await
 }

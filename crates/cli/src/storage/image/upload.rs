@@ -9,8 +9,9 @@ use std::task::{Context, Poll};
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, IF_MATCH};
 use http::{HeaderName, Method};
 use novacron_base::Backoff;
-use novacron_model::storage::image::{ImageFormat, ImageStatus, Uploaded};
-use serde_json::Value;
+use novacron_model::request::Draft;
+use novacron_model::storage::image::{ImageFormat, Uploaded};
+use novacron_model::{Image, Object};
 use tokio::fs::File;
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::time::{Duration, Instant};
@@ -18,9 +19,10 @@ use tokio::time::{Duration, Instant};
 use super::content::{Content, Reader};
 use super::{NOUN, pipe};
 use crate::client::{ApiRequest, ApiResponse, body};
-use crate::decode::{decode, decode_field};
+use crate::decode::decode;
 use crate::failure::{Failure, Result};
 use crate::output;
+use crate::partial::{Partial, field};
 use crate::session::Session;
 use crate::signals::Signals;
 use crate::task::{self, Progress};
@@ -43,10 +45,11 @@ pub async fn send(
     session: &Session,
     name: &str,
     path: &Path,
-    draft: &Value,
+    draft: &Partial<Draft<Image>>,
     implied: Option<ImageFormat>,
 ) -> Result<ApiResponse> {
-    let is_raw = implied == Some(ImageFormat::Raw) || draft["spec"]["format"] == "raw";
+    let is_raw = implied == Some(ImageFormat::Raw)
+        || field!(Draft<Image>, spec.format).equals(draft.as_json(), ImageFormat::Raw);
     let source = match pipe::open(path)? {
         Some(pipe) => Source::Pipe(pipe::reader(pipe)),
         None if is_raw => Source::Files(Content::open_raw(path).await?),
@@ -60,7 +63,7 @@ pub async fn send_stream(
     session: &Session,
     name: &str,
     reader: Reader,
-    draft: &Value,
+    draft: &Partial<Draft<Image>>,
     implied: Option<ImageFormat>,
 ) -> Result<ApiResponse> {
     send_source(session, name, Source::Pipe(reader), draft, implied).await
@@ -69,12 +72,11 @@ pub async fn send_stream(
 /// Creates the image. A cluster before version 5 takes no format, and detects it instead.
 pub(super) async fn create(
     session: &Session,
-    draft: &Value,
+    draft: &Partial<Draft<Image>>,
     implied: Option<ImageFormat>,
 ) -> Result<ApiResponse> {
     if let Some(format) = implied {
-        let mut draft = draft.clone();
-        draft["spec"]["format"] = format.to_string().into();
+        let draft = draft.clone().with(field!(spec.format), format);
         match session.create(&NOUN, &draft).await {
             Err(failure) if failure.field.as_deref() == Some("spec.format") => {}
             created => return created,
@@ -87,11 +89,12 @@ async fn send_source(
     session: &Session,
     name: &str,
     source: Source,
-    draft: &Value,
+    draft: &Partial<Draft<Image>>,
     implied: Option<ImageFormat>,
 ) -> Result<ApiResponse> {
     let mut signals = Signals::watch()?;
     let created = create(session, draft, implied).await?;
+
     let task = created.task.as_deref();
     let upload = Upload { session, name, task };
     let sent = tokio::select! {
@@ -233,7 +236,7 @@ impl Upload<'_> {
 
     async fn has_node(&self) -> Result<bool> {
         let image = self.session.read(&NOUN, self.name).await?;
-        Ok(decode_field::<ImageStatus>(&image, "status")?.location.is_some())
+        Ok(field!(Object<Image>, status).decode(&image)?.location.is_some())
     }
 }
 

@@ -1,18 +1,17 @@
 //! The flags and the details of SAN pools.
 
 use clap::Args;
+use novacron_model::storage::pool::{PoolKind, PoolSpec, SanSettings, SanTransport};
 use novacron_model::{Object, Pool};
-use serde::Serialize;
-use serde_json::{Value, json};
 
-use crate::args::put;
 use crate::failure::{Failure, Result};
+use crate::partial::{Partial, field};
 use crate::prompt;
 use crate::table::{lines, text};
 
 const OTHER_KINDS: [&str; 3] = ["path", "lvm", "rbd"];
 
-#[derive(Debug, Clone, Args, Serialize)]
+#[derive(Debug, Clone, Args)]
 pub(super) struct SanFlags {
     /// Use an iSCSI LUN through these portals, each as IP or IP:PORT, and with /IQN if it has its own target
     #[arg(long, value_name = "PORTALS", value_delimiter = ',', group = "portals",
@@ -35,29 +34,30 @@ pub(super) struct SanFlags {
 
 impl SanFlags {
     /// Adds the LUN to the spec of a new pool, which has the [`SanCredentials`] already.
-    pub fn apply(&self, spec: &mut Value) -> Result<()> {
+    pub fn apply(&self, spec: &mut Partial<PoolSpec>) -> Result<()> {
         let transport = match self {
-            Self { device: Some(_), .. } => "device",
-            _ if !self.iscsi.is_empty() => "iscsi",
-            _ if !self.nvme_tcp.is_empty() => "nvme_tcp",
-            _ if spec["san"].is_object() => {
+            Self { device: Some(_), .. } => SanTransport::Device,
+            _ if !self.iscsi.is_empty() => SanTransport::Iscsi,
+            _ if !self.nvme_tcp.is_empty() => SanTransport::NvmeTcp,
+            _ if spec.has(field!(san)) => {
                 let message = "--chap-user and --wipe require --iscsi, --nvme-tcp or --device";
                 return Err(Failure::usage(message));
             }
             _ => return Ok(()),
         };
-        spec["kind"] = "san".into();
-        let san = &mut spec["san"];
-        san["transport"] = transport.into();
-        san["portals"] = json!([&self.iscsi[..], &self.nvme_tcp].concat());
-        put(san, "target", self.target.as_deref());
-        put(san, "lun", self.lun);
-        put(san, "device", self.device.as_deref());
+
+        let portals: Vec<String> = [&self.iscsi[..], &self.nvme_tcp].concat();
+        spec.set(field!(kind), PoolKind::San);
+        spec.set(field!(san?.transport), transport);
+        spec.set(field!(san?.portals), portals);
+        spec.set_some(field!(san?.target), self.target.as_deref());
+        spec.set_some(field!(san?.lun), self.lun);
+        spec.set_some(field!(san?.device), self.device.as_deref());
         Ok(())
     }
 }
 
-#[derive(Debug, Clone, Args, Serialize)]
+#[derive(Debug, Clone, Args)]
 pub(super) struct SanCredentials {
     /// CHAP user for the iSCSI target, whose password is then asked for; "" turns CHAP off
     #[arg(long, value_name = "USER")]
@@ -71,17 +71,18 @@ pub(super) struct SanCredentials {
 }
 
 impl SanCredentials {
-    /// The merge patch of `spec.san`, if a flag is given.
-    pub fn spec(&self) -> Result<Option<Value>> {
-        let mut san = json!({});
+    /// The merge patch of `spec.san`.
+    pub fn spec(&self) -> Result<Partial<SanSettings>> {
+        let mut san = Partial::<SanSettings>::new();
         if self.chap_user.as_deref() == Some("") {
-            san = json!({"chap_user": null, "chap_password": null});
+            san.clear(field!(chap_user));
+            san.clear(field!(chap_password));
         } else if self.chap_user.is_some() || self.password_stdin {
-            put(&mut san, "chap_user", self.chap_user.as_deref());
-            san["chap_password"] = prompt::hidden("CHAP password: ", "password")?.into();
+            san.set_some(field!(chap_user), self.chap_user.as_deref());
+            san.set(field!(chap_password), prompt::hidden("CHAP password: ", "password")?);
         }
-        put(&mut san, "wipe", self.wipe.then_some(true));
-        Ok((san != json!({})).then_some(san))
+        san.set_if_true(field!(wipe), self.wipe);
+        Ok(san)
     }
 }
 
