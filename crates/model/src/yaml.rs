@@ -3,6 +3,8 @@
 //! A few kilobytes of aliases can expand to gigabytes, and deep nesting takes the parser quadratic
 //! time. So a first pass measures the document from the parser's events, without building it, and
 //! stops at the first limit that it exceeds.
+//!
+//! `docs/decisions/0039-yaml-is-read-by-libyaml.md` explains the choice of the parser.
 
 mod events;
 
@@ -215,6 +217,52 @@ mod tests {
         assert_eq!(parse(text), Ok(json!({"a": dns, "b": dns, "c": [1]})));
         assert_eq!(parse_mapping("# nothing\n"), Ok(Map::new()));
         assert_eq!(parse_mapping("- a"), Err(YamlError::NotMapping));
+    }
+
+    /// Stored VMs and users' files may hold these, so another parser must read them alike.
+    #[test]
+    fn syntax_on_which_parsers_disagree_is_read_as_by_cloud_init() {
+        let cases = [
+            ("a: [su, -, root]", json!({"a": ["su", "-", "root"]})),
+            ("a: [tar, xf, -]", json!({"a": ["tar", "xf", "-"]})),
+            ("a: \"x\"#comment", json!({"a": "x"})),
+            ("a: [x,#comment\n y]", json!({"a": ["x", "y"]})),
+            ("a: |\n  x", json!({"a": "x"})),
+            ("a: >\n  x", json!({"a": "x"})),
+            ("a: 12e45678", json!({"a": "12e45678"})),
+            ("a: &key x\n*key: y", json!({"a": "x", "x": "y"})),
+            ("a: [?x]", json!({"a": [{"x": null}]})),
+            ("a: \"x\ny\u{85}z\"", json!({"a": "x y z"})),
+            ("a: x\u{2028}b: 1", json!({"a": "x", "b": 1})),
+        ];
+        for (text, expected) in cases {
+            assert_eq!(parse(text), Ok(expected), "{text:?}");
+        }
+    }
+
+    /// cloud-init reads these differently, but users' files rely on what releases have read.
+    #[test]
+    fn scalars_keys_and_tags_keep_their_released_meaning() {
+        let cases = [
+            ("[yes, no, on, True, ~, .inf]", json!(["yes", "no", "on", true, null, null])),
+            ("[0644, 1_000, 12:34:56]", json!(["0644", "1_000", "12:34:56"])),
+            ("[0o17, 1e3]", json!([15, 1000.0])),
+            ("[!!binary aGk=, !!timestamp 2024-01-01]", json!(["aGk=", "2024-01-01"])),
+            ("{0x1: a, ~: b, !!int 2: c}", json!({"0x1": "a", "~": "b", "2": "c"})),
+            ("<<: {a: 1}", json!({"<<": {"a": 1}})),
+            ("a: [\n\t1]", json!({"a": [1]})),
+        ];
+        for (text, expected) in cases {
+            assert_eq!(parse(text), Ok(expected), "{text:?}");
+        }
+    }
+
+    #[test]
+    fn a_syntax_error_does_not_quote_its_line() {
+        for text in ["password: \"hunter2", "password: hunter2: x", "a: hunter2\na: hunter2"] {
+            let message = parse(text).unwrap_err().to_string();
+            assert!(!message.contains("hunter2"), "{message}");
+        }
     }
 
     #[test]
