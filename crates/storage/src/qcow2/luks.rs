@@ -3,6 +3,7 @@
 //!
 //! `qemu-img` spends seconds on timing PBKDF2 for each key, which a random key does not need. And
 //! it cannot change the keys of a disk that a guest has open, although QEMU only reads the header.
+//! See `docs/decisions/0040-own-luks-header.md`.
 
 use std::fs::File;
 use std::io::{Error, ErrorKind, Result};
@@ -27,7 +28,7 @@ const SECTOR: usize = 512;
 const KEY_BYTES: usize = 64;
 const STRIPES: usize = 4000;
 const SLOTS: usize = 8;
-/// The smallest number that the format allows.
+/// The minimum that the specification suggests.
 const ITERATIONS: u32 = 1000;
 /// A guest that has compromised its QEMU can write any number.
 const ITERATIONS_MAX: u32 = 10_000_000;
@@ -294,6 +295,81 @@ mod tests {
             assert!(add_key(path, &current, &generate().unwrap()).is_err());
             current = new;
         }
+    }
+
+    fn encrypted_disk(key: &VolumeKey) -> tempfile::NamedTempFile {
+        let disk = tempfile::NamedTempFile::new().unwrap();
+        let geometry = crate::qcow2::Geometry::new(Bytes::mib(8));
+        crate::qcow2::create_with_key(disk.as_file(), geometry, None, Some(key)).unwrap();
+        disk
+    }
+
+    /// Runs `cryptsetup` on a copy of the disk's LUKS header, because it cannot read qcow2. Returns
+    /// the resulting header with its key material, or `None` if the key is refused.
+    fn cryptsetup(disk: &File, key: &VolumeKey, arguments: &str) -> Option<Vec<u8>> {
+        const WRONG_KEY: i32 = 2;
+
+        let mut header = vec![0; material_offset(SLOTS)];
+        disk.read_exact_at(&mut header, find(disk).unwrap()).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let copy = directory.path().join("header");
+        let key_file = directory.path().join("key");
+        std::fs::write(&copy, header).unwrap();
+        std::fs::write(&key_file, key.expose()).unwrap();
+
+        let mut command = Command::new("cryptsetup");
+        command.args(arguments.split(' ')).arg("--key-file").arg(key_file).arg(&copy);
+        let output = command.output().expect("cryptsetup is installed");
+        match output.status.code() {
+            Some(0) => Some(std::fs::read(copy).unwrap()),
+            Some(WRONG_KEY) => None,
+            _ => panic!("cryptsetup {arguments}: {output:?}"),
+        }
+    }
+
+    #[test]
+    fn cryptsetup_accepts_exactly_the_keys_in_the_header() {
+        let mut current = generate().unwrap();
+        let disk = encrypted_disk(&current);
+        let opens =
+            |key: &VolumeKey| cryptsetup(disk.as_file(), key, "open --test-passphrase").is_some();
+
+        // The second rotation reuses the slot that the first has erased.
+        for _ in 0..2 {
+            let new = generate().unwrap();
+            assert!(opens(&current) && !opens(&new));
+
+            add_key(disk.path(), &current, &new).unwrap();
+            assert!(opens(&current) && opens(&new));
+
+            erase_key(disk.path(), &current, &new).unwrap();
+            assert!(!opens(&current) && opens(&new));
+            current = new;
+        }
+    }
+
+    #[test]
+    fn a_header_from_cryptsetup_has_our_layout_and_opens() {
+        let our_key = generate().unwrap();
+        let disk = encrypted_disk(&our_key);
+        let mut ours = Header::read(disk.as_file()).unwrap();
+
+        let their_key = generate().unwrap();
+        let arguments = "luksFormat --batch-mode --type luks1 --cipher aes-xts-plain64 \
+                         --key-size 512 --hash sha256 --align-payload 8 \
+                         --pbkdf-force-iterations 1000";
+        let theirs = cryptsetup(disk.as_file(), &their_key, arguments).unwrap();
+
+        // Only the random fields may differ: the master key's digest and its salt, the UUID, and
+        // the first slot's salt. The offsets are from figures 1 and 2 of the specification.
+        for field in [112..164, 168..204, 216..248] {
+            ours.bytes[field.clone()].copy_from_slice(&theirs[field]);
+        }
+        assert_eq!(ours.bytes, theirs[..592]);
+
+        disk.as_file().write_all_at(&theirs, ours.offset).unwrap();
+        check_key(disk.path(), &their_key).unwrap();
+        assert!(check_key(disk.path(), &our_key).is_err());
     }
 
     #[test]
