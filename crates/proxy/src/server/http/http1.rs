@@ -2,7 +2,7 @@
 //!
 //! It has no task of its own: the request that uses it writes and reads it directly. `hyper`'s
 //! client would pass each request, response and chunk through a channel, and consume the head that a
-//! retry needs.
+//! retry needs. See `docs/decisions/0041-own-http1-client.md`.
 
 mod request;
 mod response;
