@@ -1,4 +1,17 @@
-//! Decides the next step for this node's copy of a replicated volume. Pure.
+//! Decides the next step for this node's copy of a replicated volume, without any I/O.
+//!
+//! [`due_steps`] applies a list of rules to a [`View`] of the store and of DRBD. Each rule is a
+//! function that returns its step if that is due. `docs/decisions/0035-replica-sets.md` has the
+//! design. The comments use these terms:
+//!
+//! | term | meaning |
+//! |---|---|
+//! | location | the node that the store makes the primary; its DRBD role may still differ |
+//! | current | in the replica set, which is *unknown* while it is empty |
+//! | stale | outside a set that has another copy |
+//! | behind | known by its own node to lack writes or to be unreadable, whatever the set says |
+//! | held writes | writes that a primary leaves unacknowledged because it has lost its peer |
+//! | deposed | still a DRBD primary, although a failover has given the volume to another node |
 //!
 //! The rules keep one invariant: every copy in the replica set has every acknowledged write.
 //!
@@ -34,12 +47,14 @@ pub(super) struct View<'a> {
     /// This node has reported the copy as created.
     pub was_created: bool,
     pub boot_id: &'a str,
-    /// The stored one, which may be from an earlier boot.
+    /// This node's stored report, which may be from an earlier boot.
     pub own_report: Option<&'a ReplicaReport>,
     /// Present once the peer has reported where it listens.
     pub peer: Option<&'a Peer>,
     pub peer_report: Option<&'a ReplicaReport>,
+    /// The size of the disk that the guest sees.
     pub virtual_size: Bytes,
+    /// How much of the device the qcow2 image used when it was last measured.
     pub image_end: Bytes,
     /// The peer has had time to connect since this node lost it, or came up.
     pub has_waited_for_peer: bool,
@@ -48,9 +63,12 @@ pub(super) struct View<'a> {
     pub now: Time,
 }
 
+/// One thing for the copy's actor to do before it observes again.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Step {
+    /// Change the local copy.
     Do(Action),
+    /// Replace the replica set in the store.
     Commit(ReplicaSet),
     /// Commit this set, and then mark the peer as fenced.
     FencePeer(ReplicaSet),
@@ -59,34 +77,62 @@ pub(super) enum Step {
 /// The steps that are due, the most urgent first. Each is safe whether or not the ones before it
 /// have been taken.
 pub(super) fn due_steps(view: &View<'_>) -> Vec<Step> {
-    let resource = view.copy.resource.as_ref();
-    if !view.placement.nodes.contains(view.node) {
-        let is_primary = resource.filter(|resource| resource.is_primary);
-        let is_vouched_for = !view.set.current.is_empty() && !view.set.is_unconfirmed;
-        // A replaced copy can be promoted until its successor has been filled.
-        let is_superseded = is_vouched_for && view.set.current.len() == view.placement.nodes.len();
-        let may_delete = is_superseded || view.placement.nodes.is_empty();
-        let delete =
-            (view.copy.endpoint.is_some() && may_delete).then_some(Step::Do(Action::Delete));
-        return Vec::from_iter(is_primary.map_or(delete, |resource| release(view, resource)));
+    let mut steps = Vec::new();
+    if !view.is_placed_here() {
+        steps.extend(remove_copy(view));
+        return steps;
     }
-    let mut steps = Vec::from_iter(clear_fence(view).or_else(|| update_set(view)));
+
+    // The fence is cleared before the set changes, so that a peer is never both fenced and current.
+    steps.extend(clear_fence(view).or_else(|| update_set(view)));
+
+    // Held writes and failovers wait for these.
+    let resource = view.resource();
     if let Some(resource) = resource {
-        let rules = [fence_peer, release, promote, disconnect];
-        steps.extend(rules.iter().filter_map(|rule| rule(view, resource)));
+        steps.extend(fence_peer(view, resource));
+        steps.extend(demote(view, resource));
+        steps.extend(promote(view, resource));
+        steps.extend(disconnect(view, resource));
     }
-    // A connection that DRBD refuses because the disk is detached must not delay the attach.
-    steps.extend([create, extend, attach].iter().filter_map(|rule| rule(view)).map(Step::Do));
-    if let Some(resource) = resource {
-        steps.extend([connect, configure].iter().filter_map(|rule| rule(view, resource)));
-    }
-    if let Some(resource) = resource.filter(|resource| resource.is_primary && view.is_location) {
-        steps.extend([grow, verify].iter().filter_map(|rule| rule(view, resource)));
+
+    // The disk comes before the connection: one that DRBD refuses because the disk is detached must
+    // not delay the attach.
+    steps.extend(create_disk(view));
+    steps.extend(extend_disk(view));
+    steps.extend(attach_disk(view));
+
+    let Some(resource) = resource else { return steps };
+    steps.extend(connect(view, resource));
+    steps.extend(configure(view, resource));
+
+    // These concern both copies, so only one node takes them, also during a migration.
+    if resource.is_primary && view.is_location {
+        steps.extend(grow_device(view, resource));
+        steps.extend(verify(view, resource));
     }
     steps
 }
 
 impl View<'_> {
+    /// The copy's DRBD resource; `None` until the disk has been attached in this boot.
+    fn resource(&self) -> Option<&Resource> {
+        self.copy.resource.as_ref()
+    }
+
+    fn disk(&self) -> Option<DiskState> {
+        self.resource().map(|resource| resource.disk)
+    }
+
+    /// Whether DRBD has the primary role here, whatever the store says.
+    fn is_primary(&self) -> bool {
+        self.resource().is_some_and(|resource| resource.is_primary)
+    }
+
+    /// Whether this node is to keep a copy.
+    fn is_placed_here(&self) -> bool {
+        self.placement.nodes.contains(self.node)
+    }
+
     fn is_current(&self) -> bool {
         self.set.contains(self.node)
     }
@@ -102,18 +148,29 @@ impl View<'_> {
 
     /// Whether this node knows that its copy lacks writes, or cannot read it.
     fn is_behind(&self) -> bool {
-        let is_missing = self.copy.size.is_none() && self.was_created;
-        let disk = self.copy.resource.as_ref().map(|resource| resource.disk);
-        let is_excused = self.set.is_forced && disk == Some(DiskState::Outdated);
-        is_missing || self.copy.has_failed || disk.is_some_and(DiskState::is_behind) && !is_excused
+        let is_lost = self.was_created && self.copy.size.is_none();
+        if is_lost || self.copy.has_failed {
+            return true;
+        }
+
+        match self.disk() {
+            // A user who forces a promotion accepts the loss of the missing writes.
+            Some(DiskState::Outdated) => !self.set.is_forced,
+            Some(disk) => disk.is_behind(),
+            None => false,
+        }
     }
 
-    /// See [`ReplicaReport::secondary_boot_id`].
+    /// Whether both the store and DRBD allow a guest to rely on this copy.
+    fn has_usable_data(&self, resource: &Resource) -> bool {
+        self.is_current() && !self.is_behind() && resource.disk != DiskState::Changing
+    }
+
+    /// The boot in which this copy last got writes from its peer; see
+    /// [`ReplicaReport::secondary_boot_id`].
     pub fn secondary_boot_id(&self) -> Option<&str> {
         // The target of a migration is a primary too, but gets its writes from the source.
-        if self.is_location
-            && self.copy.resource.as_ref().is_some_and(|resource| resource.is_primary)
-        {
+        if self.is_location && self.is_primary() {
             return None;
         }
 
@@ -124,33 +181,51 @@ impl View<'_> {
         self.own_report?.secondary_boot_id.as_deref()
     }
 
+    /// Whether the host has rebooted since this copy last got writes as a secondary.
+    ///
     /// DRBD 8.4 completes a flush without waiting for the peer's disk. After a power cut, a
     /// secondary can therefore lack the last writes, and only its primary knows which.
     fn may_lack_unflushed_writes(&self) -> bool {
-        self.secondary_boot_id().is_some_and(|boot| boot != self.boot_id) && !self.set.is_forced
+        let has_rebooted = self.secondary_boot_id().is_some_and(|boot| boot != self.boot_id);
+        has_rebooted && !self.set.is_forced
     }
 
+    /// Whether DRBD is set up for the peer's present copy, at whatever address.
     fn is_configured_for_peer(&self, resource: &Resource) -> bool {
-        let configured = resource.settings.peer.as_ref();
-        let is_same = |(configured, peer): (&Peer, &Peer)| {
-            configured.node == peer.node && configured.endpoint == peer.endpoint
-        };
-        configured.zip(self.peer).is_some_and(is_same)
+        let Some(configured) = &resource.settings.peer else { return false };
+        let Some(peer) = self.peer else { return false };
+        configured.node == peer.node && configured.endpoint == peer.endpoint
     }
 
-    /// The connection, unless it leads to a copy that has been replaced.
-    fn connection(&self) -> Option<Connection> {
-        let resource = self.copy.resource.as_ref()?;
-        resource.connection().filter(|_| self.is_configured_for_peer(resource))
+    /// The connection to the peer. Unlike [`Resource::connection`], it ignores a connection to a
+    /// copy that has been replaced.
+    fn peer_connection(&self) -> Option<Connection> {
+        let resource = self.resource()?;
+        if self.is_configured_for_peer(resource) { resource.connection() } else { None }
+    }
+
+    /// The state of the peer's disk; `None` unless the peer is connected.
+    fn peer_disk(&self) -> Option<DiskState> {
+        self.peer_connection().map(|connection| connection.peer_disk)
+    }
+
+    fn is_peer_primary(&self) -> bool {
+        self.peer_connection().is_some_and(|connection| connection.is_peer_primary)
+    }
+
+    /// Whether the peer is connected, and neither a resync nor a verification is running.
+    fn is_connection_idle(&self) -> bool {
+        self.peer_connection().is_some_and(|connection| connection.activity == Activity::Idle)
     }
 
     /// Whether a replaced copy can still get writes. If this disk fails, only that copy has them.
     pub fn is_linked_to_replaced_copy(&self) -> bool {
-        let linked = self.copy.resource.as_ref().filter(|own| own.link != Link::StandAlone);
-        let peer = linked.and_then(|resource| resource.settings.peer.as_ref());
-        peer.is_some_and(|peer| !self.placement.nodes.contains(&peer.node))
+        let Some(resource) = self.resource() else { return false };
+        let Some(configured) = &resource.settings.peer else { return false };
+        resource.link != Link::StandAlone && !self.placement.nodes.contains(&configured.node)
     }
 
+    /// Whether a live migration needs the device open on both nodes.
     fn wants_two_primaries(&self) -> bool {
         self.placement.migration_target.is_some()
     }
@@ -159,289 +234,451 @@ impl View<'_> {
         !self.is_location && self.placement.migration_target.as_ref() == Some(self.node)
     }
 
-    /// Whether a primary here must step down. The one that has the volume's guest never does, since
-    /// that would complete its held writes: it reconnects instead.
-    fn must_release(&self, resource: &Resource) -> bool {
-        let is_cut_off = self.is_stale() && self.connection().is_none() && !self.is_behind();
-        let is_wanted = self.is_location || self.is_migration_target() && !is_cut_off;
-        resource.is_primary && !(is_wanted && self.placement.nodes.contains(self.node))
+    /// Whether this is a primary that must step down. The one that has the volume's guest never
+    /// does, since that would complete its held writes: it reconnects instead.
+    fn must_demote(&self) -> bool {
+        let is_cut_off = self.is_stale() && self.peer_connection().is_none() && !self.is_behind();
+        let needs_role = self.is_location || (self.is_migration_target() && !is_cut_off);
+        let may_be_primary = needs_role && self.is_placed_here();
+        self.is_primary() && !may_be_primary
     }
 
     /// Whether both copies are equal and stay so.
-    fn is_in_sync(&self) -> bool {
-        let resource = self.copy.resource.as_ref();
-        let is_settled = |connection: Connection| {
-            connection.peer_disk == DiskState::UpToDate && connection.activity != Activity::Resync
-        };
-        resource.is_some_and(|resource| resource.disk == DiskState::UpToDate)
+    pub fn is_in_sync(&self) -> bool {
+        let Some(connection) = self.peer_connection() else { return false };
+        self.disk() == Some(DiskState::UpToDate)
             && !self.copy.has_failed
-            && self.connection().is_some_and(is_settled)
+            && connection.peer_disk == DiskState::UpToDate
+            && connection.activity != Activity::Resync
     }
 
-    /// Whether a finished verification has found blocks that differ. A new connection resyncs them.
+    /// Whether a finished verification has found blocks that differ. Only a new connection resyncs
+    /// them, so the primary fences its peer and then disconnects.
     fn needs_repair(&self, resource: &Resource) -> bool {
-        let is_idle =
-            self.connection().is_some_and(|connection| connection.activity == Activity::Idle);
+        let is_active_primary = self.is_location && resource.is_primary;
         let has_differences = resource.out_of_sync > Bytes(0) && !self.is_verifying;
-        self.is_location && resource.is_primary && self.is_in_sync() && is_idle && has_differences
+        is_active_primary && has_differences && self.is_in_sync() && self.is_connection_idle()
     }
 
-    /// Whether the old primary has lost the cluster, but not this connection. Its daemon may be gone,
-    /// so it cannot be expected to step down.
+    /// Whether the store has given the volume to this copy alone, and DRBD has yet to promote it.
+    fn is_taking_over(&self) -> bool {
+        self.is_location && self.is_current() && !self.is_peer_current() && !self.is_primary()
+    }
+
+    /// Whether the old primary has lost the cluster, but not this connection. Its daemon may be
+    /// gone, so it cannot be expected to step down.
     fn is_peer_deposed(&self) -> bool {
-        let is_primary = self.copy.resource.as_ref().is_some_and(|own| own.is_primary);
-        self.connection().is_some_and(|connection| connection.is_peer_primary)
-            && self.is_location
-            && self.is_current()
-            && !self.is_peer_current()
-            && !is_primary
+        self.is_taking_over() && self.is_peer_primary()
     }
 
     /// Whether this is a primary that works on its peer's disk. It attaches its own only after it
     /// has stepped down: if the link failed during the attach, DRBD would wait for the guest's held
     /// writes forever.
     pub fn depends_on_peer(&self) -> bool {
-        let resource = self.copy.resource.as_ref();
-        let peer_disk = resource.and_then(Resource::connection).map(|peer| peer.peer_disk);
-        resource.is_some_and(|own| own.is_primary && own.disk == DiskState::Diskless)
-            && (self.is_stale() || peer_disk == Some(DiskState::UpToDate))
+        let Some(resource) = self.resource() else { return false };
+        let peer_disk = resource.connection().map(|connection| connection.peer_disk);
+        let peer_has_data = self.is_stale() || peer_disk == Some(DiskState::UpToDate);
+        resource.is_primary && resource.disk == DiskState::Diskless && peer_has_data
     }
 
-    /// Whether this is a primary that may have finished a resync that the store has not recorded.
-    /// It would complete its held writes once the peer has booted.
+    /// Whether this is a stale primary that has lost the set's only member. It may have finished a
+    /// resync that the store has not recorded. It would then complete its held writes once the peer
+    /// has booted, and have writes that the member lacks.
     fn may_overtake_peer(&self) -> bool {
-        let resource = self.copy.resource.as_ref();
-        self.is_stale()
-            && self.connection().is_none()
-            && resource.is_some_and(|own| own.is_primary && own.disk != DiskState::Diskless)
+        let is_primary_with_disk = self.is_primary() && self.disk() != Some(DiskState::Diskless);
+        is_primary_with_disk && self.is_stale() && self.peer_connection().is_none()
     }
 
-    /// Whether the copy that is connected may join the set.
+    /// Whether both copies may be in the set again.
     fn can_rejoin(&self) -> bool {
-        let resource = self.copy.resource.as_ref();
-        self.is_in_sync()
-            && !self.is_peer_deposed()
-            && resource.is_some_and(|own| !own.is_primary || own.out_of_sync == Bytes(0))
+        let Some(resource) = self.resource() else { return false };
+        // DRBD calls both disks up to date even after a verification has found differences.
+        let has_differences = resource.is_primary && resource.out_of_sync > Bytes(0);
+        self.is_in_sync() && !self.is_peer_deposed() && !has_differences
     }
 
+    /// The set in which exactly these copies are current.
     fn with_current(&self, nodes: &[&Name]) -> ReplicaSet {
+        // A confirmed set lets the replaced copy be deleted, so this copy must disconnect from it
+        // first.
         let is_unconfirmed = self.set.is_unconfirmed && self.is_linked_to_replaced_copy();
         ReplicaSet { is_unconfirmed, ..self.set.with_current(nodes, self.now) }
     }
 }
 
-fn clear_fence(view: &View<'_>) -> Option<Step> {
-    let must_clear = !view.is_location || view.is_peer_current() || view.can_rejoin();
-    (view.copy.is_peer_fenced && must_clear).then_some(Step::Do(Action::SetPeerFenced(false)))
+/// Demotes and deletes a copy that is no longer placed on this node.
+fn remove_copy(view: &View<'_>) -> Option<Step> {
+    if let Some(resource) = view.resource()
+        && resource.is_primary
+    {
+        return demote(view, resource);
+    }
+
+    // While the set is unknown or unconfirmed, this copy may have the only good data. And a user
+    // can still promote it until its successor has been filled.
+    let is_set_confirmed = !view.set.current.is_empty() && !view.set.is_unconfirmed;
+    let is_superseded = is_set_confirmed && view.set.current.len() == view.placement.nodes.len();
+    let has_left_pool = view.placement.nodes.is_empty();
+
+    let exists = view.copy.endpoint.is_some();
+    if exists && (is_superseded || has_left_pool) {
+        return Some(Step::Do(Action::Delete));
+    }
+    None
 }
 
-/// Removes the copies that are behind from the set, and adds those that have caught up.
+/// Withdraws the permission to write without the peer, once this node has lost the volume, or the
+/// peer is in the set or about to join it.
+fn clear_fence(view: &View<'_>) -> Option<Step> {
+    let must_clear = !view.is_location || view.is_peer_current() || view.can_rejoin();
+    if view.copy.is_peer_fenced && must_clear {
+        return Some(Step::Do(Action::SetPeerFenced(false)));
+    }
+    None
+}
+
+/// Removes the copies that are behind from the set, and adds those that have caught up. Of the two
+/// agents, only that of the location changes the set.
 fn update_set(view: &View<'_>) -> Option<Step> {
-    let (own, resource) = (view.node, view.copy.resource.as_ref());
-    let peer = view.placement.peer_of(own);
-    let peer_disk = view.connection().map(|connection| connection.peer_disk);
-    let is_peer_behind = peer_disk.is_some_and(DiskState::is_behind);
-    let is_up_to_date =
-        resource.is_some_and(|own| own.disk == DiskState::UpToDate) && !view.is_behind();
-    let is_served_by_peer = view.is_behind() && peer_disk == Some(DiskState::UpToDate);
-    let current = match view.set.current.len() {
-        _ if !view.is_location => return None,
-        2 if view.is_behind() && is_peer_behind => vec![],
-        2 if view.is_behind() => return Some(Step::Commit(view.set.without(own, view.now))),
-        2 if is_peer_behind => vec![own],
-        1 if view.may_overtake_peer() => vec![],
-        0 | 1 if view.can_rejoin() && !view.copy.is_peer_fenced => vec![own, peer?],
-        0 if is_up_to_date && is_peer_behind => vec![own],
-        0 | 1 if is_served_by_peer && !view.is_peer_current() => vec![peer?],
-        // It was writing alone with the consent of the state that has since been replaced.
-        0 if is_up_to_date && view.copy.is_peer_fenced && resource?.is_primary => vec![own],
+    if !view.is_location {
+        return None;
+    }
+
+    let set = match view.set.current.len() {
+        // The only member may no longer be the newest copy. DRBD decides when both are connected.
+        1 if view.may_overtake_peer() => view.with_current(&[]),
+        0 | 1 => add_to_set(view)?,
+        2 => remove_from_set(view)?,
         _ => return None,
     };
-    Some(Step::Commit(view.with_current(&current)))
+    Some(Step::Commit(set))
+}
+
+/// For a set with both copies: the set without those that are behind, if there are any.
+fn remove_from_set(view: &View<'_>) -> Option<ReplicaSet> {
+    let is_peer_behind = view.peer_disk().is_some_and(DiskState::is_behind);
+    if view.is_behind() && is_peer_behind {
+        Some(view.with_current(&[]))
+    } else if view.is_behind() {
+        // The peer's disk may have failed unnoticed, so `without` leaves the set unconfirmed.
+        Some(view.set.without(view.node, view.now))
+    } else if is_peer_behind {
+        Some(view.with_current(&[view.node]))
+    } else {
+        None
+    }
+}
+
+/// For a set with at most one copy: the new set, if DRBD shows that another copy has every write.
+fn add_to_set(view: &View<'_>) -> Option<ReplicaSet> {
+    let peer = view.placement.peer_of(view.node);
+
+    // With the fence still marked, this node could acknowledge writes that the new member lacks.
+    if view.can_rejoin() && !view.copy.is_peer_fenced {
+        return Some(view.with_current(&[view.node, peer?]));
+    }
+
+    let only_peer_has_data = view.is_behind() && view.peer_disk() == Some(DiskState::UpToDate);
+    if only_peer_has_data && !view.is_peer_current() {
+        return Some(view.with_current(&[peer?]));
+    }
+
+    // This copy takes over an unknown set only with proof that the peer is not newer. Either DRBD
+    // has compared the two, or a set that has since been replaced allowed this one to write alone.
+    let is_up_to_date = view.disk() == Some(DiskState::UpToDate) && !view.is_behind();
+    let is_peer_behind = view.peer_disk().is_some_and(DiskState::is_behind);
+    let was_writing_alone = view.copy.is_peer_fenced && view.is_primary();
+    if view.set.current.is_empty() && is_up_to_date && (is_peer_behind || was_writing_alone) {
+        return Some(view.with_current(&[view.node]));
+    }
+    None
 }
 
 /// Lets the primary, or the node that is about to become it, write without its peer.
 fn fence_peer(view: &View<'_>, resource: &Resource) -> Option<Step> {
-    let is_alone = view.connection().is_none() || view.needs_repair(resource);
-    let is_usable = !view.is_behind() && resource.disk != DiskState::Changing;
-    if !view.is_location || !view.is_current() || !is_usable || !is_alone {
+    let must_write_alone = view.peer_connection().is_none() || view.needs_repair(resource);
+    if !view.is_location || !view.has_usable_data(resource) || !must_write_alone {
         return None;
     }
+
+    // Resuming acknowledges writes that the peer lacks, so the peer must still be out of the set.
     if view.copy.is_peer_fenced {
-        let may_resume = resource.is_suspended && !view.is_peer_current();
-        return may_resume.then_some(Step::Do(Action::Resume));
+        if resource.is_suspended && !view.is_peer_current() {
+            return Some(Step::Do(Action::Resume));
+        }
+        return None;
     }
-    // A connection lets DRBD check which copy is newer, and keeps both current.
-    let is_urgent = resource.is_primary || !view.is_peer_current() || view.has_waited_for_peer;
-    if is_urgent && view.may_lack_unflushed_writes() {
+
+    // A secondary holds no writes, so it can give a current peer some time. A connection lets DRBD
+    // check which copy is newer, and keeps both current.
+    let waits_for_peer =
+        !resource.is_primary && view.is_peer_current() && !view.has_waited_for_peer;
+    if waits_for_peer {
+        return None;
+    }
+
+    // A rebooted secondary must not take over alone, so it makes the set unknown.
+    if view.may_lack_unflushed_writes() {
         return Some(Step::Commit(view.with_current(&[])));
     }
-    is_urgent.then(|| Step::FencePeer(view.with_current(&[view.node])))
+    Some(Step::FencePeer(view.with_current(&[view.node])))
 }
 
-/// Steps down. A deposed primary first completes its held I/O, so that its killed guest can exit.
-fn release(view: &View<'_>, resource: &Resource) -> Option<Step> {
-    let is_obsolete = view.is_stale() || !view.placement.nodes.contains(view.node);
+/// Gives up the primary role, because the store says so or in order to repair the local disk.
+fn demote(view: &View<'_>, resource: &Resource) -> Option<Step> {
+    if view.must_demote() {
+        // A deposed primary must complete its held I/O, so that its killed guest can exit and close
+        // the device. It disconnects first, so that those writes cannot reach the current copy.
+        let is_obsolete = view.is_stale() || !view.is_placed_here();
+        let action = match resource.link {
+            Link::Connecting if is_obsolete => Action::Disconnect,
+            Link::StandAlone if is_obsolete && resource.is_suspended => Action::Resume,
+            _ => Action::Demote,
+        };
+        return Some(Step::Do(action));
+    }
+
+    // A primary that works on its peer's disk steps down to attach its own, once no guest needs it.
     // A migration waits for its target's copy, so the target cannot wait for the migration.
     let is_unused = !view.has_guest || view.is_migration_target();
-    let may_repair = view.is_stale() && view.depends_on_peer() && is_unused;
-    let action = match resource.link {
-        _ if !view.must_release(resource) => return may_repair.then_some(Step::Do(Action::Demote)),
-        Link::Connecting if is_obsolete => Action::Disconnect,
-        Link::StandAlone if is_obsolete && resource.is_suspended => Action::Resume,
-        _ => Action::Demote,
-    };
-    Some(Step::Do(action))
+    if view.is_stale() && view.depends_on_peer() && is_unused {
+        return Some(Step::Do(Action::Demote));
+    }
+    None
 }
 
+/// Makes a current copy a primary, on the volume's location or on the target of a live migration.
 fn promote(view: &View<'_>, resource: &Resource) -> Option<Step> {
-    let is_usable = !view.is_behind() && resource.disk != DiskState::Changing;
-    let may_promote = match view.connection() {
-        _ if resource.is_primary || !view.is_current() || !is_usable => false,
-        Some(connection) if view.is_location => !connection.is_peer_primary,
-        None if view.is_location => view.copy.is_peer_fenced && resource.connection().is_none(),
-        _ => {
-            let peer_agrees = view.peer_report.is_some_and(|report| report.allows_two_primaries);
-            let is_allowed = resource.settings.allows_two_primaries && peer_agrees;
-            let serves_peer = resource.disk == DiskState::UpToDate
-                && view.connection().is_some_and(|peer| peer.peer_disk == DiskState::Diskless);
-            view.is_migration_target() && (view.is_in_sync() || serves_peer) && is_allowed
+    if resource.is_primary || !view.has_usable_data(resource) {
+        return None;
+    }
+
+    let may_promote = if view.is_location {
+        match view.peer_connection() {
+            Some(connection) => !connection.is_peer_primary,
+            // Writing alone needs the fence. A connection to a replaced copy is dropped first.
+            None => view.copy.is_peer_fenced && resource.connection().is_none(),
         }
+    } else {
+        may_become_second_primary(view, resource)
     };
+    if !may_promote {
+        return None;
+    }
+
+    // An outdated disk counts as usable only after a user has forced its promotion.
     let is_forced = resource.disk == DiskState::Outdated;
-    may_promote.then_some(Step::Do(Action::Promote { is_forced }))
+    Some(Step::Do(Action::Promote { is_forced }))
 }
 
+/// Whether this is the target of a live migration, and may be a primary beside the source.
+fn may_become_second_primary(view: &View<'_>, resource: &Resource) -> bool {
+    let peer_allows = view.peer_report.is_some_and(|report| report.allows_two_primaries);
+    let both_allow = resource.settings.allows_two_primaries && peer_allows;
+
+    // A guest can migrate away from a failed disk, to the copy that it is already working on.
+    let serves_peer =
+        resource.disk == DiskState::UpToDate && view.peer_disk() == Some(DiskState::Diskless);
+
+    view.is_migration_target() && both_allow && (view.is_in_sync() || serves_peer)
+}
+
+/// Drops a connection that leads to the wrong peer, or that keeps the copy from making progress.
 fn disconnect(view: &View<'_>, resource: &Resource) -> Option<Step> {
-    let is_outdated = match resource.link {
+    // A changed address restarts an attempt to connect, but ends no connection that works.
+    let has_wrong_peer = match resource.link {
         Link::StandAlone => return None,
         Link::Connecting => resource.settings.peer.as_ref() != view.peer,
         Link::Connected(_) => !view.is_configured_for_peer(resource),
     };
+
+    // A repair waits for the fence, so that the guest can write while the peer is disconnected.
     let is_repairing = view.needs_repair(resource) && view.copy.is_peer_fenced;
-    // DRBD attaches only a disk with the generation of the primary's unfinished resync.
-    let blocks_attach = attach(view).is_some()
-        && view.connection().is_some_and(|connection| {
-            connection.is_peer_primary && connection.peer_disk == DiskState::Inconsistent
-        });
+
+    // While it is connected to a primary with an unfinished resync, DRBD attaches only a disk with
+    // the generation of that resync.
+    let blocks_attach = attach_disk(view).is_some()
+        && view.is_peer_primary()
+        && view.peer_disk() == Some(DiskState::Inconsistent);
+
     // After both disks have failed, attaching the peer's releases no I/O. A new connection does.
-    let holds_needlessly = resource.is_suspended
-        && resource.connection().is_some_and(|connection| {
-            [resource.disk, connection.peer_disk].contains(&DiskState::UpToDate)
-        });
-    (is_outdated || view.is_peer_deposed() || is_repairing || blocks_attach || holds_needlessly)
-        .then_some(Step::Do(Action::Disconnect))
+    let has_good_disk = resource.connection().is_some_and(|connection| {
+        resource.disk == DiskState::UpToDate || connection.peer_disk == DiskState::UpToDate
+    });
+    let is_io_stuck = resource.is_suspended && has_good_disk;
+
+    if has_wrong_peer || view.is_peer_deposed() || is_repairing || blocks_attach || is_io_stuck {
+        return Some(Step::Do(Action::Disconnect));
+    }
+    None
 }
 
+/// Connects to the peer. DRBD then compares the copies, and resyncs the older one.
 fn connect(view: &View<'_>, resource: &Resource) -> Option<Step> {
-    let peer = view.peer.filter(|_| resource.link == Link::StandAlone)?;
-    let has_data = resource.is_primary || resource.disk != DiskState::Diskless;
+    let peer = view.peer?;
+    if resource.link != Link::StandAlone || must_stay_disconnected(view, resource) {
+        return None;
+    }
+
+    // A secondary needs a disk with room for the resync. A primary can work on its peer's disk.
     let is_large_enough = view.is_current() || view.copy.size >= Some(view.set.device_size);
-    let is_deposed = view.must_release(resource) && view.is_stale();
-    // The promotion starts a new generation, which DRBD then prefers to the old primary's.
-    let is_taking_over = view.is_location
-        && view.is_current()
-        && !view.is_peer_current()
-        && !resource.is_primary
-        && !view.is_behind();
-    // A primary that holds its writes completes them on its own disk when a rebooted peer connects.
-    let has_disk = |report: &ReplicaReport| view.is_peer_current() || !report.has_failed();
-    let could_end_hold = resource.disk == DiskState::Consistent
-        && view.is_current()
-        && !view.is_location
-        && view.peer_report.is_some_and(|report| report.is_primary && has_disk(report));
-    let must_wait = is_deposed || is_taking_over || could_end_hold || view.may_overtake_peer();
-    (has_data && (is_large_enough || resource.is_primary) && !must_wait).then(|| {
-        Step::Do(Action::Connect {
-            peer: peer.clone(),
-            allows_two_primaries: view.wants_two_primaries(),
-            discards_data: view.is_stale() && !resource.is_primary,
-        })
-    })
+    let is_disk_ready = resource.disk != DiskState::Diskless && is_large_enough;
+    if !resource.is_primary && !is_disk_ready {
+        return None;
+    }
+
+    Some(Step::Do(Action::Connect {
+        peer: peer.clone(),
+        allows_two_primaries: view.wants_two_primaries(),
+        // In a split brain, the copy outside the set loses.
+        discards_data: view.is_stale() && !resource.is_primary,
+    }))
 }
 
+/// Whether a connection could now leave a member of the set with the wrong data.
+fn must_stay_disconnected(view: &View<'_>, resource: &Resource) -> bool {
+    // The writes of a deposed primary's guest must not reach the current copy.
+    let is_deposed = view.must_demote() && view.is_stale();
+
+    // The promotion starts a new generation, which DRBD then prefers to the old primary's.
+    let awaits_promotion = view.is_taking_over() && !view.is_behind();
+
+    // A primary that holds its writes completes them on its own disk when a rebooted peer connects.
+    // That peer would lack them, so it must leave the set first.
+    let is_rebooted_member =
+        resource.disk == DiskState::Consistent && view.is_current() && !view.is_location;
+    let peer_may_complete_writes = view.peer_report.is_some_and(|report| {
+        let may_have_disk = view.is_peer_current() || !report.has_failed();
+        report.is_primary && may_have_disk
+    });
+    let would_miss_writes = is_rebooted_member && peer_may_complete_writes;
+
+    is_deposed || awaits_promotion || would_miss_writes || view.may_overtake_peer()
+}
+
+/// Brings the options of the connection and of the disk up to date.
 fn configure(view: &View<'_>, resource: &Resource) -> Option<Step> {
+    // After a migration, two primaries stay allowed until one of them has stepped down.
     let has_two_primaries = resource.is_primary
         && resource.connection().is_some_and(|connection| connection.is_peer_primary);
-    let wanted = view.wants_two_primaries() || has_two_primaries;
-    if resource.link != Link::StandAlone && resource.settings.allows_two_primaries != wanted {
-        return Some(Step::Do(Action::AllowTwoPrimaries(wanted)));
+    let must_allow = view.wants_two_primaries() || has_two_primaries;
+    if resource.link != Link::StandAlone && resource.settings.allows_two_primaries != must_allow {
+        return Some(Step::Do(Action::AllowTwoPrimaries(must_allow)));
     }
+
     let rate = view.settings.resync_rate;
-    (resource.disk != DiskState::Diskless && resource.settings.resync_rate != rate)
-        .then_some(Step::Do(Action::SetResyncRate(rate)))
+    if resource.disk != DiskState::Diskless && resource.settings.resync_rate != rate {
+        return Some(Step::Do(Action::SetResyncRate(rate)));
+    }
+    None
 }
 
-fn create(view: &View<'_>) -> Option<Action> {
+/// Creates the logical volume of a new copy, or of one that was lost.
+fn create_disk(view: &View<'_>) -> Option<Step> {
+    if view.copy.size.is_some() {
+        return None;
+    }
+
     let content = if view.placement.skips_initial_sync && !view.was_created {
+        // The primary has tracked every write since the volume was all zeros.
         InitialContent::Zeros
     } else if view.is_stale() {
         InitialContent::Unknown
     } else if view.is_peer_current() {
-        // It leaves the set first.
+        // An empty disk must not count as current, so this copy leaves the set first.
         return None;
     } else {
+        // No other copy is known to have the data, so an empty disk must not replace this one.
         InitialContent::Existing
     };
-    view.copy.size.is_none().then_some(Action::Create { size: view.set.device_size, content })
+    Some(Step::Do(Action::Create { size: view.set.device_size, content }))
 }
 
-fn extend(view: &View<'_>) -> Option<Action> {
-    (view.copy.size? < view.set.device_size).then_some(Action::Extend(view.set.device_size))
+/// Grows the logical volume to the size that the set requires of both copies.
+fn extend_disk(view: &View<'_>) -> Option<Step> {
+    if view.copy.size? < view.set.device_size {
+        return Some(Step::Do(Action::Extend(view.set.device_size)));
+    }
+    None
 }
 
-fn attach(view: &View<'_>) -> Option<Action> {
-    let disk = view.copy.resource.as_ref().map(|resource| resource.disk);
-    let is_detached =
-        view.copy.size.is_some() && disk.is_none_or(|disk| disk == DiskState::Diskless);
-    let is_primary = view.copy.resource.as_ref().is_some_and(|resource| resource.is_primary);
-    let is_doubtful = view.set.doubts_failed_member(is_primary, view.peer_report);
-    let must_leave_set =
-        view.is_behind() && view.is_current() && (view.is_peer_current() || is_doubtful);
-    let condition = match view.copy.resource.as_ref().map(|resource| resource.link) {
-        // After an unfinished resync, DRBD refuses the connection until the disk is attached.
+/// Gives the logical volume to DRBD: after its creation, after a boot, and after an I/O error.
+fn attach_disk(view: &View<'_>) -> Option<Step> {
+    let is_attached = view.disk().is_some_and(|disk| disk != DiskState::Diskless);
+    if view.copy.size.is_none() || is_attached {
+        return None;
+    }
+
+    // Attaching clears the record of a failure. If the peer may have taken writes since, this copy
+    // must leave the set first, or it would pass for current.
+    let peer_may_be_newer = view.is_peer_current()
+        || view.set.doubts_failed_member(view.is_primary(), view.peer_report);
+    if view.is_behind() && view.is_current() && peer_may_be_newer {
+        return None;
+    }
+
+    let condition = match view.resource().map(|resource| resource.link) {
+        // A primary that works on its peer's disk does not attach its own, with one exception:
+        // after an unfinished resync, DRBD refuses the connection until the disk is attached.
         Some(Link::StandAlone) if view.depends_on_peer() => Some(AttachCondition::UnfinishedResync),
         _ if view.depends_on_peer() => return None,
+        // The resync starts at once, and would fail the disk again in a full thin pool.
         Some(Link::Connected(_)) if view.is_stale() => Some(AttachCondition::FreeSpace),
         _ => None,
     };
-    (is_detached && !must_leave_set)
-        .then_some(Action::Attach { resync_rate: view.settings.resync_rate, condition })
+    Some(Step::Do(Action::Attach { resync_rate: view.settings.resync_rate, condition }))
 }
 
-/// Keeps the device larger than the image on it. Both logical volumes grow before the device does.
-fn grow(view: &View<'_>, resource: &Resource) -> Option<Step> {
+/// Keeps the device larger than the image on it. The primary commits the new size, each node
+/// extends its logical volume, and then the primary resizes the device.
+fn grow_device(view: &View<'_>, resource: &Resource) -> Option<Step> {
     let wanted = view.set.device_size;
     if let Some(device_size) = grown_device_size(wanted, view.virtual_size, view.image_end) {
         return Some(Step::Commit(ReplicaSet { device_size, ..view.set.clone() }));
     }
-    let is_ready = match resource.connection() {
+
+    let is_disk_ready = view.copy.size >= Some(wanted) && !view.is_behind();
+    if resource.size >= wanted || !is_disk_ready {
+        return None;
+    }
+
+    let can_resize = match resource.connection() {
         Some(connection) => {
             let has_peer_grown = view.peer_report.is_some_and(|report| report.size >= wanted);
             connection.activity == Activity::Idle && has_peer_grown
         }
+        // A resize would wait for held writes, with a lock that every other `drbdsetup` needs.
         None => view.copy.is_peer_fenced && !resource.is_suspended,
     };
-    let is_due = resource.size < wanted && view.copy.size >= Some(wanted) && !view.is_behind();
-    let is_alone = resource.connection().is_none();
-    (is_due && is_ready).then_some(Step::Do(Action::Resize { is_alone }))
-}
-
-fn verify(view: &View<'_>, resource: &Resource) -> Option<Step> {
-    let is_idle = view.connection().is_some_and(|connection| connection.activity == Activity::Idle);
-    if !is_idle || !view.is_in_sync() || view.set.current.len() < 2 {
+    if !can_resize {
         return None;
     }
+    Some(Step::Do(Action::Resize { is_alone: resource.connection().is_none() }))
+}
+
+/// Starts a comparison of the two copies when one is due, and records its result.
+fn verify(view: &View<'_>, resource: &Resource) -> Option<Step> {
+    if !view.is_connection_idle() || !view.is_in_sync() || view.set.current.len() < 2 {
+        return None;
+    }
+
+    // The connection is idle again, so the verification that was started on it has finished.
     if view.is_verifying {
-        let finished_at = view.now;
-        let result = ReplicaVerification { finished_at, mismatched_bytes: resource.out_of_sync };
+        let result =
+            ReplicaVerification { finished_at: view.now, mismatched_bytes: resource.out_of_sync };
         return Some(Step::Commit(ReplicaSet { verification: Some(result), ..view.set.clone() }));
     }
-    let last = view.set.verification.map(|verification| verification.finished_at);
+
+    let verified_at = view.set.verification.map(|verification| verification.finished_at);
     let interval = view.settings.verify_interval;
     let is_scheduled = interval != Seconds(0)
-        && view.now >= last.unwrap_or(view.placement.created_at).plus(interval);
-    let is_due = is_scheduled || view.placement.verify_requested_at > last;
+        && view.now >= verified_at.unwrap_or(view.placement.created_at).plus(interval);
+    let is_requested = view.placement.verify_requested_at > verified_at;
+
+    // A migration goes first, and so does a resize, which needs an idle connection.
     let is_busy = view.wants_two_primaries() || resource.size < view.set.device_size;
-    (is_due && !is_busy).then_some(Step::Do(Action::Verify))
+    if (is_scheduled || is_requested) && !is_busy {
+        return Some(Step::Do(Action::Verify));
+    }
+    None
 }
