@@ -3,6 +3,7 @@
 
 mod actor;
 mod decide;
+mod log;
 pub(crate) mod readiness;
 mod report;
 mod throttle;
@@ -14,6 +15,7 @@ use novacron_store::{Change, Key, Selection};
 use tokio::sync::Semaphore;
 
 use crate::actors::Actors;
+use crate::log_span::spawn_for_object;
 use crate::node::Node;
 
 /// What the actors of a node share.
@@ -38,19 +40,26 @@ impl Replicas {
 
 /// Starts and wakes the actors.
 pub(crate) async fn run(node: Arc<Node>) {
-    let (name, value) = (INDEX.to_owned(), node.name().to_owned());
-    let selection = Selection::Index { prefix: String::new(), name, value };
+    let selection = Selection::Index {
+        prefix: String::new(),
+        name: INDEX.to_owned(),
+        value: node.name().to_owned(),
+    };
+
     loop {
         let state = node.store.snapshot();
         let mut watch = node.store.watch(selection.clone(), state.revision());
         for key in state.indexed(INDEX, node.name(), "") {
             wake_or_start(&node, &key);
         }
+
         loop {
             let Some(Some(changes)) = node.shutdown.run_until_cancelled(watch.next()).await else {
                 return;
             };
+            // A watch that fails may have missed changes, so all copies are listed again.
             let Ok(changes) = changes else { break };
+
             for change in changes {
                 if let Change::Updated { key, .. } | Change::Removed { key, .. } = change {
                     wake_or_start(&node, &key);
@@ -65,6 +74,6 @@ fn wake_or_start(node: &Arc<Node>, key: &Key) {
     if !actors.wake(key)
         && let Some(slot) = actors.acquire_slot(key)
     {
-        node.spawn(actor::run(node.clone(), slot));
+        spawn_for_object(node, key, actor::run(node.clone(), slot));
     }
 }

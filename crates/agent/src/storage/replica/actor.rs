@@ -7,7 +7,7 @@ use futures::FutureExt;
 use novacron_model::cluster::member::data_endpoint;
 use novacron_model::monitoring::event::Level;
 use novacron_model::storage::replication::{
-    PLACEMENT, REPORTS, ReplicaDisk, ReplicaPlacement, ReplicaReport, ReplicaSet, SET,
+    PLACEMENT, REPORTS, ReplicaDisk, ReplicaReport, ReplicaSet, SET,
 };
 use novacron_model::{Bytes, Member, Name, Object, Pool as PoolKind, Result, Vm, Volume, key};
 use novacron_storage::replica::{Action, Activity, DiskState, Endpoint, LocalCopy, Peer, Resource};
@@ -15,8 +15,11 @@ use novacron_store::{CommitError, Key, Snapshot, Txn, object, version};
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
+use tracing::{Instrument, debug, info, warn};
+use uuid::Uuid;
 
 use super::decide::{Step, View, due_steps};
+use super::log::{ReplicaLog, describe};
 use super::throttle::Throttle;
 use crate::actors::ActorSlot;
 use crate::assignments;
@@ -31,27 +34,32 @@ const RESYNC_POLL_INTERVAL: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// How long a node that is to become the primary waits for a peer that is still in the set.
 const PEER_TIMEOUT: Duration = Duration::from_secs(20);
+/// Each change of a resync's reported progress is a commit, so it is rounded down to this step.
 const PERCENT_STEP: u64 = 5;
 
+/// What the actor remembers from one observation to the next.
 #[derive(Default)]
 struct Actor {
     throttle: Throttle,
+    log: ReplicaLog,
+    /// Signals DRBD's events for this copy.
     changes: Option<watch::Receiver<()>>,
+    /// Since when the volume's location has had no connection.
     alone_since: Option<Instant>,
     /// The most that was out of sync during the running resync.
     resync_total: Bytes,
     /// Held from the start of a verification until its result is stored.
     verification: Option<Verification>,
     image_end: Bytes,
-    /// It runs apart, because a read waits for as long as I/O is held.
+    /// Reads the next `image_end`. It is a task, because a read waits for as long as I/O is held.
     measurement: Option<AbortOnDropHandle<Result<Bytes>>>,
     /// The last action that failed and is still due, and why.
     failure: Option<(Action, String)>,
 }
 
 struct Verification {
-    /// The node's turn; absent if an earlier daemon has started the verification.
-    _turn: Option<OwnedSemaphorePermit>,
+    /// Keeps the node from starting another one; absent if an earlier daemon has started this one.
+    _permit: Option<OwnedSemaphorePermit>,
 }
 
 /// One copy at one revision.
@@ -69,15 +77,17 @@ enum Next {
     Leave,
 }
 
+/// Reconciles one copy until this node no longer has it, or the agent shuts down.
 pub(super) async fn run(node: Arc<Node>, mut slot: ActorSlot) {
     let mut actor = Actor::default();
     while !node.shutdown.is_cancelled() {
         slot.clear_wakeup();
         let key = slot.object_key();
         let next = actor.reconcile(&node, key).await.unwrap_or_else(|error| {
-            tracing::warn!(%key, %error, "cannot reconcile the volume's copy; retrying");
+            warn!(%error, "cannot reconcile the volume's copy; retrying");
             Next::Wait(Instant::now() + RESYNC_POLL_INTERVAL)
         });
+
         match next {
             Next::Leave if slot.try_release() => return,
             Next::Leave | Next::Again => tokio::task::yield_now().await,
@@ -96,27 +106,35 @@ async fn changed(changes: Option<&mut watch::Receiver<()>>) -> Option<()> {
 }
 
 impl Actor {
+    /// Reads the store and DRBD's state, and takes at most one step.
     async fn reconcile(&mut self, node: &Arc<Node>, key: &Key) -> Result<Next> {
-        let (state, here) = (&node.store.snapshot(), &node.config.node);
+        let state = &node.store.snapshot();
+        let here = &node.config.node;
         let Some(volume) = &object::by_key::<Volume>(state, key.as_str())? else {
             return Ok(Next::Leave);
         };
-        let sections =
-            volume.status.replica_placement.as_ref().zip(volume.status.replica_set.as_ref());
-        let is_here = |placement: &ReplicaPlacement| {
-            placement.nodes.contains(here) || placement.removing.contains(here)
-        };
-        let Some((placement, set)) = sections.filter(|(placement, _)| is_here(placement)) else {
+        let Some(placement) = &volume.status.replica_placement else { return Ok(Next::Leave) };
+        let Some(set) = &volume.status.replica_set else { return Ok(Next::Leave) };
+        if !placement.nodes.contains(here) && !placement.removing.contains(here) {
             return Ok(Next::Leave);
-        };
+        }
+
+        // The watch starts before the observation, so that no change is missed.
         let pool = node.pool(state, placement.pool.as_str()).await?;
-        let (store, uid) = (pool.require_replicas()?, volume.meta.uid);
+        let store = pool.require_replicas()?;
+        let uid = volume.meta.uid;
         self.changes = Some(store.watch(uid));
         let copy = &store.observe(uid).await?;
-        let is_location = volume.status.location.iter().any(|location| location.node == *here);
 
         // A copy that is being removed is not measured: the open device would fail each demotion.
-        self.track(copy, is_location && placement.nodes.contains(here), &pool, uid);
+        let is_location = volume.status.location.iter().any(|location| location.node == *here);
+        let is_active = is_location && placement.nodes.contains(here);
+        let active_resource = if is_active { copy.resource.as_ref() } else { None };
+        let primary = active_resource.filter(|resource| resource.is_primary);
+        self.track_connection(active_resource);
+        self.track_resync(copy);
+        self.track_verification(primary);
+        self.measure_image(primary, &pool, uid);
 
         let peer_report =
             placement.peer_of(here).and_then(|peer| volume.status.replica_report(peer));
@@ -143,57 +161,73 @@ impl Actor {
             is_verifying: self.verification.is_some(),
             now: node.now(),
         };
-        match self.advance(Context { node, state, key, volume }, &view, store).await? {
-            Ok(next) => Ok(next),
-            Err(error) => {
-                report::warn(key, &error);
-                Ok(Next::Wait(Instant::now() + RETRY_DELAY))
-            }
+
+        self.log.observation(&view);
+        self.advance(Context { node, state, key, volume }, &view, store).await
+    }
+
+    /// Times how long the location has had no connection. `active_resource` is absent elsewhere.
+    fn track_connection(&mut self, active_resource: Option<&Resource>) {
+        let is_alone = active_resource.is_some_and(|resource| resource.connection().is_none());
+        if !is_alone {
+            self.alone_since = None;
+        } else if self.alone_since.is_none() {
+            self.alone_since = Some(Instant::now());
         }
     }
 
-    /// Updates what the actor remembers across observations.
-    fn track(
-        &mut self,
-        copy: &LocalCopy,
-        is_location: bool,
-        pool: &Arc<dyn Pool>,
-        uid: uuid::Uuid,
-    ) {
-        let resource = copy.resource.as_ref();
-        let activity =
-            resource.and_then(Resource::connection).map(|connection| connection.activity);
-        let is_alone = is_location && resource.is_some() && activity.is_none();
-        self.alone_since = is_alone.then(|| self.alone_since.unwrap_or_else(Instant::now));
-        let out_of_sync = resource.map(|resource| resource.out_of_sync).unwrap_or_default();
-        let is_resyncing = activity == Some(Activity::Resync);
-        self.resync_total =
-            if is_resyncing { self.resync_total.max(out_of_sync) } else { Bytes(0) };
-        let is_primary = is_location && resource.is_some_and(|resource| resource.is_primary);
-        match activity.filter(|_| is_primary) {
+    /// Remembers the size of a running resync, since an observation has only what is left.
+    fn track_resync(&mut self, copy: &LocalCopy) {
+        self.resync_total = match &copy.resource {
+            Some(resource) if activity(resource) == Some(Activity::Resync) => {
+                self.resync_total.max(resource.out_of_sync)
+            }
+            _ => Bytes(0),
+        };
+    }
+
+    /// Adopts a verification that an earlier daemon has started, and forgets one that was cut
+    /// short, so that it is not recorded as complete.
+    fn track_verification(&mut self, primary: Option<&Resource>) {
+        match primary.and_then(activity) {
             Some(Activity::Verify) if self.verification.is_none() => {
-                self.verification = Some(Verification { _turn: None });
+                self.verification = Some(Verification { _permit: None });
             }
             Some(Activity::Idle | Activity::Verify) => {}
-            Some(Activity::Resync) | None => self.verification = None,
-        }
-        if let Some(result) = self.measurement.as_mut().and_then(FutureExt::now_or_never) {
-            self.image_end = result.ok().and_then(Result::ok).unwrap_or(self.image_end);
-            self.measurement = None;
-        }
-        if is_primary
-            && self.measurement.is_none()
-            && resource.is_some_and(|own| !own.is_suspended && own.disk != DiskState::Diskless)
-        {
-            let pool = pool.clone();
-            let measure = async move { pool.require_replicas()?.image_end(uid).await };
-            self.measurement = Some(AbortOnDropHandle::new(tokio::spawn(measure)));
+            Some(Activity::Resync) | None => {
+                if self.verification.take().is_some() {
+                    info!("the verification of the copies was interrupted");
+                }
+            }
         }
     }
 
+    /// Collects the last measurement of the image's end, and starts the next one on the primary.
+    fn measure_image(&mut self, primary: Option<&Resource>, pool: &Arc<dyn Pool>, uid: Uuid) {
+        if let Some(result) = self.measurement.as_mut().and_then(FutureExt::now_or_never) {
+            match result {
+                Ok(Ok(image_end)) => self.image_end = image_end,
+                Ok(Err(error)) => debug!(%error, "cannot measure the volume's image"),
+                Err(error) => debug!(%error, "the measurement of the volume's image was aborted"),
+            }
+            self.measurement = None;
+        }
+
+        let is_readable = primary
+            .is_some_and(|resource| !resource.is_suspended && resource.disk != DiskState::Diskless);
+        if is_readable && self.measurement.is_none() {
+            let pool = pool.clone();
+            let measure = async move { pool.require_replicas()?.image_end(uid).await };
+            let task = tokio::spawn(measure.in_current_span());
+            self.measurement = Some(AbortOnDropHandle::new(task));
+        }
+    }
+
+    /// The progress of the running resync, if there is one.
     fn resync_percent(&self, copy: &LocalCopy) -> Option<u8> {
-        let left = copy.resource.as_ref()?.out_of_sync.0.saturating_mul(100);
-        let done = 100_u64.saturating_sub(left.checked_div(self.resync_total.0)?);
+        let bytes_left = copy.resource.as_ref()?.out_of_sync.0;
+        let percent_left = bytes_left.saturating_mul(100).checked_div(self.resync_total.0)?;
+        let done = 100_u64.saturating_sub(percent_left);
         u8::try_from(done - done % PERCENT_STEP).ok()
     }
 
@@ -203,89 +237,134 @@ impl Actor {
         context: Context<'_>,
         view: &View<'_>,
         store: &dyn ReplicaStore,
-    ) -> Result<Result<Next, CommitError>> {
+    ) -> Result<Next> {
         let mut steps = due_steps(view);
-        self.failure.take_if(|(action, _)| !steps.contains(&Step::Do(action.clone())));
-        if steps.is_empty() && view.set.current.len() == 2 {
-            self.throttle.reset();
+        self.forget_past_attempts(view, &steps);
+        if context.node.replicas.verification.available_permits() == 0 {
+            steps.retain(|step| *step != Step::Do(Action::Verify));
         }
-        let busy = context.node.replicas.verification.available_permits() == 0;
-        steps.retain(|step| !(busy && *step == Step::Do(Action::Verify)));
-        let error = self.failure.as_ref().map(|(_, message)| message.clone());
-        let mut own = super::report::build(view, self.resync_percent(view.copy), error);
-        own.secondary_boot_id.take_if(|_| !context.node.has_version(version::SECONDARY_BOOT));
-        let due = |step: &Step| match step {
-            Step::Do(action) => self.throttle.due(action),
-            Step::Commit(_) | Step::FencePeer(_) => None,
-        };
+
+        let own_report = self.build_report(context.node, view);
         context.wake_vm_if_incoming(view);
-        let Some(step) = steps.iter().find(|step| due(step).is_none()) else {
-            let is_settled = view.set.current.len() == 2 && self.alone_since.is_none();
-            let poll =
-                Instant::now() + if is_settled { POLL_INTERVAL } else { RESYNC_POLL_INTERVAL };
-            let until = steps.iter().filter_map(due).fold(poll, Instant::min);
-            if context.volume.status.replica_report(view.node) == Some(&own) {
-                return Ok(Ok(Next::Wait(until)));
+
+        let Some(step) = steps.iter().find(|step| self.throttled_until(step).is_none()) else {
+            let until = self.next_wakeup(view, &steps);
+            if view.own_report != Some(&own_report)
+                && let Err(error) = context.node.commit(context.report_txn(&own_report)?).await
+            {
+                return Ok(context.retry_after(&error));
             }
-            let stored = context.node.commit(context.report(&own)?).await;
-            return Ok(stored.map(|()| Next::Wait(until)));
+            return Ok(Next::Wait(until));
         };
-        if let Some(txn) = context.txn_before(step, view, &own)?
+
+        // The commit comes first, because it fails if the step was decided on an outdated state.
+        if let Some(txn) = context.txn_before(step, view, &own_report)?
             && let Err(error) = context.node.commit(txn).await
         {
-            return Ok(Err(error));
+            return Ok(context.retry_after(&error));
         }
+
         match step {
             Step::Commit(set) if set.verification != view.set.verification => {
+                let mismatched_bytes = set.verification.map(|result| result.mismatched_bytes.0);
+                info!(mismatched_bytes, "the verification of the copies has finished");
                 self.verification = None;
             }
             Step::Commit(_) => {}
-            Step::FencePeer(_) => self.perform(context, store, &Action::SetPeerFenced(true)).await,
-            Step::Do(action) => self.perform(context, store, action).await,
+            Step::FencePeer(_) => {
+                self.perform(context, view, store, &Action::SetPeerFenced(true)).await;
+            }
+            Step::Do(action) => self.perform(context, view, store, action).await,
         }
-        Ok(Ok(Next::Again))
+        Ok(Next::Again)
     }
 
-    async fn perform(&mut self, context: Context<'_>, store: &dyn ReplicaStore, action: &Action) {
-        let Context { node, key, volume, .. } = context;
-        tracing::debug!(volume = %key, ?action, "changing the volume's copy");
-        let protected = match action {
-            Action::Connect { .. } => data_path::protect_replication(node).await,
-            _ => Ok(()),
-        };
-        let result = match protected {
-            Ok(()) => store.apply(volume.meta.uid, action).await,
-            refused => refused,
-        };
-        self.throttle.note(action);
+    /// Drops the error of an action that is no longer due, and all delays once nothing is wrong.
+    fn forget_past_attempts(&mut self, view: &View<'_>, steps: &[Step]) {
+        self.failure.take_if(|(action, _)| !steps.contains(&Step::Do(action.clone())));
+
+        if steps.is_empty() && view.set.current.len() == 2 {
+            self.throttle.reset();
+            if view.is_in_sync() {
+                self.log.forget_actions();
+            }
+        }
+    }
+
+    fn build_report(&self, node: &Node, view: &View<'_>) -> ReplicaReport {
+        let error = self.failure.as_ref().map(|(_, message)| message.clone());
+        let mut report = super::report::build(view, self.resync_percent(view.copy), error);
+        if report.secondary_boot_id.is_some() && !node.has_version(version::SECONDARY_BOOT) {
+            report.secondary_boot_id = None;
+        }
+        report
+    }
+
+    /// When a step may be taken; `None` if it may be taken now.
+    fn throttled_until(&self, step: &Step) -> Option<Instant> {
+        match step {
+            Step::Do(action) => self.throttle.blocked_until(action),
+            Step::Commit(_) | Step::FencePeer(_) => None,
+        }
+    }
+
+    /// The next poll, or the time at which a throttled step may be taken if that is sooner.
+    fn next_wakeup(&self, view: &View<'_>, steps: &[Step]) -> Instant {
+        let is_settled = view.set.current.len() == 2 && self.alone_since.is_none();
+        let interval = if is_settled { POLL_INTERVAL } else { RESYNC_POLL_INTERVAL };
+        let next_poll = Instant::now() + interval;
+        steps.iter().filter_map(|step| self.throttled_until(step)).fold(next_poll, Instant::min)
+    }
+
+    /// Applies an action to the copy. A failure is kept for the next report.
+    async fn perform(
+        &mut self,
+        context: Context<'_>,
+        view: &View<'_>,
+        store: &dyn ReplicaStore,
+        action: &Action,
+    ) {
+        self.log.action(view, action);
+        let result = context.apply(store, action).await;
+
+        // A success is throttled too, because its effect may not last.
+        self.throttle.record_attempt(action);
+
         match result {
             Ok(()) if *action == Action::Verify => {
-                let turn = node.replicas.verification.clone().try_acquire_owned();
-                self.verification = Some(Verification { _turn: turn.ok() });
+                let permit = context.node.replicas.verification.clone().try_acquire_owned();
+                self.verification = Some(Verification { _permit: permit.ok() });
             }
             Ok(()) => {}
             // The guest or a tool has not closed the device yet.
-            Err(error) if *action == Action::Demote => tracing::debug!(%error, "not demoted yet"),
+            Err(error) if *action == Action::Demote => debug!(%error, "not demoted yet"),
             Err(error) => {
-                tracing::warn!(volume = %key, %error, "cannot change the volume's copy");
+                warn!(action = describe(action), %error, "cannot change the volume's copy");
                 self.failure = Some((action.clone(), error.with_hint()));
             }
         }
     }
 }
 
+fn activity(resource: &Resource) -> Option<Activity> {
+    resource.connection().map(|connection| connection.activity)
+}
+
+/// Whether the volume's VM has a process, on any node.
 fn has_guest(state: &Snapshot, key: &Key, volume: &Object<Volume>) -> Result<bool> {
     let Some(attachment) = &volume.status.attachment else { return Ok(false) };
     let vm = object::get::<Vm>(state, Some(project_of(key)?), attachment.vm.as_str())?;
     Ok(vm.and_then(|vm| vm.status.runtime).is_some_and(|runtime| runtime.handle.is_some()))
 }
 
+/// How to reach the copy that `report` describes; `None` until it has a port and a key.
 fn peer_of(state: &Snapshot, here: &Name, report: &ReplicaReport) -> Option<Peer> {
     let member = |node: &Name| object::get::<Member>(state, None, node.as_str()).ok().flatten();
     let address = |from: &Name, to: &Name| match (member(from), member(to)) {
         (Some(from), Some(to)) => data_endpoint(&from, &to),
         (_, to) => to.map(|to| to.spec.address).unwrap_or_default(),
     };
+
     Some(Peer {
         node: report.node.clone(),
         endpoint: Endpoint { port: report.port?, public_key: report.public_key.clone()? },
@@ -299,30 +378,51 @@ impl Context<'_> {
         key::section(self.key.as_str(), name)
     }
 
-    fn report(self, own: &ReplicaReport) -> Result<Txn> {
-        let name = format!("{REPORTS}/{}", own.node);
-        let txn = report::section(self.state, self.key, &name, own)?.freeing();
-        let unchanged = [self.section(&name), self.section(PLACEMENT)];
-        Ok(unchanged.iter().map(|key| report::unchanged(self.state, key)).fold(txn, Txn::require))
+    async fn apply(self, store: &dyn ReplicaStore, action: &Action) -> Result<()> {
+        if matches!(action, Action::Connect { .. }) {
+            data_path::protect_replication(self.node).await?;
+        }
+        store.apply(self.volume.meta.uid, action).await
     }
 
-    /// What must be committed before a step. It fails unless the step was decided on the newest
-    /// state, which a node that was cut off may not have. Each failover rewrites the location.
+    /// Logs a rejected commit, and has the actor decide again soon.
+    fn retry_after(self, error: &CommitError) -> Next {
+        report::warn(self.key, error);
+        Next::Wait(Instant::now() + RETRY_DELAY)
+    }
+
+    /// Replaces this node's report, unless that or the placement has changed.
+    fn report_txn(self, own: &ReplicaReport) -> Result<Txn> {
+        let name = format!("{REPORTS}/{}", own.node);
+        // A full store must not keep a primary from fencing its peer.
+        let txn = report::section(self.state, self.key, &name, own)?.freeing();
+        Ok(txn
+            .require(report::unchanged(self.state, &self.section(&name)))
+            .require(report::unchanged(self.state, &self.section(PLACEMENT))))
+    }
+
+    /// The transaction that must be committed before a step, if any. It fails unless the step was
+    /// decided on the newest state, which a node that was cut off may not have.
     fn txn_before(self, step: &Step, view: &View<'_>, own: &ReplicaReport) -> Result<Option<Txn>> {
         let mut own = own.clone();
-        // A rebooted peer connects to a stale primary only while it is sure that this has no disk.
+        // A rebooted peer connects to a stale primary only while that reports a failed disk, so the
+        // report must change before the disk is attached.
         if matches!(step, Step::Do(Action::Attach { .. })) && own.is_primary && view.is_stale() {
             own.disk = ReplicaDisk::Detached;
         }
-        let mut txn = self.report(&own)?;
+
+        // Each failover rewrites the location, so either the failover or this commit fails.
+        let mut txn = self.report_txn(&own)?;
         for section in [SET, "location"] {
             txn.preconditions.push(report::unchanged(self.state, &self.section(section)));
         }
+
         match step {
             Step::Commit(set) | Step::FencePeer(set) => {
                 object::put_section(&mut txn, self.state, self.key.as_str(), SET, set, Vec::new())?;
                 self.add_events(&mut txn, view.set, set)?;
             }
+            // Whether it is safe to connect depends on the peer's report.
             Step::Do(Action::Connect { peer, .. }) => {
                 let report = self.section(&format!("{REPORTS}/{}", peer.node));
                 txn.preconditions.push(report::unchanged(self.state, &report));
@@ -336,24 +436,28 @@ impl Context<'_> {
         Ok(Some(txn))
     }
 
+    /// Adds the events for a change of the set: copies that left or joined, and blocks that differ.
     fn add_events(self, txn: &mut Txn, old: &ReplicaSet, new: &ReplicaSet) -> Result<()> {
         let name = self.volume.name();
         let mut add =
             |level, kind, text| report::add_event(txn, self.node, self.volume, level, kind, text);
+
         for node in old.current.iter().filter(|node| !new.contains(node)) {
             let text =
                 format!("the copy of volume \"{name}\" on node \"{node}\" is no longer current");
             add(Level::Warning, "volume.degraded", text)?;
         }
+
         if old.current.len() < 2 && new.current.len() == 2 {
-            add(
-                Level::Info,
-                "volume.synced",
-                format!("both copies of volume \"{name}\" are current"),
-            )?;
+            let text = format!("both copies of volume \"{name}\" are current");
+            add(Level::Info, "volume.synced", text)?;
         }
-        let result = new.verification.filter(|result| Some(*result) != old.verification);
-        if let Some(size) = result.map(|result| result.mismatched_bytes).filter(|size| size.0 > 0) {
+
+        if new.verification != old.verification
+            && let Some(result) = new.verification
+            && result.mismatched_bytes > Bytes(0)
+        {
+            let size = result.mismatched_bytes;
             let text = format!(
                 "the copies of volume \"{name}\" differed in {size}; the secondary gets those \
                  blocks from the primary"
@@ -363,14 +467,17 @@ impl Context<'_> {
         Ok(())
     }
 
-    /// The VM of a migration's target waits for this copy, and does not watch the volume.
+    /// Wakes a VM that is migrating here: it waits for this copy, and does not watch the volume.
     fn wake_vm_if_incoming(self, view: &View<'_>) {
-        let attachment = self.volume.status.attachment.as_ref().filter(|_| !view.is_location);
-        if let Some((attachment, project)) = attachment.zip(project_of(self.key).ok()) {
-            let vm_key = key::object::<Vm>(Some(project), attachment.vm.as_str());
-            if self.state.get(&key::section(&vm_key, "migration")).is_some() {
-                assignments::wake(self.node, &Key::from(vm_key));
-            }
+        if view.is_location {
+            return;
+        }
+        let Some(attachment) = &self.volume.status.attachment else { return };
+        let Ok(project) = project_of(self.key) else { return };
+
+        let vm_key = key::object::<Vm>(Some(project), attachment.vm.as_str());
+        if self.state.get(&key::section(&vm_key, "migration")).is_some() {
+            assignments::wake(self.node, &Key::from(vm_key));
         }
     }
 }

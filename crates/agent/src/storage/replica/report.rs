@@ -7,20 +7,32 @@ use super::decide::View;
 
 const IN_USE: &str = "migrate or restart the VM to repair this copy";
 
+/// Describes the copy as it is now. `error` is that of the last action that failed.
 pub(super) fn build(
     view: &View<'_>,
     resync_percent: Option<u8>,
-    error: Option<String>,
+    mut error: Option<String>,
 ) -> ReplicaReport {
-    let (copy, resource) = (view.copy, view.copy.resource.as_ref());
+    let copy = view.copy;
+    let resource = copy.resource.as_ref();
     let connection = resource.and_then(Resource::connection);
+
     // A report of the present generation would confirm the set, and have the replaced copy deleted.
-    let is_in_effect = !view.is_linked_to_replaced_copy();
+    let set_generation = if view.is_linked_to_replaced_copy() {
+        view.set.generation.saturating_sub(1)
+    } else {
+        view.set.generation
+    };
+
+    if error.is_none() && view.depends_on_peer() {
+        error = Some(IN_USE.to_owned());
+    }
+
     ReplicaReport {
         node: view.node.clone(),
         boot_id: view.boot_id.to_owned(),
         secondary_boot_id: view.secondary_boot_id().map(str::to_owned),
-        set_generation: view.set.generation.saturating_sub(u64::from(!is_in_effect)),
+        set_generation,
         disk: disk(copy),
         was_created: view.was_created || copy.size.is_some(),
         size: copy.size.unwrap_or_default(),
@@ -31,7 +43,7 @@ pub(super) fn build(
         port: copy.endpoint.as_ref().map(|endpoint| endpoint.port),
         public_key: copy.endpoint.as_ref().map(|endpoint| endpoint.public_key.clone()),
         resync_percent,
-        error: error.or_else(|| view.depends_on_peer().then(|| IN_USE.to_owned())),
+        error,
     }
 }
 

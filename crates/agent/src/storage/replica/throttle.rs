@@ -19,12 +19,13 @@ pub(super) struct Throttle(HashMap<Discriminant<Action>, (Instant, Backoff)>);
 
 impl Throttle {
     /// The time before which the action must not be repeated, if that is still to come.
-    pub fn due(&self, action: &Action) -> Option<Instant> {
+    pub fn blocked_until(&self, action: &Action) -> Option<Instant> {
         let (due, _) = self.0.get(&discriminant(action))?;
         (Instant::now() < *due).then_some(*due)
     }
 
-    pub fn note(&mut self, action: &Action) {
+    /// Delays the next action of the same kind, for longer with each attempt.
+    pub fn record_attempt(&mut self, action: &Action) {
         let limit = match action {
             // Held writes wait for these.
             Action::SetPeerFenced(_) | Action::Resume => FIRST_DELAY,
@@ -33,6 +34,7 @@ impl Throttle {
             }
             _ => LONGEST_DELAY,
         };
+
         let first = (Instant::now(), Backoff::new(FIRST_DELAY, limit));
         let (due, backoff) = self.0.entry(discriminant(action)).or_insert(first);
         *due = Instant::now() + backoff.next_delay();
