@@ -14,8 +14,9 @@ use novacron_model::{Bytes, Code, Error, Image, Object, Pool, Result, Volume, ke
 use novacron_storage::BackingImage;
 use novacron_storage::max_file_size;
 use novacron_store::version;
-use novacron_store::{Key, Snapshot, object};
+use novacron_store::{Key, Snapshot, Txn, object};
 use tokio::time::sleep;
+use tracing::{debug, info, warn};
 use uuid::Uuid;
 
 use crate::actors::ActorSlot;
@@ -39,33 +40,38 @@ pub(crate) fn is_idle(volume: &Object<Volume>) -> bool {
     if status.search_requested_at.is_some() {
         return status.search_result.as_ref().is_some_and(|result| result.error.is_none());
     }
+
     if archive::pending(volume).is_some()
         || status.moving.is_some()
         || key_rotation(volume).is_some()
     {
         return false;
     }
+
     let is_archived = volume.status.is_archived() && volume.meta.deleting.is_none();
-    is_archived || matches_spec(volume) && served::pending(volume).is_none()
+    is_archived || (matches_spec(volume) && served::pending(volume).is_none())
 }
 
 /// The task of the key rotation that is due.
 fn key_rotation(volume: &Object<Volume>) -> Option<Uuid> {
-    let is_present = matches_spec(volume) && volume.status.state == VolumeState::Ready;
-    volume.status.pending_key_rotation().filter(|_| is_present && volume.status.restoring.is_none())
+    let status = &volume.status;
+    let is_complete =
+        matches_spec(volume) && status.state == VolumeState::Ready && status.restoring.is_none();
+    if is_complete { status.pending_key_rotation() } else { None }
 }
 
+/// Whether the disk exists with the size and limits of the spec, and is to stay as it is.
 fn matches_spec(volume: &Object<Volume>) -> bool {
-    let data = volume.status.data.as_ref();
-    volume.meta.deleting.is_none()
-        && restore::pending_in_place(volume).is_none()
-        && data.is_some_and(|data| {
-            data.ready.is_some()
-                && data.observed_generation >= volume.meta.generation
-                && !data.is_short_of(volume.spec.size)
-                && data.limit_error.is_none()
-                && data.error.is_none()
-        })
+    if volume.meta.deleting.is_some() || restore::pending_in_place(volume).is_some() {
+        return false;
+    }
+
+    let Some(data) = &volume.status.data else { return false };
+    data.ready.is_some()
+        && data.observed_generation >= volume.meta.generation
+        && !data.is_short_of(volume.spec.size)
+        && data.limit_error.is_none()
+        && data.error.is_none()
 }
 
 /// The result of one reconcile pass.
@@ -75,6 +81,7 @@ enum Next {
     Retry,
 }
 
+/// Reconciles one volume until it is idle, or the agent shuts down.
 pub(crate) async fn run(node: Arc<Node>, mut slot: ActorSlot) {
     let mut backoff = Backoff::new(Duration::from_secs(1), RETRY_MAX);
     while !node.shutdown.is_cancelled() {
@@ -82,9 +89,10 @@ pub(crate) async fn run(node: Arc<Node>, mut slot: ActorSlot) {
         let span = crate::trace::storage_span(&node.store.snapshot(), slot.object_key());
         let result = span.scope(reconcile(&node, &slot)).await;
         let next = span.finish(result).unwrap_or_else(|error| {
-            tracing::warn!(key = %slot.object_key(), %error, "cannot reconcile volume; retrying");
+            warn!(%error, "cannot reconcile volume; retrying");
             Next::Retry
         });
+
         match next {
             Next::Idle if slot.try_release() => return,
             Next::Idle => backoff.reset(),
@@ -99,15 +107,18 @@ pub(crate) async fn run(node: Arc<Node>, mut slot: ActorSlot) {
     }
 }
 
+/// Does the most urgent piece of work that a volume of this node needs.
 async fn reconcile(node: &Arc<Node>, slot: &ActorSlot) -> Result<Next> {
     let state = node.store.snapshot();
     let Some(volume) = object::by_key::<Volume>(&state, slot.object_key().as_str())? else {
         return Ok(Next::Idle);
     };
-    let here = volume.status.location.as_ref();
-    if here.is_none_or(|location| location.node != node.config.node) || is_idle(&volume) {
+    let location = volume.status.location.as_ref();
+    if location.is_none_or(|location| location.node != node.config.node) || is_idle(&volume) {
         return Ok(Next::Idle);
     }
+
+    // A search and a move settle which pool has the data, so even a deletion waits for them.
     if volume.status.search_requested_at.is_some() {
         super::volume_search::run(node, &state, slot.object_key(), &volume).await?;
         return Ok(Next::Idle);
@@ -119,38 +130,48 @@ async fn reconcile(node: &Arc<Node>, slot: &ActorSlot) -> Result<Next> {
     if volume.meta.deleting.is_some() {
         return delete(node, slot, &state, &volume).await;
     }
-    let is_unplaced = volume.status.replica_placement.is_none()
-        && object::expect::<Pool>(&state, None, volume.spec.pool.as_str())?
-            .spec
-            .replication
-            .is_some();
+
+    // The remaining work opens the disk, which only the primary of a replicated volume can do.
+    let is_unplaced = volume.status.replica_placement.is_none() && is_replicated(&state, &volume)?;
     if is_unplaced || readiness::blocker(node, &volume).is_some() {
         return Ok(Next::Idle);
     }
     if readiness::is_awaiting_peer(node, &volume) {
         return Ok(Next::Retry);
     }
+
     // A repository that is down must not hold up the other work on a usable volume.
     let is_due = volume.status.blocking_archive().is_some() || matches_spec(&volume);
     if archive::pending(&volume).is_some() && is_due && volume.status.restoring.is_none() {
         archive::run(node, slot.object_key(), &volume).await?;
         return Ok(Next::Idle);
     }
+
     if let Some(task) = key_rotation(&volume) {
         let is_done = volume_key::rotate(node, slot.object_key(), volume.meta.uid, task).await?;
         return Ok(if is_done { Next::Idle } else { Next::Retry });
     }
+
     if let Some(source) = restore::pending_in_place(&volume) {
         restore::in_place(node, slot.object_key(), &volume, source).await?;
         return Ok(Next::Idle);
     }
-    if let Some(source) = served::pending(&volume).filter(|_| matches_spec(&volume)) {
+    if let Some(source) = served::pending(&volume)
+        && matches_spec(&volume)
+    {
         served::run(node, slot.object_key(), &volume, source).await?;
         return Ok(Next::Idle);
     }
-    create_volume(node, slot, &state, &volume).await
+
+    apply_spec(node, slot, &state, &volume).await
 }
 
+fn is_replicated(state: &Snapshot, volume: &Object<Volume>) -> Result<bool> {
+    let pool = object::expect::<Pool>(state, None, volume.spec.pool.as_str())?;
+    Ok(pool.spec.replication.is_some())
+}
+
+/// Deletes the volume's data, its archive and what the driver keeps for it, and reports that.
 async fn delete(
     node: &Node,
     slot: &ActorSlot,
@@ -160,67 +181,94 @@ async fn delete(
     if report::is_cleaned(state, slot.object_key()) {
         return Ok(Next::Idle);
     }
+
     let pool = node.pool(state, volume.spec.pool.as_str()).await?;
     pool.volumes().delete_volume(volume.meta.uid).await?;
     archive::discard(node, slot.object_key(), volume).await?;
     pool.volumes().write_record(volume.meta.uid, None).await?;
+    info!(pool = %volume.spec.pool, uid = %volume.meta.uid, "deleted the volume");
+
     let restore = volume.status.restoring.as_ref();
-    if let Some(backups) = node.config.hypervisor.backups().filter(|_| restore.is_some()) {
+    if restore.is_some()
+        && let Some(backups) = node.config.hypervisor.backups()
+    {
         backups.forget_server(volume.meta.uid).await?;
     }
-    let is_copy = volume.spec.source.is_some() || restore.is_some_and(|it| it.machine_state);
-    if let Some(attachment) = volume.status.attachment.as_ref().filter(|_| is_copy) {
+
+    let is_copy =
+        volume.spec.source.is_some() || restore.is_some_and(|restore| restore.machine_state);
+    if is_copy && let Some(attachment) = &volume.status.attachment {
         // The copy may have created driver state after its VM was deleted.
         node.config.hypervisor.forget(attachment.vm_uid).await?;
     }
+
     let txn = report::cleaned(node, state, slot.object_key(), volume.meta.uid, SECTION)?;
-    let next = committed(slot, node.commit(txn).await);
+    let next = next_after_commit(slot, node.commit(txn).await);
     node.progress.clear(volume.meta.uid);
     node.volume_locks.forget(volume.meta.uid);
     Ok(next)
 }
 
-async fn create_volume(
+/// Creates, grows and limits the disk as its spec says, and reports the result.
+async fn apply_spec(
     node: &Arc<Node>,
     slot: &ActorSlot,
     state: &Snapshot,
     volume: &Object<Volume>,
 ) -> Result<Next> {
-    let old = volume.status.data.clone();
-    let result = ensure(node, slot, state, volume).await;
-    let generation = volume.meta.generation;
-    let (data, next) = match result {
+    let data = match ensure(node, slot, state, volume).await {
         Ok(Ensured::Later(next)) => return Ok(next),
-        Ok(Ensured::Now(data)) if data.grow_error.is_some() || data.limit_error.is_some() => {
-            (*data, Next::Retry)
-        }
-        Ok(Ensured::Now(data)) => (*data, Next::Idle),
-        Err(error) => {
-            let again = is_retryable(&error);
-            let used = old.as_ref().map(|old| old.used).unwrap_or_default();
-            let ready = old.as_ref().and_then(|old| old.ready);
-            let size = old.as_ref().and_then(|old| old.size);
-            let data = VolumeData {
-                ready,
-                used,
-                size,
-                grow_error: None,
-                limit_error: None,
-                error: Some(error),
-                observed_generation: generation,
-                max_file_size: None,
-            };
-            (data, if again { Next::Retry } else { Next::Idle })
-        }
+        Ok(Ensured::Now(data)) => *data,
+        Err(error) => failed_data(volume, error),
     };
-    if old.as_ref() == Some(&data) {
-        node.progress.clear(volume.meta.uid);
-        return Ok(next);
+    let must_retry = data.error.as_ref().is_some_and(is_retryable)
+        || data.grow_error.is_some()
+        || data.limit_error.is_some();
+
+    if volume.status.data.as_ref() != Some(&data) {
+        let txn = report_txn(node, state, slot.object_key(), volume, &data)?;
+        if let Err(error) = node.commit(txn).await {
+            report::warn(slot.object_key(), &error);
+            return Ok(Next::Retry);
+        }
+        if data.error.is_none() && !must_retry {
+            let bytes = data.size.map(|size| size.0);
+            info!(pool = %volume.spec.pool, bytes, "the volume matches its spec");
+        }
     }
-    let mut txn = report::section(state, slot.object_key(), SECTION, &data)?;
+
+    node.progress.clear(volume.meta.uid);
+    Ok(if must_retry { Next::Retry } else { Next::Idle })
+}
+
+/// The report of a failure. It keeps `ready`, so that a lost disk is never created again empty.
+fn failed_data(volume: &Object<Volume>, error: Error) -> VolumeData {
+    let old = volume.status.data.as_ref();
+    VolumeData {
+        ready: old.and_then(|old| old.ready),
+        used: old.map(|old| old.used).unwrap_or_default(),
+        size: old.and_then(|old| old.size),
+        grow_error: None,
+        limit_error: None,
+        error: Some(error),
+        observed_generation: volume.meta.generation,
+        max_file_size: None,
+    }
+}
+
+/// The transaction that stores `data`, with an event for each of its errors.
+fn report_txn(
+    node: &Node,
+    state: &Snapshot,
+    key: &Key,
+    volume: &Object<Volume>,
+    data: &VolumeData,
+) -> Result<Txn> {
+    let mut txn = report::section(state, key, SECTION, data)?;
     // The volume may have been assigned to another node, which has no file yet.
-    let location = key::section(slot.object_key().as_str(), "location");
+    let location = key::section(key.as_str(), "location");
     txn.preconditions.push(report::unchanged(state, &location));
+
     if let Some(error) = &data.error {
         let text = format!("volume \"{}\" could not be created: {error}", volume.name());
         report::add_event(&mut txn, node, volume, Level::Error, "volume.failed", text)?;
@@ -233,14 +281,9 @@ async fn create_volume(
         let text = format!("volume \"{}\" could not be limited: {error}", volume.name());
         report::add_event(&mut txn, node, volume, Level::Warning, "volume.not_limited", text)?;
     }
-    report::add_log(&mut txn, node, state, slot.object_key(), volume.meta.uid)?;
-    match committed(slot, node.commit(txn).await) {
-        Next::Idle => {
-            node.progress.clear(volume.meta.uid);
-            Ok(next)
-        }
-        Next::Retry => Ok(Next::Retry),
-    }
+
+    report::add_log(&mut txn, node, state, key, volume.meta.uid)?;
+    Ok(txn)
 }
 
 enum Ensured {
@@ -249,6 +292,7 @@ enum Ensured {
     Later(Next),
 }
 
+/// Creates the disk unless it has been ready before, applies its size and limits, and describes it.
 async fn ensure(
     node: &Arc<Node>,
     slot: &ActorSlot,
@@ -256,48 +300,34 @@ async fn ensure(
     volume: &Object<Volume>,
 ) -> Result<Ensured> {
     let pool = node.pool(state, volume.spec.pool.as_str()).await?;
-    let (uid, format) = (volume.meta.uid, volume.spec.format);
+    let uid = volume.meta.uid;
     let old = volume.status.data.as_ref();
+
     if old.is_some_and(|old| old.ready.is_some()) {
-        // A lost file must not be recreated empty.
-        pool.volumes().source(uid, format).await?;
+        // This fails for a lost file, which must not be recreated empty.
+        pool.volumes().source(uid, volume.spec.format).await?;
     } else if let Some(missing) =
         replicate::missing_base(node, state, slot.object_key(), &volume.spec)?
     {
         // The image's actor wakes this one when the image arrives.
+        debug!(reason = %missing.reason, "waiting for the volume's image");
         assignments::wake(node, &missing.image);
         return Ok(Ensured::Later(Next::Idle));
     } else {
-        let image = match volume.spec.source {
-            None => image_disk(node, state, slot.object_key(), &volume.spec).await?,
-            Some(_) => backing(node, state, slot.object_key(), &volume.spec).await?,
-        };
-        let key = volume_key::ensure(node, slot.object_key(), volume).await?;
-        let VolumeSpec { size, cluster_size, .. } = volume.spec;
-        let request = PoolVolumeRequest { uid, size, format, cluster_size, image, key };
-        if volume.spec.source.is_none() {
-            restore::announce(node, slot.object_key(), volume).await?;
-            node.progress.step(uid, step::MAKE_DISK);
-            let result = pool.volumes().ensure_volume(&request).await;
-            node.progress.pause(uid);
-            result?;
-            if !restore::fill_new(node, slot.object_key(), volume).await? {
-                return Ok(Ensured::Later(Next::Idle));
-            }
-        } else {
-            match volume_clone::clone_volume(node, slot, pool.as_ref(), volume, &request).await? {
-                Copied::Complete => {}
-                Copied::InUse => return Ok(Ensured::Later(Next::Retry)),
-                Copied::Cancelled => return Ok(Ensured::Later(Next::Idle)),
-            }
+        match create_disk(node, slot, state, pool.as_ref(), volume).await? {
+            Copied::Complete => volume_key::verify(node, slot.object_key(), volume).await?,
+            Copied::InUse => return Ok(Ensured::Later(Next::Retry)),
+            Copied::Cancelled => return Ok(Ensured::Later(Next::Idle)),
         }
-        volume_key::verify(node, slot.object_key(), volume).await?;
     }
+
+    // A disk that cannot be grown or limited is still usable, so these errors are reported apart.
     let (grown, limited) = resize_and_limit(node, slot, uid).await?;
     let (size, grow_error) = match grown {
         Ok(size) => (Some(size), None),
         Err(error) => (old.and_then(|old| old.size), Some(error)),
     };
+
     Ok(Ensured::Now(Box::new(VolumeData {
         size,
         grow_error,
@@ -308,6 +338,38 @@ async fn ensure(
         error: None,
         observed_generation: volume.meta.generation,
     })))
+}
+
+/// Creates the disk with its first content: zeros, an image, another volume or a backup.
+async fn create_disk(
+    node: &Arc<Node>,
+    slot: &ActorSlot,
+    state: &Snapshot,
+    pool: &dyn super::pool::Pool,
+    volume: &Object<Volume>,
+) -> Result<Copied> {
+    let uid = volume.meta.uid;
+    let image = match volume.spec.source {
+        None => image_disk(node, state, slot.object_key(), &volume.spec).await?,
+        Some(_) => backing(node, state, slot.object_key(), &volume.spec).await?,
+    };
+
+    // The key is stored first, so that a crash cannot leave a disk that nothing opens.
+    let key = volume_key::ensure(node, slot.object_key(), volume).await?;
+    let VolumeSpec { size, format, cluster_size, .. } = volume.spec;
+    let request = PoolVolumeRequest { uid, size, format, cluster_size, image, key };
+    if volume.spec.source.is_some() {
+        return volume_clone::clone_volume(node, slot, pool, volume, &request).await;
+    }
+
+    restore::announce(node, slot.object_key(), volume).await?;
+    node.progress.step(uid, step::MAKE_DISK);
+    let result = pool.volumes().ensure_volume(&request).await;
+    node.progress.pause(uid);
+    result?;
+
+    let is_complete = restore::fill_new(node, slot.object_key(), volume).await?;
+    Ok(if is_complete { Copied::Complete } else { Copied::Cancelled })
 }
 
 /// The file size limit of the pool's file system, if the full volume would exceed it.
@@ -329,14 +391,15 @@ async fn exceeded_file_limit(
     Ok(max_file_size(path).await.ok().filter(|limit| *limit < full_image_size(size)))
 }
 
-/// Grows the disk to the size in the spec and applies I/O limits to a running guest. Idempotent. If
-/// a guest has the disk open, its hypervisor must do the resize.
+/// Grows the disk to the size in the spec, applies I/O limits to a running guest, and returns the
+/// two results in that order. Idempotent.
 async fn resize_and_limit(
     node: &Node,
     slot: &ActorSlot,
     uid: Uuid,
 ) -> Result<(Result<Bytes>, Result<()>)> {
     let _locks = node.volume_locks.lock(vec![uid]).await;
+
     // The volume may have been attached and started while this actor waited for its lock.
     let state = node.store.snapshot();
     let volume = object::by_key::<Volume>(&state, slot.object_key().as_str())?;
@@ -346,11 +409,12 @@ async fn resize_and_limit(
         Some(attachment) => node.drivers.find(attachment.vm_uid).await?,
         None => None,
     };
+
     if volume.status.data.as_ref().is_some_and(|data| data.is_short_of(volume.spec.size)) {
         node.progress.step(uid, step::GROW_DISK);
     }
     let grown = grow(node, &state, &volume, guest.as_ref(), volume.spec.size).await;
-    let limited = limit(node, &state, &volume, guest.as_ref()).await;
+    let limited = apply_limits(node, &state, &volume, guest.as_ref()).await;
     node.progress.pause(uid);
     Ok((grown, limited))
 }
@@ -364,12 +428,16 @@ pub(crate) async fn grow(
     mut size: Bytes,
 ) -> Result<Bytes> {
     let pool = node.pool(state, volume.spec.pool.as_str()).await?;
-    let (uid, format) = (volume.meta.uid, volume.spec.format);
+    let uid = volume.meta.uid;
+    let format = volume.spec.format;
+
+    // If a guest has the disk open, its hypervisor must do the resize.
     if let Some(handle) = guest {
         let Some(resize) = node.drivers.of_handle(handle).online_resize() else {
             return Err(Error::unsupported("this node's driver cannot grow a disk in use")
                 .hint("stop the VM; the disk is resized then"));
         };
+
         let source = pool.volumes().source(uid, format).await?;
         if let Some(replicas) = pool.replicas() {
             replicas.wait_for_capacity(uid, size).await?;
@@ -377,16 +445,19 @@ pub(crate) async fn grow(
             // The hypervisor cannot enlarge a device; it only announces the new size.
             size = pool.volumes().grow_volume(uid, format, size, None).await?;
         }
+
         if let Some(size) = resize.grow(handle, &source, size).await? {
             return Ok(size);
         }
     }
+
+    // No guest has the disk open.
     let key = volume_key::open(node, &object_key_of(state, volume)?, volume).await?;
     pool.volumes().grow_volume(uid, format, size, key.as_ref()).await
 }
 
 /// Applies I/O limits. A disk that the guest does not have yet gets its limits when attached.
-async fn limit(
+async fn apply_limits(
     node: &Node,
     state: &Snapshot,
     volume: &Object<Volume>,
@@ -400,6 +471,7 @@ async fn limit(
             Some(_) => Err(Error::unsupported("this node's driver cannot limit a disk")),
         };
     };
+
     let pool = node.pool(state, volume.spec.pool.as_str()).await?;
     let source = pool.volumes().source(volume.meta.uid, volume.spec.format).await?;
     hotplug.limit(handle, &source, limits).await
@@ -423,9 +495,11 @@ pub(crate) async fn backing(
 
 /// Whether a volume is backed by its image, and so needs it for its whole life.
 pub(crate) fn is_backed_by(state: &Snapshot, key: &Key, spec: &VolumeSpec) -> Result<bool> {
-    let Some(name) = spec.image.as_ref().filter(|_| spec.format == DiskFormat::Qcow2) else {
+    let Some(name) = &spec.image else { return Ok(false) };
+    if spec.format != DiskFormat::Qcow2 {
         return Ok(false);
-    };
+    }
+
     let image = object::expect::<Image>(state, Some(project_of(key)?), name.as_str())?;
     let pool = object::expect::<Pool>(state, None, spec.pool.as_str())?;
     Ok(pool.spec.can_back_with(pool.name(), &image.spec.pool))
@@ -442,6 +516,7 @@ pub(crate) async fn image_disk(
     let image = object::expect::<Image>(state, Some(project_of(key)?), name.as_str())?;
     let pool = node.pool(state, image.spec.pool.as_str()).await?;
     let files = pool.require_images()?.image(image.meta.uid).await?;
+
     let Some(wanted) = &spec.image_disk else {
         let no_disk = || Error::conflict(format!("image \"{name}\" has no disk"));
         return files.disk.ok_or_else(no_disk).map(Some);
@@ -456,7 +531,7 @@ fn is_retryable(error: &Error) -> bool {
     !matches!(error.code, Code::Invalid | Code::Unsupported | Code::TooLarge | Code::Conflict)
 }
 
-fn committed(slot: &ActorSlot, result: Result<(), novacron_store::CommitError>) -> Next {
+fn next_after_commit(slot: &ActorSlot, result: Result<(), novacron_store::CommitError>) -> Next {
     match result {
         Ok(()) => Next::Idle,
         Err(error) => {

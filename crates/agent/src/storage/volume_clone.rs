@@ -10,6 +10,7 @@ use novacron_model::storage::volume::{Attachment, Copying, VolumeSource};
 use novacron_model::task::{Live, step};
 use novacron_model::{Error, Object, Result, Vm, Volume};
 use novacron_store::{Key, Snapshot, object};
+use tracing::{debug, info};
 use uuid::Uuid;
 
 use crate::actors::ActorSlot;
@@ -33,26 +34,33 @@ pub(crate) async fn clone_volume(
     volume: &Object<Volume>,
     request: &PoolVolumeRequest,
 ) -> Result<Copied> {
-    let (source, copying) = parts(volume)?;
-    let (uid, snapshot) = (copying.volume_uid, copying.snapshot_uid);
+    let (source, copying) = clone_request(volume)?;
+    let uid = copying.volume_uid;
+    let snapshot = copying.snapshot_uid;
+
+    // Nothing may write to the source during the copy. A snapshot cannot change anyway.
     let _locks = match snapshot {
         None => node.volume_locks.lock(vec![uid]).await,
         Some(_) => Vec::new(),
     };
     let source = source_of(node, slot.object_key(), source, copying)?;
     if snapshot.is_none() && is_in_use(node, &source).await? {
+        debug!(source = source.name(), "waiting for a guest to close the source of a clone");
         return Ok(Copied::InUse);
     }
+
     let key = super::volume_key::open(node, slot.object_key(), &source).await?;
     let original = CopySource { uid, snapshot, key };
-    inherit(node, slot.object_key(), &source, volume).await?;
+    copy_driver_state(node, slot.object_key(), &source, volume).await?;
+
+    info!(source = source.name(), from_snapshot = snapshot.is_some(), "cloning a volume");
     node.progress.set(request.uid, Live::at(step::COPY_DISK, 0, request.size.0));
     let clones = pool.volumes().require_clones()?;
     let copied = tokio::select! {
         copied = clones.ensure_copy(request, &original, progress(node, request.uid)) => {
             copied.map(|()| Copied::Complete)
         }
-        () = deleted(node, slot, request.uid) => Ok(Copied::Cancelled),
+        () = wait_for_deletion(node, slot, request.uid) => Ok(Copied::Cancelled),
         () = node.shutdown.cancelled() => Ok(Copied::Cancelled),
     };
     node.progress.pause(request.uid);
@@ -60,7 +68,7 @@ pub(crate) async fn clone_volume(
 }
 
 /// Returns once the copy is being deleted.
-async fn deleted(node: &Node, slot: &ActorSlot, uid: Uuid) {
+async fn wait_for_deletion(node: &Node, slot: &ActorSlot, uid: Uuid) {
     loop {
         let volume = object::by_key::<Volume>(&node.store.snapshot(), slot.object_key().as_str());
         let volume = volume.ok().flatten().filter(|volume| volume.meta.uid == uid);
@@ -71,12 +79,13 @@ async fn deleted(node: &Node, slot: &ActorSlot, uid: Uuid) {
     }
 }
 
-fn parts(volume: &Object<Volume>) -> Result<(&VolumeSource, &Copying)> {
-    let parts = volume.spec.source.as_ref().zip(volume.status.copying.as_ref());
-    parts.ok_or_else(|| {
+/// The source that the spec names, and the UIDs that it stood for when the clone was requested.
+fn clone_request(volume: &Object<Volume>) -> Result<(&VolumeSource, &Copying)> {
+    match (&volume.spec.source, &volume.status.copying) {
+        (Some(source), Some(copying)) => Ok((source, copying)),
         // Creating an empty disk instead would look like data loss.
-        Error::conflict(format!("the source of volume \"{}\" is unknown", volume.name()))
-    })
+        _ => Err(Error::conflict(format!("the source of volume \"{}\" is unknown", volume.name()))),
+    }
 }
 
 /// The source volume of the copy.
@@ -86,11 +95,13 @@ fn source_of(
     source: &VolumeSource,
     copying: &Copying,
 ) -> Result<Object<Volume>> {
-    let (state, project) = (node.store.snapshot(), project_of(key)?);
+    let state = node.store.snapshot();
+    let project = project_of(key)?;
     let found = object::expect::<Volume>(&state, Some(project), source.volume.as_str())?;
     if found.meta.uid == copying.volume_uid {
         return Ok(found);
     }
+
     let message = format!("source volume \"{}\" was replaced by another volume", source.volume);
     Err(Error::conflict(message))
 }
@@ -106,14 +117,14 @@ async fn is_in_use(node: &Node, source: &Object<Volume>) -> Result<bool> {
 
 /// When a disk is cloned with its VM, also copies the VM's driver state. The source VM exists until
 /// the copy is ready.
-async fn inherit(
+async fn copy_driver_state(
     node: &Node,
     key: &Key,
     source: &Object<Volume>,
     copy: &Object<Volume>,
 ) -> Result<()> {
-    let ends = source.status.attachment.as_ref().zip(copy.status.attachment.as_ref());
-    let Some((from, to)) = ends else { return Ok(()) };
+    let Some(from) = &source.status.attachment else { return Ok(()) };
+    let Some(to) = &copy.status.attachment else { return Ok(()) };
     if !is_owned(node, key, to, copy)? {
         return Ok(());
     }
@@ -130,18 +141,18 @@ fn is_owned(
     let state = node.store.snapshot();
     let vm = object::get::<Vm>(&state, Some(project_of(key)?), attachment.vm.as_str())?;
     let disks = vm.map(|vm| vm.spec.disks).unwrap_or_default();
-    let made_with = |disk: &Disk| {
+    let owns_copy = |disk: &Disk| {
         disk.owned && disk.volume.as_ref().is_some_and(|name| name.as_str() == copy.name())
     };
-    Ok(disks.iter().any(made_with))
+    Ok(disks.iter().any(owns_copy))
 }
 
 /// The name of a volume that this volume's current content is being copied into.
 pub(crate) fn in_progress(state: &Snapshot, volume: &Object<Volume>) -> Option<String> {
     let uid = volume.meta.uid.to_string();
     let copies = object::indexed::<Volume>(state, COPIES_INDEX, &uid);
-    let present = |copy: &&Object<Volume>| {
+    let copies_current_content = |copy: &&Object<Volume>| {
         copy.status.copying.as_ref().is_some_and(|copying| copying.snapshot_uid.is_none())
     };
-    copies.iter().find(present).map(|copy| copy.meta.name.clone())
+    copies.iter().find(copies_current_content).map(|copy| copy.meta.name.clone())
 }

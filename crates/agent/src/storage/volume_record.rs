@@ -34,12 +34,13 @@ pub(crate) enum Content {
     Archived(VolumeArchive),
 }
 
-/// `None` also for a record that this version cannot read.
+/// Reads a volume's record; `None` if there is none, or this version cannot parse it.
 pub(crate) async fn read(pool: &dyn Pool, uid: Uuid) -> Result<Option<Record>> {
     let text = pool.volumes().read_record(uid).await?;
     Ok(text.and_then(|text| serde_json::from_str(&text).ok()))
 }
 
+/// Writes a volume's record in the given pool.
 pub(crate) async fn write_in(
     node: &Node,
     pool: &dyn Pool,
@@ -50,6 +51,7 @@ pub(crate) async fn write_in(
     if !node.has_version(version::VOLUME_SEARCH) {
         return Ok(());
     }
+
     let text =
         serde_json::to_string(&record).map_err(|error| Error::internal(error.to_string()))?;
     pool.volumes().write_record(uid, Some(text)).await
@@ -58,8 +60,8 @@ pub(crate) async fn write_in(
 /// Writes the record in the volume's own pool.
 pub(crate) async fn write(node: &Node, volume: &Object<Volume>, content: Content) -> Result<()> {
     let pool = node.pool(&node.store.snapshot(), volume.spec.pool.as_str()).await?;
-    let (format, independent) = (volume.spec.format, volume.spec.image.is_none());
-    let record = Record { content, format, independent };
+    let independent = volume.spec.image.is_none();
+    let record = Record { content, format: volume.spec.format, independent };
     write_in(node, pool.as_ref(), volume.meta.uid, record).await
 }
 

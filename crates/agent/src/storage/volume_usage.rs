@@ -23,6 +23,7 @@ pub(crate) async fn sample(node: &Node) -> Result<()> {
     Ok(())
 }
 
+/// Samples the volumes of one running VM.
 async fn sample_vm(node: &Node, state: &Snapshot, key: &Key, vm: &Object<Vm>) -> Result<()> {
     let project = project_of(key)?;
     for name in vm.spec.disks.iter().filter_map(|disk| disk.volume.as_ref()) {
@@ -32,16 +33,19 @@ async fn sample_vm(node: &Node, state: &Snapshot, key: &Key, vm: &Object<Vm>) ->
         let Some(data) = volume.status.data.as_ref().filter(|data| data.ready.is_some()) else {
             continue;
         };
+
         // The target of a migration also has a guest, but not the volume yet.
         if volume.status.location.as_ref().is_none_or(|location| location.node != node.config.node)
         {
             continue;
         }
+
         let pool = object::expect::<Pool>(state, None, volume.spec.pool.as_str())?;
         if pool.status.on(node.name()).is_none_or(|usage| usage.error.is_some()) {
             // A query on a hung pool would block this loop.
             continue;
         }
+
         let pool = node.pool(state, pool.name()).await?;
         let used = pool.volumes().volume_used(volume.meta.uid).await?;
         if should_report(volume.spec.size, data.used, used) {
