@@ -19,6 +19,7 @@ use novacron_model::task::step;
 use novacron_model::{Error, Name, Object, Result, Vm, Volume, key};
 use novacron_store::{Key, Snapshot, Txn, object};
 use tokio::time::sleep;
+use tracing::{info, warn};
 use uuid::Uuid;
 
 use crate::compute::vm;
@@ -71,6 +72,8 @@ pub(super) async fn run(
         node.progress.clear(uid);
         return Ok(());
     }
+
+    // The copy's lock is kept across the commit, so that no guest starts on the source meanwhile.
     let mut locks = VolumeLockGuard::new();
     if mover.last_report().state == MoveState::Copying {
         let decided = match mover.copy_to_target(&mut locks).await? {
@@ -78,11 +81,15 @@ pub(super) async fn run(
             // The next daemon continues the move.
             Err(_) if node.shutdown.is_cancelled() => return Ok(()),
             Err(error) => {
+                warn!(%error, to = %moving.to, "aborting the move");
                 MoveReport { state: MoveState::Aborted, error: Some(error), ..mover.last_report() }
             }
         };
+
+        // The commit point: once `Copied` is stored, the move can only go forward.
         mover.store_report(decided).await?;
     }
+
     let cleaned = if mover.last_report().state == MoveState::Copied {
         mover.remove_source().await
     } else {
@@ -90,7 +97,9 @@ pub(super) async fn run(
         mover.remove_target().await
     };
     cleaned.inspect_err(|error| node.progress.write(uid, format!("retrying: {error}")))?;
+
     mover.store_report(MoveReport { cleaned: true, ..mover.last_report() }).await?;
+    info!(outcome = ?mover.last_report().state, to = %moving.to, "the move has ended");
     node.progress.clear(uid);
     Ok(())
 }
@@ -118,21 +127,28 @@ impl Mover<'_> {
 
     /// The volume in `state`, if it is on this node and has this move.
     fn current(&self, state: &Snapshot) -> Result<Object<Volume>> {
-        let volume = object::by_key::<Volume>(state, self.key.as_str())?.filter(|volume| {
-            volume.status.location.as_ref().is_some_and(|it| it.node == self.node.config.node)
-                && volume.status.moving.as_ref().is_some_and(|it| it.task == self.moving.task)
-        });
+        let is_assigned = |volume: &Object<Volume>| {
+            let location = volume.status.location.as_ref();
+            let moving = volume.status.moving.as_ref();
+            location.is_some_and(|location| location.node == self.node.config.node)
+                && moving.is_some_and(|moving| moving.task == self.moving.task)
+        };
+
+        let volume = object::by_key::<Volume>(state, self.key.as_str())?.filter(is_assigned);
         volume.ok_or_else(|| Error::conflict("the move is no longer assigned to this node"))
     }
 
     /// Fails if the copy must stop. Without a guest, it stops for a VM that waits to start.
-    fn check_wanted(&self, has_guest: bool) -> Result<()> {
+    fn check_wanted(&self, guest: Option<&Handle>) -> Result<()> {
         let state = self.node.store.snapshot();
         let volume = self.current(&state)?;
-        let owner = match volume.status.attachment.as_ref().filter(|_| !has_guest) {
-            Some(it) => object::get::<Vm>(&state, Some(project_of(self.key)?), it.vm.as_str())?,
-            None => None,
+        let owner = match &volume.status.attachment {
+            Some(attachment) if guest.is_none() => {
+                object::get::<Vm>(&state, Some(project_of(self.key)?), attachment.vm.as_str())?
+            }
+            _ => None,
         };
+
         let reason = if self.node.shutdown.is_cancelled() {
             "the daemon is shutting down"
         } else if volume.status.moving.is_some_and(|moving| moving.cancelled) {
@@ -141,7 +157,8 @@ impl Mover<'_> {
             "the volume is being deleted"
         } else if self.moving.node != self.node.config.node {
             "its VM failed over to another node"
-        } else if owner.is_some_and(|it| it.spec.run != Run::Stopped && !vm::is_idle(&it)) {
+        } else if owner.is_some_and(|owner| owner.spec.run != Run::Stopped && !vm::is_idle(&owner))
+        {
             "its VM started or restarted during the move"
         } else {
             return Ok(());
@@ -150,7 +167,8 @@ impl Mover<'_> {
     }
 
     fn not_moved(&self, reason: &str) -> Error {
-        let (name, pool) = (self.volume.name(), &self.moving.from);
+        let name = self.volume.name();
+        let pool = &self.moving.from;
         Error::conflict(format!("volume \"{name}\" stays in pool \"{pool}\": {reason}"))
             .hint("start the move again")
     }
@@ -161,13 +179,16 @@ impl Mover<'_> {
         loop {
             let state = self.node.store.snapshot();
             let status = self.current(&state)?.status;
+            // A commit that returned an error may have been stored all the same.
             if status.moved.as_ref() == Some(&new) {
                 break;
             }
+
             let is_cancelled = status.moving.is_some_and(|moving| moving.cancelled);
             if status.moved != self.reported || (is_cancelled && new.state == MoveState::Copied) {
                 return Err(Error::conflict("the move has changed meanwhile"));
             }
+
             match self.node.commit(self.report_txn(&state, &new)?).await {
                 Ok(()) => break,
                 Err(error) if self.node.shutdown.is_cancelled() => {
@@ -177,6 +198,7 @@ impl Mover<'_> {
             }
             sleep(CHECK_INTERVAL).await;
         }
+
         self.reported = Some(new);
         Ok(())
     }
@@ -187,8 +209,10 @@ impl Mover<'_> {
             let section = key::section(self.key.as_str(), section);
             txn.preconditions.push(report::unchanged(state, &section));
         }
+
         // A full store must not keep the guest's I/O held.
         txn.frees = true;
+
         if new.cleaned {
             report::add_log(&mut txn, self.node, state, self.key, self.volume.meta.uid)?;
         }
@@ -207,27 +231,40 @@ impl Mover<'_> {
         Err(Error::unavailable("the daemon is shutting down"))
     }
 
+    /// Completes a committed move: switches the guest to the target, and deletes the source.
     async fn remove_source(&self) -> Result<()> {
-        let (uid, moving, guest) = (self.volume.meta.uid, self.moving, self.guest().await?);
-        // The guest's I/O is held, so it cannot wait for a pool that fails.
+        let uid = self.volume.meta.uid;
+        let moving = self.moving;
+        let guest = self.guest().await?;
+
+        // A search must not choose the source once the guest has written to the target. But the
+        // guest's I/O is held and cannot wait for a pool that fails, so the error is checked later.
         let recorded = self.record(&moving.from, Content::Obsolete).await;
         if let Some(handle) = &guest {
             self.driver()?.switch(handle, moving.task).await?;
+            info!(pool = %moving.to, "switched the guest to the new disk");
         }
+
+        // `source` fails if the target is missing, and then the old copy must stay.
         self.node.progress.step(uid, step::CLEAN_UP);
         self.pool(&moving.to).await?.volumes().source(uid, moving.to_format).await?;
         self.record(&moving.to, Content::Complete).await?;
         volume_record::unless_full(recorded)?;
+
+        // Whatever a guest still wrote to the old copy would be lost.
         let from = self.pool(&moving.from).await?;
         if let Some(handle) = &guest
             && let Some(source) = find_copy(from.as_ref(), uid, moving.from_format).await?
             && !self.driver()?.close_unused(handle, &source).await?
         {
-            tracing::error!(key = %self.key, "killing a guest that kept its old disk");
+            tracing::error!(uid = %handle.uid, "killing a guest that kept its old disk");
             self.node.config.hypervisor.destroy(handle).await?;
         }
+
+        // Other work on this node looks for the volume in the pool that its spec names.
         self.wait_for_view(|volume| volume.spec.pool == moving.to).await?;
         from.volumes().delete_volume(uid).await?;
+        info!(pool = %moving.from, "deleted the source of the move");
         from.volumes().write_record(uid, None).await
     }
 
@@ -238,26 +275,38 @@ impl Mover<'_> {
         volume_record::write_in(self.node, pool.as_ref(), self.volume.meta.uid, record).await
     }
 
+    /// Rolls an aborted move back: the guest stays on the source, and the target is deleted.
     async fn remove_target(&self) -> Result<()> {
-        let (uid, moving, guest) = (self.volume.meta.uid, self.moving, self.guest().await?);
+        let uid = self.volume.meta.uid;
+        let moving = self.moving;
+        let guest = self.guest().await?;
         self.node.progress.step(uid, step::ROLL_BACK);
+
+        // An attempt is reported before it creates anything.
         if self.last_report().attempt > 0 {
             if let Some(handle) = &guest {
                 self.driver()?.abandon(handle, moving.task).await?;
             }
             if !self.discard_target(guest.as_ref()).await? {
+                warn!(pool = %moving.to, "kept the target of the move: it may be the only copy");
                 let text =
                     format!("kept the copy in pool \"{}\": it may be the only one", moving.to);
                 self.node.progress.write(uid, text);
             }
         }
+
         self.wait_for_view(|_| true).await
     }
 
     /// Deletes a target that this move created. Returns `false` if it is not safe to do so.
     async fn discard_target(&self, guest: Option<&Handle>) -> Result<bool> {
-        let (uid, moving) = (self.volume.meta.uid, self.moving);
-        let (from, to) = (self.pool(&moving.from).await?, self.pool(&moving.to).await?);
+        let uid = self.volume.meta.uid;
+        let moving = self.moving;
+        let from = self.pool(&moving.from).await?;
+        let to = self.pool(&moving.to).await?;
+
+        // After a state restore, the move may in fact have finished. Then the source is gone, or
+        // the guest uses the target.
         if find_copy(from.as_ref(), uid, moving.from_format).await?.is_none() {
             return Ok(false);
         }
@@ -267,8 +316,11 @@ impl Mover<'_> {
         {
             return Ok(false);
         }
+
+        // This leaves a copy that the move did not create, which then keeps its record too.
         to.volumes().require_transfers()?.discard_incoming(uid, moving.task).await?;
         if find_copy(to.as_ref(), uid, moving.to_format).await?.is_none() {
+            info!(pool = %moving.to, "discarded the target of the move");
             to.volumes().write_record(uid, None).await?;
         }
         Ok(true)

@@ -13,6 +13,7 @@ use novacron_driver::Handle;
 use novacron_driver::backup::DiskLayers;
 use novacron_driver::disk_move::{DiskMove, MirrorStatus};
 use novacron_model::storage::disk_source::DiskSource;
+use novacron_model::storage::pool::PoolSpec;
 use novacron_model::storage::volume::{DiskFormat, VolumeData};
 use novacron_model::storage::volume_move::MoveReport;
 use novacron_model::task::{Live, step};
@@ -20,10 +21,11 @@ use novacron_model::{Bytes, Error, Image, Pool as PoolKind, Result};
 use novacron_storage::ReceiveMode;
 use novacron_store::{Snapshot, object};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tracing::info;
 
 use super::{CHECK_INTERVAL, Mover, POLL_INTERVAL};
 use crate::node::project_of;
-use crate::storage::pool::{Claim, PoolVolumeRequest};
+use crate::storage::pool::{ByteStream, Claim, PoolVolumeRequest};
 use crate::storage::volume::{backing, grow};
 use crate::storage::volume_lock::VolumeLockGuard;
 use crate::storage::volume_record::Content;
@@ -41,23 +43,20 @@ impl Mover<'_> {
         &mut self,
         locks: &mut VolumeLockGuard,
     ) -> Result<Result<()>> {
-        let uid = self.volume.meta.uid;
-        let node = self.node;
-        let locked = async {
-            if let Ok(guards) = timeout(CHECK_INTERVAL, node.volume_locks.lock(vec![uid])).await {
-                return Ok(guards);
-            }
-            node.progress.step(uid, WAIT_FOR_VOLUME);
-            Ok(node.volume_locks.lock(vec![uid]).await)
-        };
-        match self.while_wanted(locked).await {
+        match self.while_wanted(async { Ok(self.lock_volume().await) }).await {
             Ok(guards) => *locks = guards,
             Err(error) => return Ok(Err(error)),
         }
+
         let guest = self.guest().await?;
-        if let Err(error) = self.check_wanted(guest.is_some()).and(self.driver().map(drop)) {
+        if let Err(error) = self.check_wanted(guest.as_ref()) {
             return Ok(Err(error));
         }
+        if let Err(error) = self.driver() {
+            return Ok(Err(error));
+        }
+
+        // A mirror belongs to the guest's process, so that of an earlier daemon can be continued.
         let is_adopted = match &guest {
             Some(handle) => self.driver()?.mirror_status(handle, self.moving.task).await?.is_some(),
             None => false,
@@ -68,11 +67,24 @@ impl Mover<'_> {
             self.store_report(MoveReport { attempt: last.attempt + 1, ..last }).await?;
             self.wait_for_view(|_| true).await?;
         }
+
         let copied = self.copy(guest.as_ref(), is_adopted).await;
         if copied.is_err() && guest.is_some() && self.guest().await? != guest {
             return Ok(Err(self.not_moved("its guest exited during the move")));
         }
         Ok(copied)
+    }
+
+    /// Locks the volume, and shows in the task's progress if that takes a while.
+    async fn lock_volume(&self) -> VolumeLockGuard {
+        let uid = self.volume.meta.uid;
+        let locks = &self.node.volume_locks;
+        if let Ok(guards) = timeout(CHECK_INTERVAL, locks.lock(vec![uid])).await {
+            return guards;
+        }
+
+        self.node.progress.step(uid, WAIT_FOR_VOLUME);
+        locks.lock(vec![uid]).await
     }
 
     /// Runs work that can be dropped, until it ends or the copy must stop.
@@ -82,49 +94,64 @@ impl Mover<'_> {
             if let Ok(result) = timeout(CHECK_INTERVAL, &mut work).await {
                 return result;
             }
-            self.check_wanted(self.guest().await?.is_some())?;
+            self.check_wanted(self.guest().await?.as_ref())?;
         }
     }
 
+    /// Creates and fills the target, by the method in the module's table. `is_adopted` means that
+    /// the target exists and the guest is already mirroring to it.
     async fn copy(&self, guest: Option<&Handle>, is_adopted: bool) -> Result<()> {
-        let (node, moving, uid) = (self.node, self.moving, self.volume.meta.uid);
+        let Self { node, moving, volume, .. } = *self;
+        let uid = volume.meta.uid;
         let state = node.store.snapshot();
-        let (from, to) = (self.pool(&moving.from).await?, self.pool(&moving.to).await?);
-        let image = backing(node, &state, self.key, &self.volume.spec).await?;
+        let from = self.pool(&moving.from).await?;
+        let to = self.pool(&moving.to).await?;
+
+        let image = backing(node, &state, self.key, &volume.spec).await?;
         let source = DiskLayers {
             source: from.volumes().source(uid, moving.from_format).await?,
             format: moving.from_format,
-            key: volume_key::open(node, self.key, self.volume).await?,
+            key: volume_key::open(node, self.key, volume).await?,
             backing: image.clone().map(|image| (DiskSource::File(image.path), image.format)),
         };
+
+        // A disk that the guest does not have open is moved like that of a stopped VM.
         let live = match guest {
             Some(handle) if self.driver()?.has_disk(handle, &source.source).await? => Some(handle),
             _ => None,
         };
-        let size = grow(node, &state, self.volume, live, self.volume.spec.size).await?;
-        let (image, key) = (image.filter(|_| moving.backed), source.key.clone());
-        let request = PoolVolumeRequest {
-            uid,
-            size,
-            format: moving.to_format,
-            image,
-            key,
-            cluster_size: moving.to_cluster_size,
-        };
+
+        // The target needs the source's real size, which may exceed that in the spec.
+        let size = grow(node, &state, volume, live, volume.spec.size).await?;
         let to_spec = object::expect::<PoolKind>(&state, None, moving.to.as_str())?.spec;
-        let is_same_file = matches!(source.source, DiskSource::File(_))
-            && !to_spec.kind.is_block()
-            && moving.from_format == moving.to_format
-            && self.volume.spec.cluster_size == moving.to_cluster_size
-            && source.backing.is_some() == moving.backed;
         if live.is_none() {
             self.check_bitmaps_move(&source).await?;
         }
+        info!(
+            from = %moving.from,
+            to = %moving.to,
+            bytes = size.0,
+            live = live.is_some(),
+            resumed = is_adopted,
+            "moving the volume"
+        );
+
         if !is_adopted {
-            let keep = match live {
-                None => is_same_file.then_some(ReceiveMode::All),
-                Some(_) => moving.snapshots.then_some(ReceiveMode::Snapshots),
+            let request = PoolVolumeRequest {
+                uid,
+                size,
+                format: moving.to_format,
+                image: if moving.backed { image } else { None },
+                key: source.key.clone(),
+                cluster_size: moving.to_cluster_size,
             };
+            let keep = match live {
+                None if self.can_copy_file(&source, &to_spec) => Some(ReceiveMode::All),
+                // A mirror copies only the current content.
+                Some(_) if moving.snapshots => Some(ReceiveMode::Snapshots),
+                _ => None,
+            };
+
             self.create_target(guest, &request, keep).await?;
             self.record(&moving.to, Content::Incoming).await?;
             if keep == Some(ReceiveMode::All) {
@@ -132,23 +159,42 @@ impl Mover<'_> {
             }
             to.volumes().reserve(uid, self.data_size(&state, &source)?.min(size)).await?;
         }
+
         let target = DiskLayers {
             source: to.volumes().source(uid, moving.to_format).await?,
             format: moving.to_format,
-            backing: source.backing.clone().filter(|_| moving.backed),
+            backing: if moving.backed { source.backing.clone() } else { None },
             key: source.key.clone(),
         };
-        let (id, shared, bandwidth) = (moving.task, to_spec.shared, moving.bandwidth);
-        let plan = DiskMove { id, from: source, to: target, size, shared, bandwidth };
+        let plan = DiskMove {
+            id: moving.task,
+            from: source,
+            to: target,
+            size,
+            shared: to_spec.shared,
+            bandwidth: moving.bandwidth,
+        };
+
         let Some(handle) = live else {
             self.convert(&plan).await?;
             self.check_target().await?;
             return to.volumes().release_reservation(uid).await;
         };
+
         if !is_adopted {
             self.start_mirror(handle, &plan).await?;
         }
-        self.follow_mirror(handle, &plan).await
+        self.wait_for_mirror(handle, &plan).await?;
+        self.hold_io(handle, &plan).await
+    }
+
+    /// Whether the target is to be the same file as the source, so that it needs no conversion.
+    fn can_copy_file(&self, source: &DiskLayers, target_pool: &PoolSpec) -> bool {
+        matches!(source.source, DiskSource::File(_))
+            && !target_pool.kind.is_block()
+            && self.moving.from_format == self.moving.to_format
+            && self.volume.spec.cluster_size == self.moving.to_cluster_size
+            && source.backing.is_some() == self.moving.backed
     }
 
     async fn start_mirror(&self, guest: &Handle, plan: &DiskMove) -> Result<()> {
@@ -159,6 +205,7 @@ impl Mover<'_> {
             let rounded = pool.volumes().grow_volume(uid, plan.to.format, plan.size, key).await?;
             self.match_target_size(guest, rounded).await?;
         }
+
         self.driver()?.start_mirror(guest, plan).await
     }
 
@@ -190,10 +237,13 @@ impl Mover<'_> {
     /// An estimate of the data to copy: the volume's own, and that of its backing image.
     fn data_size(&self, state: &Snapshot, source: &DiskLayers) -> Result<Bytes> {
         let own = self.volume.status.data.as_ref().map(|data| data.used).unwrap_or_default();
-        let image = match self.volume.spec.image.as_ref().filter(|_| source.backing.is_some()) {
-            Some(name) => object::get::<Image>(state, Some(project_of(self.key)?), name.as_str())?,
-            None => None,
+        let image = match &self.volume.spec.image {
+            Some(name) if source.backing.is_some() => {
+                object::get::<Image>(state, Some(project_of(self.key)?), name.as_str())?
+            }
+            _ => None,
         };
+
         let content = image.and_then(|image| image.status.content);
         Ok(Bytes(own.0 + content.map_or(0, |content| content.virtual_size.0)))
     }
@@ -203,17 +253,20 @@ impl Mover<'_> {
     async fn match_target_size(&self, guest: &Handle, size: Bytes) -> Result<()> {
         let state = self.node.store.snapshot();
         let size = Some(grow(self.node, &state, self.volume, Some(guest), size).await?);
+
         let data = self.current(&state)?.status.data.filter(|data| data.size != size);
         let Some(data) = data else { return Ok(()) };
         volume_usage::report(self.node, &state, self.key, &VolumeData { size, ..data }).await
     }
 
-    /// A raw disk keeps dirty bitmaps only in its guest's process.
+    /// Fails if the move of a stopped disk would lose its dirty bitmaps without the user's consent.
+    /// A raw disk keeps them only in its guest's process.
     async fn check_bitmaps_move(&self, source: &DiskLayers) -> Result<()> {
-        let may_lose =
-            self.moving.to_format == DiskFormat::Raw && !self.moving.reset_change_tracking;
-        let backups = self.node.config.hypervisor.backups().filter(|_| may_lose);
-        let Some(backups) = backups else { return Ok(()) };
+        if self.moving.to_format != DiskFormat::Raw || self.moving.reset_change_tracking {
+            return Ok(());
+        }
+
+        let Some(backups) = self.node.config.hypervisor.backups() else { return Ok(()) };
         if backups.bitmaps(None, source).await?.iter().any(|bitmap| bitmap.consistent) {
             let reason = "a raw volume cannot store the change tracking of its backups";
             return Err(self.not_moved(reason).hint(
@@ -231,23 +284,40 @@ impl Mover<'_> {
         request: &PoolVolumeRequest,
         keep: Option<ReceiveMode>,
     ) -> Result<()> {
-        let (moving, uid) = (self.moving, request.uid);
+        let moving = self.moving;
+        let uid = request.uid;
         self.node.progress.step(uid, step::MAKE_DISK);
+
+        // The source may have changed since an earlier attempt, so its target is of no use.
         if self.last_report().attempt > 1 && !self.discard_target(guest).await? {
             return Err(self.not_moved("the guest uses the copy in the target pool"));
         }
-        let (from, to) = (self.pool(&moving.from).await?, self.pool(&moving.to).await?);
+
+        let from = self.pool(&moving.from).await?;
+        let to = self.pool(&moving.to).await?;
         let transfers = to.volumes().require_transfers()?;
         transfers.prepare_incoming(uid, moving.task).await?;
         let Some(keep) = keep else { return to.volumes().ensure_volume(request).await };
+
         let total = from.volumes().volume_used(uid).await?.0;
         let file = from.volumes().require_transfers()?.send_volume(uid, request.format).await?;
-        let name = if keep == ReceiveMode::All { step::COPY_DISK } else { step::COPY_SNAPSHOTS };
-        let (progress, bandwidth) = (self.node.progress.clone(), moving.bandwidth);
-        let (started, mut sent) = (Instant::now(), 0_u64);
+        let step = if keep == ReceiveMode::All { step::COPY_DISK } else { step::COPY_SNAPSHOTS };
+        let file = self.throttle(file, step, total);
+        self.while_wanted(transfers.receive_volume(request, file, keep)).await
+    }
+
+    /// Limits a stream of about `total` bytes to the move's bandwidth, and publishes its progress.
+    fn throttle(&self, file: ByteStream, step: &'static str, total: u64) -> ByteStream {
+        let uid = self.volume.meta.uid;
+        let progress = self.node.progress.clone();
+        let bandwidth = self.moving.bandwidth;
+        let started = Instant::now();
+        let mut sent = 0_u64;
+
         let throttled = file.then(move |piece| {
             sent += piece.as_ref().map_or(0, |piece| piece.len() as u64);
-            progress.set(uid, Live::at(name, sent.min(total), total));
+            progress.set(uid, Live::at(step, sent.min(total), total));
+
             let due = bandwidth.map(|limit| started + transfer_time(sent, limit));
             async move {
                 if let Some(due) = due {
@@ -256,42 +326,58 @@ impl Mover<'_> {
                 piece
             }
         });
-        self.while_wanted(transfers.receive_volume(request, throttled.boxed(), keep)).await
+        throttled.boxed()
     }
 
     async fn convert(&self, plan: &DiskMove) -> Result<()> {
-        let (uid, size) = (self.volume.meta.uid, plan.size.0);
+        let uid = self.volume.meta.uid;
+        let size = plan.size.0;
         let mut progress = |percent: u64| {
             self.node.progress.set(uid, Live::at(step::COPY_DISK, size / 100 * percent, size));
         };
         self.while_wanted(self.driver()?.copy_stopped(plan, &mut progress)).await
     }
 
-    /// Waits until the mirror is ready, and holds the disk.
-    async fn follow_mirror(&self, handle: &Handle, plan: &DiskMove) -> Result<()> {
-        let (driver, uid) = (self.driver()?, self.volume.meta.uid);
-        let (mut first_pass, mut is_synchronous) = (None, false);
+    /// Publishes the mirror's progress until the target has caught up.
+    async fn wait_for_mirror(&self, handle: &Handle, plan: &DiskMove) -> Result<()> {
+        let driver = self.driver()?;
+        let uid = self.volume.meta.uid;
+        let mut first_pass: Option<u64> = None;
+        let mut is_synchronous = false;
+
         loop {
-            self.check_wanted(true)?;
+            self.check_wanted(Some(handle))?;
             let (done, total) = match driver.mirror_status(handle, plan.id).await? {
                 Some(MirrorStatus::Copying { done, total }) => (done.0, total.0),
-                Some(MirrorStatus::Ready) => break,
+                Some(MirrorStatus::Ready) => return Ok(()),
                 Some(MirrorStatus::Failed(error)) => return Err(error),
                 None => return Err(Error::unavailable("the copy of the disk has disappeared")),
             };
             self.node.progress.set(uid, Live::at(step::COPY_DISK, done, total));
-            first_pass = first_pass.or((total > 0).then_some(total));
+
             // The guest writes at full speed until the data that was there has been copied once.
+            // Then its writes wait for the target, or a busy disk would never catch up.
+            if first_pass.is_none() && total > 0 {
+                first_pass = Some(total);
+            }
             if !is_synchronous && first_pass.is_some_and(|first_pass| done >= first_pass) {
                 driver.synchronize_writes(handle, plan.id).await?;
                 is_synchronous = true;
             }
+
             let is_nearly_done =
                 total.saturating_sub(done) < NEARLY_DONE.0 && plan.bandwidth.is_none();
             sleep(if is_nearly_done { POLL_INTERVAL } else { CHECK_INTERVAL }).await;
         }
-        self.node.progress.step(uid, SWITCH);
+    }
+
+    /// Holds the guest's I/O on a ready mirror, so that both disks stay equal during the commit.
+    async fn hold_io(&self, handle: &Handle, plan: &DiskMove) -> Result<()> {
+        let driver = self.driver()?;
+        self.node.progress.step(self.volume.meta.uid, SWITCH);
         self.prepare_switch(handle).await?;
+
+        info!("the mirror has caught up; holding the guest's I/O for the switch");
         driver.synchronize_writes(handle, plan.id).await?;
         driver.hold(handle, plan).await
     }
