@@ -10,6 +10,7 @@ use novacron_model::{Error, Object, Result, Secret, Vm, Volume, key};
 use novacron_storage::keys;
 use novacron_store::{Key, Snapshot, Txn, object};
 use tokio::time::{Instant, sleep};
+use tracing::info;
 use uuid::Uuid;
 
 use crate::node::{Node, project_of};
@@ -28,6 +29,7 @@ pub(crate) async fn open(
     if !volume.spec.is_encrypted() {
         return Ok(None);
     }
+
     let key = Key::from(key::object::<Volume>(Some(project_of(key)?), volume.name()));
     let keys = Keys::read(node, &key, volume.meta.uid)?;
     keys.decrypt(&keys.stored()?.current).await.map(Some)
@@ -43,11 +45,13 @@ pub(super) async fn ensure(
     if volume.spec.is_encrypted() && node.store.snapshot().get(&section(key, KEYS)).is_none() {
         let keys = Keys::read(node, key, volume.meta.uid)?;
         let stored = StoredKeys { current: keys.generate().await?, next: None, previous: None };
+
         let mut txn = report::section(&keys.state, key, KEYS, &stored)?;
         let created = VolumeEncryption { key_created_at: node.now(), rotation: None, error: None };
         object::put_section(&mut txn, &keys.state, key.as_str(), REPORT, &created, Vec::new())?;
         keys.commit(txn).await?;
     }
+
     open(node, key, volume).await
 }
 
@@ -77,11 +81,14 @@ pub(super) async fn rotate(node: &Node, key: &Key, uid: Uuid, task: Uuid) -> Res
         if !keys.can_change() {
             return Ok(false);
         }
-        if let Err(error) = keys.step(task).await {
-            let last = keys.volume.status.encryption.clone();
-            // A step that has lost a race is simply repeated.
-            if let Some(last) = last.filter(|last| last.error.is_none() && keys.is_current()) {
-                let failed = VolumeEncryption { error: Some(error.clone()), ..last };
+
+        if let Err(error) = keys.advance_rotation(task).await {
+            // Only the first error is reported. A step that has lost a race is simply repeated.
+            if let Some(last) = &keys.volume.status.encryption
+                && last.error.is_none()
+                && keys.is_current()
+            {
+                let failed = VolumeEncryption { error: Some(error.clone()), ..last.clone() };
                 keys.commit(report::section(&keys.state, key, REPORT, &failed)?).await?;
             }
             return Err(error);
@@ -137,7 +144,8 @@ impl<'a> Keys<'a> {
         Some(key::section(&key::object::<Vm>(project_of(self.key).ok(), vm), "migration"))
     }
 
-    /// The target of a migration or a move, and a stale copy, would lack the new key.
+    /// Whether the key may change now. The target of a migration or a move, and a stale copy, would
+    /// lack the new key.
     fn can_change(&self) -> bool {
         let status = &self.volume.status;
         status.location.as_ref().is_some_and(|location| location.node == self.node.config.node)
@@ -153,17 +161,19 @@ impl<'a> Keys<'a> {
         own.into_iter().chain([self.key.to_string()]).chain(self.migration())
     }
 
+    /// Whether the [`Self::precondition_keys`] are still unchanged in this node's view.
     fn is_current(&self) -> bool {
         let now = self.node.store.snapshot();
         let revision = |state: &Snapshot, key: &str| state.get(key).map(|record| record.revision);
         self.precondition_keys().all(|key| revision(&now, &key) == revision(&self.state, &key))
     }
 
-    /// Returns once this node's view shows the change.
+    /// Commits if this state is still current, and waits until this node's view shows the change.
     async fn commit(&self, mut txn: Txn) -> Result<()> {
         txn.preconditions
             .extend(self.precondition_keys().map(|key| report::unchanged(&self.state, &key)));
         self.node.commit(txn).await.map_err(|error| Error::unavailable(error.to_string()))?;
+
         let deadline = Instant::now() + VIEW_TIMEOUT;
         while self.is_current() {
             if Instant::now() > deadline {
@@ -174,16 +184,24 @@ impl<'a> Keys<'a> {
         Ok(())
     }
 
-    async fn step(&self, task: Uuid) -> Result<()> {
-        let (node, spec, stored) = (self.node, &self.volume.spec, self.stored()?);
+    /// Takes one of a rotation's three steps: store the new key, add it to the LUKS header, and
+    /// erase the old one. Wherever a crash interrupts them, the stored current key opens the disk.
+    async fn advance_rotation(&self, task: Uuid) -> Result<()> {
+        let node = self.node;
+        let spec = &self.volume.spec;
+        let stored = self.stored()?;
         let pool = node.pool(&self.state, spec.pool.as_str()).await?;
         let disk = pool.volumes().source(self.volume.meta.uid, spec.format).await?;
         let current = self.decrypt(&stored.current).await?;
+
         let mut txn = Txn::new();
         let stored = if let Some(next) = stored.next {
+            // Step 2: the new key becomes the current one only after the header has it.
             pool.volumes().add_key(&disk, current, self.decrypt(&next).await?).await?;
+            info!("added a new key to the volume");
             StoredKeys { current: next, next: None, previous: Some(stored.current) }
         } else if let Some(previous) = &stored.previous {
+            // Step 3: a running guest gets the new key before the one that it has stops working.
             if let Some(attachment) = &self.volume.status.attachment
                 && let Some(guest) = node.drivers.find(attachment.vm_uid).await?
                 && let Some(hotplug) = node.drivers.of_handle(&guest).hotplug()
@@ -191,13 +209,17 @@ impl<'a> Keys<'a> {
                 hotplug.replace_key(&guest, &disk, &current).await?;
             }
             pool.volumes().erase_key(&disk, self.decrypt(previous).await?, current).await?;
+            info!("erased the volume's old key");
+
             let done =
                 VolumeEncryption { key_created_at: node.now(), rotation: Some(task), error: None };
             txn = report::section(&self.state, self.key, REPORT, &done)?;
             StoredKeys { previous: None, ..stored }
         } else {
+            // Step 1: the store has the new key first, so that the header never has an unknown one.
             StoredKeys { next: Some(self.generate().await?), ..stored }
         };
+
         object::put_section(&mut txn, &self.state, self.key.as_str(), KEYS, &stored, Vec::new())?;
         self.commit(txn).await
     }

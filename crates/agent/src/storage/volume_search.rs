@@ -7,14 +7,15 @@ use novacron_model::storage::archive::{ArchivePhase, VolumeArchive};
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::storage::volume_search::{FoundVolume, REQUESTED_AT, RESULT, SearchResult};
 use novacron_model::{Bytes, Error, Name, Object, Pool as PoolKind, Result, Volume, key};
-use novacron_store::{Key, Snapshot, object, version};
+use novacron_store::{Key, Snapshot, Txn, object, version};
+use tracing::info;
 
 use super::volume_record::{self, Content, Record};
 use crate::node::Node;
 use crate::report;
 
 /// What one pool has of the volume.
-struct Trace {
+struct Finding {
     pool: Name,
     /// The format of its data, if it has any.
     format: Option<DiskFormat>,
@@ -23,7 +24,7 @@ struct Trace {
     record: Option<Record>,
 }
 
-impl Trace {
+impl Finding {
     fn content(&self) -> Option<&Content> {
         self.record.as_ref().map(|record| &record.content)
     }
@@ -32,7 +33,7 @@ impl Trace {
 /// What the node's pools have of the volume.
 struct Survey {
     /// The first is that of the volume's own pool.
-    traces: Vec<Trace>,
+    findings: Vec<Finding>,
     /// A pool of this node that could not be searched, and why.
     unavailable: Option<(String, Error)>,
 }
@@ -44,64 +45,102 @@ pub(super) async fn run(
     key: &Key,
     volume: &Object<Volume>,
 ) -> Result<()> {
-    let survey = survey(node, state, volume).await;
-    let outcome = survey.as_ref().map_err(Clone::clone).and_then(|survey| choose(volume, survey));
-    let traces = survey.map(|survey| survey.traces);
-    let result = SearchResult { found: outcome.clone().ok().flatten(), error: outcome.err() };
+    let mut findings = Vec::new();
+    let outcome = match search_pools(node, state, volume).await {
+        Ok(survey) => {
+            let chosen = choose_copy(volume, &survey);
+            findings = survey.findings;
+            chosen
+        }
+        Err(error) => Err(error),
+    };
+    let result = match outcome {
+        Ok(found) => SearchResult { found, error: None },
+        Err(error) => SearchResult { found: None, error: Some(error) },
+    };
+
+    // The report ends the search, so these steps come first: a crash then repeats them.
     if let Some(found) = &result.found {
         end_mirror(node, volume, &found.pool).await?;
-        let chosen = traces.iter().flatten().find(|trace| trace.pool == found.pool);
+        let chosen = findings.iter().find(|finding| finding.pool == found.pool);
         complete_incoming(node, state, volume, chosen).await?;
+        info!(pool = %found.pool, archived = found.archive.is_some(), "found the volume's data");
     }
+
     if volume.status.search_result.as_ref() != Some(&result) {
-        let mut txn = report::section(state, key, RESULT, &result)?.freeing();
-        for section in [REQUESTED_AT, "location"] {
-            txn.preconditions.push(report::unchanged(state, &key::section(key.as_str(), section)));
-        }
-        let is_spare = |trace: &&Trace| {
-            trace.format.is_some() && result.found.iter().any(|found| found.pool != trace.pool)
-        };
-        for spare in traces.iter().flatten().filter(is_spare) {
-            let (name, uid, pool) = (volume.name(), volume.meta.uid, &spare.pool);
+        let txn = report_txn(node, state, key, volume, &result, &findings)?;
+        node.commit(txn).await.map_err(|error| Error::unavailable(error.to_string()))?;
+    }
+
+    match result.error {
+        Some(error) => Err(error),
+        None => Ok(()),
+    }
+}
+
+/// The transaction that stores the result, with a warning for each copy that was not chosen.
+fn report_txn(
+    node: &Node,
+    state: &Snapshot,
+    key: &Key,
+    volume: &Object<Volume>,
+    result: &SearchResult,
+    findings: &[Finding],
+) -> Result<Txn> {
+    let mut txn = report::section(state, key, RESULT, result)?.freeing();
+    for section in [REQUESTED_AT, "location"] {
+        txn.preconditions.push(report::unchanged(state, &key::section(key.as_str(), section)));
+    }
+
+    let Some(found) = &result.found else { return Ok(txn) };
+    let name = volume.name();
+    let uid = volume.meta.uid;
+    for Finding { pool, format, .. } in findings {
+        if format.is_some() && *pool != found.pool {
             let text = format!(
                 "pool \"{pool}\" has another copy of volume \"{name}\" ({uid}); keep it until you \
                  know that it has no newer data"
             );
             report::add_event(&mut txn, node, volume, Level::Warning, "volume.second_copy", text)?;
         }
-        node.commit(txn).await.map_err(|error| Error::unavailable(error.to_string()))?;
     }
-    result.error.map_or(Ok(()), Err)
+    Ok(txn)
 }
 
-/// The copy that a move has filled must stay current when the move's source pool is gone.
+/// Records the chosen target of a move as complete, so that it stays the current copy when the
+/// move's source pool is gone.
 async fn complete_incoming(
     node: &Node,
     state: &Snapshot,
     volume: &Object<Volume>,
-    chosen: Option<&Trace>,
+    chosen: Option<&Finding>,
 ) -> Result<()> {
-    let Some(Trace { pool, record: Some(record), .. }) = chosen else { return Ok(()) };
+    let Some(Finding { pool, record: Some(record), .. }) = chosen else { return Ok(()) };
     if record.content != Content::Incoming {
         return Ok(());
     }
+
     let pool = node.pool(state, pool.as_str()).await?;
     let record = Record { content: Content::Complete, ..record.clone() };
     volume_record::write_in(node, pool.as_ref(), volume.meta.uid, record).await
 }
 
-/// Fails only for the pool that the state names, because a node need not have the others.
-async fn survey(node: &Node, state: &Snapshot, volume: &Object<Volume>) -> Result<Survey> {
-    let own = trace(node, state, volume, volume.spec.pool.clone()).await?;
-    // Data that leaves a pool is deleted or recorded, unless an older version was moving it.
+/// Searches the pools that may have the volume. Fails only for the pool that the state names,
+/// because a node need not have the others.
+async fn search_pools(node: &Node, state: &Snapshot, volume: &Object<Volume>) -> Result<Survey> {
+    let own = search_pool(node, state, volume, volume.spec.pool.clone()).await?;
+
+    // Data that leaves a pool is deleted or recorded, unless an older version was moving it. So
+    // data without a record is where it belongs.
     if own.format.is_some() && own.record.is_none() && volume.status.moving.is_none() {
-        return Ok(Survey { traces: vec![own], unavailable: None });
+        return Ok(Survey { findings: vec![own], unavailable: None });
     }
-    let mut survey = Survey { traces: vec![own], unavailable: None };
+
+    let mut survey = Survey { findings: vec![own], unavailable: None };
     let pools = object::list::<PoolKind>(state, None);
     for pool in pools.iter().filter(|pool| pool.name() != volume.spec.pool.as_str()) {
-        match trace(node, state, volume, Name::new(pool.name())?).await {
-            Ok(trace) => survey.traces.push(trace),
+        match search_pool(node, state, volume, Name::new(pool.name())?).await {
+            Ok(finding) => survey.findings.push(finding),
             Err(error) if pool.status.was_opened_on(node.name()) => {
                 survey.unavailable = Some((pool.name().to_owned(), error));
             }
@@ -111,82 +150,101 @@ async fn survey(node: &Node, state: &Snapshot, volume: &Object<Volume>) -> Resul
     Ok(survey)
 }
 
-async fn trace(
+/// Looks for the volume's data and its record in one pool.
+async fn search_pool(
     node: &Node,
     state: &Snapshot,
     volume: &Object<Volume>,
     name: Name,
-) -> Result<Trace> {
-    let (pool, uid) = (node.pool(state, name.as_str()).await?, volume.meta.uid);
+) -> Result<Finding> {
+    let uid = volume.meta.uid;
+    let pool = node.pool(state, name.as_str()).await?;
     let required =
         object::expect::<PoolKind>(state, None, name.as_str())?.spec.kind.required_format();
-    let formats = [volume.spec.format, DiskFormat::Qcow2, DiskFormat::Raw];
+
+    // A move that the state does not know may have changed the format.
     let mut format = None;
-    for candidate in
-        formats.into_iter().filter(|each| required.is_none_or(|required| *each == required))
-    {
-        if format.is_none() && pool.volumes().exists(uid, candidate).await? {
+    for candidate in [volume.spec.format, DiskFormat::Qcow2, DiskFormat::Raw] {
+        let is_possible = required.is_none_or(|required| candidate == required);
+        if is_possible && pool.volumes().exists(uid, candidate).await? {
             format = Some(candidate);
+            break;
         }
     }
 
     // SAN and replicated volumes cannot be opened until they are found. And a damaged header must
     // not hide a volume, which a backup can still be restored into.
     let mut grown_size = None;
-    if let Some(format) = format.filter(|_| required != Some(DiskFormat::Qcow2))
+    if let Some(format) = format
+        && required != Some(DiskFormat::Qcow2)
         && node.has_version(version::FOUND_SIZE)
         && let Ok(info) = pool.volumes().inspect(uid, format, None).await
     {
         let known = volume.status.data.as_ref().and_then(|data| data.size).unwrap_or_default();
-        grown_size = Some(info.size).filter(|size| *size > known.max(volume.spec.size));
+        if info.size > known.max(volume.spec.size) {
+            grown_size = Some(info.size);
+        }
     }
 
     let record = volume_record::read(pool.as_ref(), uid).await?;
-    Ok(Trace { pool: name, format, grown_size, record })
+    Ok(Finding { pool: name, format, grown_size, record })
 }
 
-/// `None` if the volume has no data in a pool, and its object says so too.
-fn choose(volume: &Object<Volume>, survey: &Survey) -> Result<Option<FoundVolume>> {
-    let traces = &survey.traces;
-    let is_copied = traces.iter().any(|trace| trace.content() == Some(&Content::Obsolete));
-    let is_current = |trace: &&Trace| match trace.content() {
+/// Decides which pool or archive has the volume's current data. `None` if the volume has no data in
+/// a pool, and its object says so too.
+fn choose_copy(volume: &Object<Volume>, survey: &Survey) -> Result<Option<FoundVolume>> {
+    let findings = &survey.findings;
+
+    // The target of a move is complete only once its source has been recorded as obsolete.
+    let is_copied = findings.iter().any(|finding| finding.content() == Some(&Content::Obsolete));
+    let is_current = |finding: &&Finding| match finding.content() {
         Some(Content::Obsolete) => false,
-        Some(Content::Incoming) => is_copied && trace.format.is_some(),
-        _ => trace.format.is_some(),
+        Some(Content::Incoming) => is_copied && finding.format.is_some(),
+        _ => finding.format.is_some(),
     };
-    match traces.iter().filter(is_current).collect::<Vec<&Trace>>()[..] {
+    let current: Vec<&Finding> = findings.iter().filter(is_current).collect();
+
+    match current[..] {
         [only] => return Ok(Some(in_pool(volume, only))),
+        // Among several copies, that in the volume's own pool wins. It is always listed first.
         [first, ..] if first.pool == volume.spec.pool => return Ok(Some(in_pool(volume, first))),
         [first, second, ..] => {
-            let (first, second, uid) = (&first.pool, &second.pool, volume.meta.uid);
-            let message = format!("pools \"{first}\" and \"{second}\" both contain volume {uid}");
+            let message = format!(
+                "pools \"{}\" and \"{}\" both contain volume {}",
+                first.pool, second.pool, volume.meta.uid
+            );
             return Err(Error::unavailable(message).hint("move the older copy aside"));
         }
         [] => {}
     }
-    if let Some(found) = traces.iter().find_map(|trace| in_archive(volume, trace)) {
+
+    if let Some(found) = findings.iter().find_map(|finding| in_archive(volume, finding)) {
         return Ok(Some(found));
     }
+
     // Even a volume without data in the state may have been filled and moved since.
     if let Some((pool, error)) = &survey.unavailable {
         let message = format!("its data may be in pool \"{pool}\", which has failed: {error}");
         return Err(Error::unavailable(message).hint("mount the pool; the search is repeated"));
     }
+
     let status = &volume.status;
     let has_data = status.data.as_ref().is_some_and(|data| data.ready.is_some());
     let is_expected = status.is_archived() || !has_data;
-    if is_expected && traces.iter().all(|trace| trace.format.is_none()) {
+    if is_expected && findings.iter().all(|finding| finding.format.is_none()) {
         return Ok(None);
     }
+
     Err(Error::unavailable("no pool of its node has its data").hint(
         "mount or re-create the pool that it was moved to; if its VM was migrated, the data is on \
          another node; `novacron backup scan` lists archives and backups",
     ))
 }
 
-fn in_pool(volume: &Object<Volume>, trace: &Trace) -> FoundVolume {
+/// Describes the data in a pool, with the restore that has yet to complete it.
+fn in_pool(volume: &Object<Volume>, finding: &Finding) -> FoundVolume {
     let status = &volume.status;
-    let (restore, archive) = match trace.content() {
+    let (restore, archive) = match finding.content() {
         Some(Content::Restoring(restore, archive)) => (Some(*restore.clone()), archive.clone()),
         Some(_) => (None, None),
         // An instant restore fills only what nothing has written, so it can always continue.
@@ -195,36 +253,42 @@ fn in_pool(volume: &Object<Volume>, trace: &Trace) -> FoundVolume {
             None => (None, None),
         },
     };
+
     FoundVolume {
-        pool: trace.pool.clone(),
-        format: trace.format.unwrap_or(volume.spec.format),
-        size: trace.grown_size,
-        independent: trace.record.as_ref().is_some_and(|record| record.independent),
+        pool: finding.pool.clone(),
+        format: finding.format.unwrap_or(volume.spec.format),
+        size: finding.grown_size,
+        independent: finding.record.as_ref().is_some_and(|record| record.independent),
         restore,
         archive,
-        unconfirmed: trace.record.is_none(),
+        unconfirmed: finding.record.is_none(),
     }
 }
 
-fn in_archive(volume: &Object<Volume>, trace: &Trace) -> Option<FoundVolume> {
-    let (Content::Archived(archive) | Content::Restoring(_, Some(archive))) = trace.content()?
+/// Describes the archive that a pool's record names, if any.
+fn in_archive(volume: &Object<Volume>, finding: &Finding) -> Option<FoundVolume> {
+    let (Content::Archived(archive) | Content::Restoring(_, Some(archive))) = finding.content()?
     else {
         return None;
     };
+
     let archive = Some(VolumeArchive { phase: ArchivePhase::Archived, ..archive.clone() });
-    let format = trace.record.as_ref()?.format;
-    Some(FoundVolume { format, restore: None, archive, ..in_pool(volume, trace) })
+    let format = finding.record.as_ref()?.format;
+    Some(FoundVolume { format, restore: None, archive, ..in_pool(volume, finding) })
 }
 
 /// Leaves a running guest with the disk that was found, if the state has an unfinished move.
 async fn end_mirror(node: &Node, volume: &Object<Volume>, pool: &Name) -> Result<()> {
-    let (status, hypervisor) = (&volume.status, &node.config.hypervisor);
-    let Some((moving, attachment)) = status.moving.as_ref().zip(status.attachment.as_ref()) else {
-        return Ok(());
-    };
-    match hypervisor.disk_moves().zip(hypervisor.find(attachment.vm_uid).await?) {
-        Some((driver, guest)) if *pool == moving.to => driver.switch(&guest, moving.task).await,
-        Some((driver, guest)) => driver.abandon(&guest, moving.task).await,
-        None => Ok(()),
+    let Some(moving) = &volume.status.moving else { return Ok(()) };
+    let Some(attachment) = &volume.status.attachment else { return Ok(()) };
+    let hypervisor = &node.config.hypervisor;
+    let Some(guest) = hypervisor.find(attachment.vm_uid).await? else { return Ok(()) };
+    let Some(driver) = hypervisor.disk_moves() else { return Ok(()) };
+
+    info!(%pool, "ending an unfinished move; the guest keeps the disk that was found");
+    if *pool == moving.to {
+        driver.switch(&guest, moving.task).await
+    } else {
+        driver.abandon(&guest, moving.task).await
     }
 }
