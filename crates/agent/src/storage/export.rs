@@ -13,10 +13,11 @@ use futures::StreamExt;
 use novacron_model::compute::bulk_import::ImportLock;
 use novacron_model::storage::snapshot::SnapshotState;
 use novacron_model::storage::volume::DiskFormat;
-use novacron_model::{Error, Kind, Object, Result, Snapshot as VmSnapshot, Volume, key};
+use novacron_model::{Error, Kind, Object, Result, Snapshot as VmSnapshot, Vm, Volume, key};
 use novacron_store::{Key, Snapshot, object};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
+use tracing::info;
 use uuid::Uuid;
 
 use crate::node::{EXPORTS, Node, object_key_of, project_of};
@@ -36,18 +37,24 @@ pub(crate) async fn volume(
     let key = object_key_of(&node.store.snapshot(), volume)?;
     let staged = async {
         // Wait for the slot first, because the volume lock keeps guests from starting.
-        let permit = permit(node).await?;
+        let permit = acquire_permit(node).await?;
         let _locks = node.volume_locks.lock(vec![volume.meta.uid]).await;
-        // It may have been started or deleted meanwhile.
+
+        // The volume may have been deleted during the wait, or its VM started.
         let state = node.store.snapshot();
         let volume = reread(&state, &key, volume)?;
-        let tag = match snapshot {
-            Some(name) => Some(tag(&state, &key, &volume, name)?),
-            None => check_unused(node, &volume).await.map(|()| None)?,
+        // A running guest changes the volume, but not its snapshots.
+        let tag = if let Some(name) = snapshot {
+            Some(snapshot_tag(&state, &key, &volume, name)?)
+        } else {
+            check_unused(node, &volume).await?;
+            None
         };
+
         let content = stage(node, &state, &key, &volume, tag, into).await?;
         Ok(hold_permit(permit, content))
     };
+
     tokio::select! {
         staged = staged => staged,
         () = node.shutdown.cancelled() => Err(shutting_down()),
@@ -55,7 +62,7 @@ pub(crate) async fn volume(
 }
 
 /// Acquires one of the node's export slots.
-async fn permit(node: &Node) -> Result<OwnedSemaphorePermit> {
+async fn acquire_permit(node: &Node) -> Result<OwnedSemaphorePermit> {
     let permit = timeout(QUEUE_MAX, node.exports.clone().acquire_owned()).await;
     let busy = || {
         let message = format!("{EXPORTS} exports are running on node \"{}\"", node.name());
@@ -72,6 +79,7 @@ fn hold_permit(permit: OwnedSemaphorePermit, content: Content) -> Content {
     Content { size: content.size, bytes: bytes.boxed() }
 }
 
+/// Converts the volume, or its snapshot, into an unnamed file with the format `into`.
 async fn stage(
     node: &Node,
     state: &Snapshot,
@@ -86,6 +94,8 @@ async fn stage(
         return Err(Error::conflict(message)
             .hint(format!("export a copy: `novacron volume clone {name} NEW --encrypted=false`")));
     }
+
+    info!(volume = volume.name(), uid = %volume.meta.uid, format = ?into, "exporting a volume");
     let format = volume.spec.format;
     let backing = backing(node, state, key, &volume.spec).await?;
     let pool = node.pool(state, volume.spec.pool.as_str()).await?;
@@ -101,18 +111,17 @@ fn reread(state: &Snapshot, key: &Key, requested: &Object<Volume>) -> Result<Obj
     let volume = volume.filter(|volume| volume.meta.deleting.is_none());
     let volume = volume.ok_or_else(|| Error::not_found(Volume::KIND, name))?;
     check_ready(&volume)?;
+
     if let Some(attachment) = &volume.status.attachment {
-        let vm_key = novacron_model::key::object::<novacron_model::Vm>(
-            Some(crate::node::project_of(key)?),
-            attachment.vm.as_str(),
-        );
-        if state.get(&novacron_model::key::section(&vm_key, ImportLock::SECTION)).is_some() {
+        let vm_key = key::object::<Vm>(Some(project_of(key)?), attachment.vm.as_str());
+        if state.get(&key::section(&vm_key, ImportLock::SECTION)).is_some() {
             return Err(Error::conflict(format!("volume \"{name}\" is being imported")));
         }
     }
     Ok(volume)
 }
 
+/// Fails unless the pool has all of the volume's data.
 fn check_ready(volume: &Object<Volume>) -> Result<()> {
     if volume.status.is_archived() {
         return Err(Error::conflict(format!("volume \"{}\" is archived", volume.name()))
@@ -121,6 +130,7 @@ fn check_ready(volume: &Object<Volume>) -> Result<()> {
     if volume.status.unfinished_restore().is_some() {
         return Err(Error::conflict(format!("volume \"{}\" is being restored", volume.name())));
     }
+
     if volume.status.data.as_ref().is_some_and(|data| data.ready.is_some()) {
         return Ok(());
     }
@@ -134,17 +144,17 @@ async fn check_unused(node: &Node, volume: &Object<Volume>) -> Result<()> {
     let Some(attachment) = &volume.status.attachment else { return Ok(()) };
     match node.drivers.find(attachment.vm_uid).await? {
         None => Ok(()),
-        Some(_) => Err(running(attachment.vm.as_str())),
+        Some(_) => Err(vm_is_running(attachment.vm.as_str())),
     }
 }
 
-fn running(vm: &str) -> Error {
+fn vm_is_running(vm: &str) -> Error {
     Error::conflict(format!("VM \"{vm}\" is running"))
         .hint("stop it first, or name a snapshot with --snapshot")
 }
 
 /// Resolves a snapshot name: `SNAPSHOT` of the volume's VM, or `VM.SNAPSHOT` of any VM.
-fn tag(state: &Snapshot, key: &Key, volume: &Object<Volume>, name: &str) -> Result<Uuid> {
+fn snapshot_tag(state: &Snapshot, key: &Key, volume: &Object<Volume>, name: &str) -> Result<Uuid> {
     let full = match (&volume.status.attachment, name.contains('.')) {
         (_, true) => name.to_owned(),
         (Some(attachment), false) => format!("{}.{name}", attachment.vm),
@@ -154,11 +164,13 @@ fn tag(state: &Snapshot, key: &Key, volume: &Object<Volume>, name: &str) -> Resu
                 .hint("name the snapshot with its VM: VM.SNAPSHOT"));
         }
     };
+
     let snapshot = ready_snapshot(state, key, &full)?;
     let volumes = snapshot.status.data.map(|data| data.volumes).unwrap_or_default();
     if volumes.iter().any(|covered| covered.as_str() == volume.name()) {
         return Ok(snapshot.meta.uid);
     }
+
     let message = format!("snapshot \"{full}\" does not include volume \"{}\"", volume.name());
     Err(Error::conflict(message).at("snapshot"))
 }
@@ -168,6 +180,7 @@ fn ready_snapshot(state: &Snapshot, key: &Key, name: &str) -> Result<Object<VmSn
     let snapshot_key = key::object::<VmSnapshot>(Some(project_of(key)?), name);
     let snapshot = object::by_key::<VmSnapshot>(state, &snapshot_key)?;
     let snapshot = snapshot.ok_or_else(|| Error::not_found(VmSnapshot::KIND, name))?;
+
     match snapshot.status.state {
         SnapshotState::Ready => Ok(snapshot),
         snapshot_state => {

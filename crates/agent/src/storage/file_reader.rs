@@ -32,7 +32,7 @@ pub(crate) struct Reader {
 }
 
 impl Reader {
-    /// `path` starts with a name for the disk.
+    /// Starts a reader that lists or downloads `path`, whose first part is a name for the disk.
     pub async fn spawn(
         disk: Arc<dyn BlockSource>,
         path: &[String],
@@ -53,8 +53,9 @@ impl Reader {
 
         let mut process =
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
-        let (mut input, output) =
-            process.stdin.take().zip(process.stdout.take()).ok_or(io::ErrorKind::Other)?;
+        let mut input = process.stdin.take().ok_or(io::ErrorKind::Other)?;
+        let output = process.stdout.take().ok_or(io::ErrorKind::Other)?;
+
         input.write_all(&[serde_json::to_vec(request)?, vec![b'\n']].concat()).await?;
         Ok(Self { disk, input, output: BufReader::new(output), _process: process })
     }
@@ -74,11 +75,15 @@ impl Reader {
         })
     }
 
+    /// Answers the process's requests for parts of the disk, until it sends another message. Each
+    /// message is a line of JSON, and raw bytes follow a `Data` message.
     async fn serve_reads(&mut self) -> Result<(Message, Vec<u8>)> {
         loop {
+            // A crafted disk may have taken the process over, so every length has a limit.
             let mut line = Vec::new();
             let mut limited = (&mut self.output).take(LINE_BYTES_MAX);
             limited.read_until(b'\n', &mut line).await.map_err(|_| reader_failed())?;
+
             match serde_json::from_slice(&line).map_err(|_| reader_failed())? {
                 Message::Read { length, .. } | Message::Data { length }
                     if length > CHUNK_BYTES_MAX =>

@@ -16,6 +16,7 @@ use novacron_model::task::Live;
 use novacron_model::{Bytes, Error, Image, Object, Result};
 use novacron_store::{Key, Snapshot, object, version};
 use tokio::time::sleep;
+use tracing::{info, warn};
 use uuid::Uuid;
 
 use crate::actors::ActorSlot;
@@ -26,18 +27,19 @@ use crate::storage::pool::{ImageRequest, Pool, Progress, Source};
 const SECTION: &str = "content";
 const RETRY_MAX: Duration = Duration::from_secs(30);
 
+/// Reconciles one image until it is idle, or the agent shuts down.
 pub(crate) async fn run(node: Arc<Node>, mut slot: ActorSlot) {
     let mut backoff = Backoff::new(Duration::from_secs(1), RETRY_MAX);
     while !node.shutdown.is_cancelled() {
         slot.clear_wakeup();
         let span = crate::trace::storage_span(&node.store.snapshot(), slot.object_key());
         let result = span.scope(reconcile(&node, &slot)).await;
+
         match span.finish(result) {
             Ok(()) if slot.try_release() => return,
             Ok(()) => backoff.reset(),
             Err(error) => {
-                let key = slot.object_key();
-                tracing::warn!(%key, %error, "cannot reconcile image; retrying");
+                warn!(%error, "cannot reconcile image; retrying");
                 tokio::select! {
                     () = node.shutdown.cancelled() => return,
                     () = sleep(backoff.next_delay()) => {}
@@ -60,6 +62,7 @@ async fn reconcile(node: &Arc<Node>, slot: &ActorSlot) -> Result<()> {
     if image.meta.deleting.is_some() {
         return delete(node, slot, &state, &image).await;
     }
+
     let content = image.status.content.as_ref();
     if let Some(content) = content.filter(|content| content.ready.is_some()) {
         if content.sha256.is_empty() {
@@ -67,28 +70,27 @@ async fn reconcile(node: &Arc<Node>, slot: &ActorSlot) -> Result<()> {
         }
         return Ok(());
     }
+
     if node.uploads.is_receiving(image.meta.uid) {
         // The upload is still running; it wakes this actor when it finishes.
         return Ok(());
     }
+
     let pool = node.pool(&state, image.spec.pool.as_str()).await?;
-    let arrived = pool.require_images()?.arrived(image.meta.uid).await?;
-    match &image.spec.source {
-        _ if arrived => import(node, slot, pool.as_ref(), &image, None).await,
-        ImageSource::Url(url) if content.is_none() => {
-            let source = Source::Url(url.clone());
-            import(node, slot, pool.as_ref(), &image, Some(source)).await
-        }
-        ImageSource::Catalogue(name) if content.is_none() => {
-            let source = Source::Catalogue(name.clone());
-            import(node, slot, pool.as_ref(), &image, Some(source)).await
-        }
-        ImageSource::Vm(_) if content.is_none() => {
-            import(node, slot, pool.as_ref(), &image, None).await
-        }
-        ImageSource::Upload {} => pool.require_images()?.drop_stale(image.meta.uid).await,
-        ImageSource::Url(_) | ImageSource::Catalogue(_) | ImageSource::Vm(_) => Ok(()),
+    if pool.require_images()?.arrived(image.meta.uid).await? {
+        return import(node, slot, pool.as_ref(), &image, None).await;
     }
+
+    let source = match &image.spec.source {
+        ImageSource::Upload {} => return pool.require_images()?.drop_stale(image.meta.uid).await,
+        // Content that is not ready reports a failed import, which is not repeated.
+        _ if content.is_some() => return Ok(()),
+        ImageSource::Url(url) => Some(Source::Url(url.clone())),
+        ImageSource::Catalogue(name) => Some(Source::Catalogue(name.clone())),
+        // The import exports the VM itself, so that it can report a failure.
+        ImageSource::Vm(_) => None,
+    };
+    import(node, slot, pool.as_ref(), &image, source).await
 }
 
 async fn delete(
@@ -100,9 +102,12 @@ async fn delete(
     if report::is_cleaned(state, slot.object_key()) {
         return Ok(());
     }
+
     node.uploads.cancel(image.meta.uid);
     let pool = node.pool(state, image.spec.pool.as_str()).await?;
     pool.require_images()?.delete_image(image.meta.uid).await?;
+    info!(pool = %image.spec.pool, uid = %image.meta.uid, "deleted the image");
+
     let txn = report::cleaned(node, state, slot.object_key(), image.meta.uid, SECTION)?;
     commit(node, slot.object_key(), txn).await?;
     node.progress.clear(image.meta.uid);
@@ -118,21 +123,32 @@ async fn import(
     source: Option<Source>,
 ) -> Result<()> {
     let uid = image.meta.uid;
+    info!(pool = %image.spec.pool, "importing the image");
     let imported = tokio::select! {
-        imported = fetch_source(node, pool, image, source) => Some(imported),
-        () = deleted(node, slot, uid) => None,
+        imported = fetch_and_build(node, pool, image, source) => Some(imported),
+        () = wait_for_deletion(node, slot, uid) => None,
         () = node.shutdown.cancelled() => None,
     };
     node.progress.pause(uid);
     let Some(imported) = imported else { return Ok(()) };
-    let mut content = imported.unwrap_or_else(|error| failed(&error));
+
+    let mut content = match imported {
+        Ok(content) => {
+            info!(bytes = content.size.0, "stored the image in its pool");
+            content
+        }
+        Err(error) => failed_content(&error),
+    };
+
+    // Members with an older version must be able to read the report.
     let state = node.store.snapshot();
     if content.kind == ImageKind::Container && version::active(state.state()) < version::DRIVERS {
-        content = failed(&Error::unsupported("container images need cluster version 4"));
+        content = failed_content(&Error::unsupported("container images need cluster version 4"));
     }
     if version::active(state.state()) < version::MORE_IMAGE_FORMATS {
         content.format = content.format.filter(|format| format.predates_version_4());
     }
+
     let mut txn = report::section(&state, slot.object_key(), SECTION, &content)?;
     let name = image.name();
     let (level, kind, text) = match &content.error {
@@ -144,6 +160,7 @@ async fn import(
     report::add_event(&mut txn, node, image, level, kind, text)?;
     report::add_log(&mut txn, node, &state, slot.object_key(), uid)?;
     commit(node, slot.object_key(), txn).await?;
+
     node.progress.clear(uid);
     node.uploads.notify_created(uid);
     Ok(())
@@ -162,15 +179,17 @@ async fn add_checksum(
     let images = pool.require_images()?;
     let sha256 = tokio::select! {
         sha256 = images.checksum(uid) => sha256?,
-        () = deleted(node, slot, uid) => return Ok(()),
+        () = wait_for_deletion(node, slot, uid) => return Ok(()),
         () = node.shutdown.cancelled() => return Ok(()),
     };
+
     let content = ImageContent { sha256, ..content.clone() };
     let txn = report::section(&node.store.snapshot(), slot.object_key(), SECTION, &content)?;
     commit(node, slot.object_key(), txn).await
 }
 
-async fn fetch_source(
+/// Receives the source's bytes unless they have arrived, and builds the image from them.
+async fn fetch_and_build(
     node: &Arc<Node>,
     pool: &dyn Pool,
     image: &Object<Image>,
@@ -186,6 +205,7 @@ async fn fetch_source(
     if let Some(source) = source {
         pool.require_images()?.receive(&image_request(image), source, progress(node, uid)).await?;
     }
+
     let content = pool.require_images()?.finish(&image_request(image), progress(node, uid)).await?;
     Ok(ImageContent { ready: Some(node.now()), ..content })
 }
@@ -206,6 +226,8 @@ pub(crate) fn progress(node: &Node, uid: Uuid) -> Progress {
 /// Whether this node has no work for an image until the image changes.
 pub(crate) fn is_idle(node: &str, image: &Object<Image>) -> bool {
     let status = &image.status;
+
+    // A node that has not imported the image can only have a copy to fetch or to delete.
     if status.location.as_ref().is_none_or(|location| location.node.as_str() != node) {
         if status.is_prefetched_to(node) && !status.is_on(node) {
             return false;
@@ -213,14 +235,15 @@ pub(crate) fn is_idle(node: &str, image: &Object<Image>) -> bool {
         let mut copies = status.copies.iter().filter(|copy| copy.node.as_str() == node);
         return copies.all(|copy| copy.ready.is_some() && image.meta.deleting.is_none());
     }
+
     let is_final = |content: &ImageContent| {
-        content.error.is_some() || content.ready.is_some() && !content.sha256.is_empty()
+        content.error.is_some() || (content.ready.is_some() && !content.sha256.is_empty())
     };
     image.meta.deleting.is_none() && status.content.as_ref().is_some_and(is_final)
 }
 
 /// Returns once the image is being deleted.
-async fn deleted(node: &Node, slot: &ActorSlot, uid: Uuid) {
+async fn wait_for_deletion(node: &Node, slot: &ActorSlot, uid: Uuid) {
     while !is_deleted(node, slot.object_key(), uid) {
         slot.wait_for_wakeup().await;
     }
@@ -232,7 +255,7 @@ pub(crate) fn is_deleted(node: &Node, key: &Key, uid: Uuid) -> bool {
     image.is_none_or(|image| image.meta.deleting.is_some() || image.meta.uid != uid)
 }
 
-fn failed(error: &Error) -> ImageContent {
+fn failed_content(error: &Error) -> ImageContent {
     ImageContent {
         kind: ImageKind::Disk,
         format: None,

@@ -78,12 +78,16 @@ pub(crate) async fn whole(
     let guard = UploadGuard::start(node, image)?;
     let state = node.store.snapshot();
     let key = object_key_of(&state, image)?;
-    check(&state, &key, image)?;
+    check_accepts_upload(&state, &key, image)?;
+
     let pool = node.pool(&state, image.spec.pool.as_str()).await?;
-    let (request, source) = (image_request(image), Source::Upload { length, content });
+    let request = image_request(image);
+    let source = Source::Upload { length, content };
     let receiving =
         pool.require_images()?.receive(&request, source, progress(node, image.meta.uid));
     guard.unless_cancelled(&key, image, receiving).await?;
+
+    // The image's actor does nothing while the upload is registered.
     drop(guard);
     assignments::wake(node, &key);
     Ok(())
@@ -94,22 +98,27 @@ pub(crate) async fn whole(
 pub(crate) async fn file(node: &Arc<Node>, image: &Object<Image>, file: File) -> Result<()> {
     let state = node.store.snapshot();
     let key = object_key_of(&state, image)?;
-    if finished(&state, &key, image)?.is_some() {
+    if finished_upload(&state, &key, image)?.is_some() {
         // A retry by a client that missed the result.
         return Ok(());
     }
+
+    // The image may change while the previous upload stops, so it is checked afterwards.
     let mut guard = UploadGuard::take_over(node, image).await?;
     let state = node.store.snapshot();
-    check(&state, &key, image)?;
+    check_accepts_upload(&state, &key, image)?;
+
     let pool = node.pool(&state, image.spec.pool.as_str()).await?;
     // The file may have arrived before a daemon crash, and its import may be running.
     if !pool.require_images()?.arrived(image.meta.uid).await? {
-        let (request, source) = (image_request(image), Source::File(file));
+        let request = image_request(image);
+        let source = Source::File(file);
         let receiving =
             pool.require_images()?.receive(&request, source, progress(node, image.meta.uid));
         guard.unless_cancelled(&key, image, receiving).await?;
     }
-    let import_done = guard.arrive();
+
+    let import_done = guard.mark_arrived();
     assignments::wake(node, &key);
     let import_done = import_done.notified().map(Ok);
     guard.unless_cancelled(&key, image, import_done).await
@@ -119,20 +128,26 @@ pub(crate) async fn file(node: &Arc<Node>, image: &Object<Image>, file: File) ->
 pub(crate) async fn part(node: &Arc<Node>, image: &Object<Image>, part: Part) -> Result<Uploaded> {
     let state = node.store.snapshot();
     let key = object_key_of(&state, image)?;
-    if let Some(done) = finished(&state, &key, image)?
-        && (part.offset, part.total) == (done.offset.0, done.offset.0)
+    if let Some(done) = finished_upload(&state, &key, image)?
+        && part.offset == done.offset.0
+        && part.total == done.offset.0
     {
         // A retry by a client that missed the result.
         return Ok(done);
     }
+
+    // The image may change while the previous upload stops, so it is checked afterwards.
     let guard = UploadGuard::take_over(node, image).await?;
     let state = node.store.snapshot();
-    check(&state, &key, image)?;
+    check_accepts_upload(&state, &key, image)?;
+
     let pool = node.pool(&state, image.spec.pool.as_str()).await?;
     let request = image_request(image);
     let receiving =
         pool.require_images()?.receive_part(&request, part, progress(node, image.meta.uid));
     let uploaded = guard.unless_cancelled(&key, image, receiving).await?;
+
+    // The image's actor does nothing while the upload is registered.
     drop(guard);
     if uploaded.complete {
         assignments::wake(node, &key);
@@ -140,13 +155,15 @@ pub(crate) async fn part(node: &Arc<Node>, image: &Object<Image>, part: Part) ->
     Ok(uploaded)
 }
 
+/// How much of an upload has arrived, so that its client can resume it.
 pub(crate) async fn uploaded(node: &Arc<Node>, image: &Object<Image>) -> Result<Uploaded> {
     let state = node.store.snapshot();
     let key = object_key_of(&state, image)?;
-    if let Some(done) = finished(&state, &key, image)? {
+    if let Some(done) = finished_upload(&state, &key, image)? {
         return Ok(done);
     }
-    check(&state, &key, image)?;
+
+    check_accepts_upload(&state, &key, image)?;
     let pool = node.pool(&state, image.spec.pool.as_str()).await?;
     pool.require_images()?.uploaded(image.meta.uid).await
 }
@@ -189,13 +206,14 @@ impl UploadGuard {
     }
 
     /// Lets the image's actor continue. The returned `Notify` fires when the import ends.
-    fn arrive(&mut self) -> Arc<Notify> {
+    fn mark_arrived(&mut self) -> Arc<Notify> {
         let mut uploads = self.node.uploads.lock();
         let entry = uploads.entry(self.uid).or_default();
         entry.arrived = true;
         entry.import_done.clone()
     }
 
+    /// Runs `receiving` until the image is deleted, another upload takes over, or the agent stops.
     async fn unless_cancelled<T>(
         &self,
         key: &Key,
@@ -226,7 +244,7 @@ impl Drop for UploadGuard {
 }
 
 /// The upload status of an image that is already ready; `None` otherwise.
-fn finished(state: &Snapshot, key: &Key, image: &Object<Image>) -> Result<Option<Uploaded>> {
+fn finished_upload(state: &Snapshot, key: &Key, image: &Object<Image>) -> Result<Option<Uploaded>> {
     let current = object::by_key::<Image>(state, key.as_str())?;
     let current = current
         .filter(|current| current.meta.uid == image.meta.uid && current.meta.deleting.is_none());
@@ -236,12 +254,13 @@ fn finished(state: &Snapshot, key: &Key, image: &Object<Image>) -> Result<Option
 }
 
 /// Checks that the image, in its current state, accepts an upload.
-fn check(state: &Snapshot, key: &Key, image: &Object<Image>) -> Result<()> {
+fn check_accepts_upload(state: &Snapshot, key: &Key, image: &Object<Image>) -> Result<()> {
     let name = image.name();
     let current = object::by_key::<Image>(state, key.as_str())?;
     let current = current
         .filter(|current| current.meta.uid == image.meta.uid && current.meta.deleting.is_none());
     let current = current.ok_or_else(|| Error::not_found(Image::KIND, name))?;
+
     if current.spec.source != (ImageSource::Upload {}) {
         return Err(Error::conflict(format!("image \"{name}\" is fetched by its node")));
     }

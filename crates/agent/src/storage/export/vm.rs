@@ -14,17 +14,27 @@ use novacron_storage::image::pack::{self, Kernel, Packing, Part};
 use novacron_store::{Key, Snapshot, object};
 use uuid::Uuid;
 
-use super::{check_ready, hold_permit, permit, ready_snapshot, running, shutting_down, stage};
+use super::{
+    acquire_permit, check_ready, hold_permit, ready_snapshot, shutting_down, stage, vm_is_running,
+};
 use crate::compute::vm::{firmware, machine};
 use crate::node::{Node, object_key_of, project_of};
 use crate::storage::pool::{Content, Source};
 
+/// Whether a bundle has what distinguishes its VM from others with the same disks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Identity {
+    Keep,
+    Remove,
+}
+
+/// Exports a stopped VM, or a snapshot of a VM.
 pub(crate) async fn export(
     node: &Arc<Node>,
     vm: &Object<Vm>,
     snapshot: Option<&str>,
 ) -> Result<Content> {
-    export_bundle(node, vm, snapshot, true).await
+    export_bundle(node, vm, snapshot, Identity::Keep).await
 }
 
 /// The bundle for a template's image. Many VMs start from it, so it has no UEFI variables, TPM
@@ -38,30 +48,35 @@ pub(crate) async fn as_image_source(
     let project = project_of(&object_key_of(&state, image)?)?;
     let vm = object::expect::<Vm>(&state, Some(project), copy.vm.as_str())?;
     let snapshot = copy.snapshot.as_ref().map(Name::as_str);
-    let Content { size, bytes } = export_bundle(node, &vm, snapshot, false).await?;
+    let Content { size, bytes } = export_bundle(node, &vm, snapshot, Identity::Remove).await?;
     Ok(Source::Upload { length: Some(size.0), content: bytes })
 }
 
+/// Builds the bundle, after waiting for an export slot and for the locks of the VM's volumes.
 async fn export_bundle(
     node: &Arc<Node>,
     vm: &Object<Vm>,
     snapshot: Option<&str>,
-    with_identity: bool,
+    identity: Identity,
 ) -> Result<Content> {
     vm.spec.driver.require(Capability::Export)?;
     let state = node.store.snapshot();
     let key = object_key_of(&state, vm)?;
     let volumes = machine::volumes(&state, &key, &vm.spec.disks)?;
     let uids = uids(&volumes);
+
     let staged = async {
-        let permit = permit(node).await?;
+        // Wait for the slot first, because the volume locks keep the guest from starting.
+        let permit = acquire_permit(node).await?;
         let _locks = node.volume_locks.lock(uids.clone()).await;
-        // It may have been started, changed or deleted meanwhile.
+
+        // The VM may have been started, changed or deleted during the wait.
         let state = node.store.snapshot();
         let vm = reread(&state, &key, vm)?;
-        let exporter = ExportContext { node, state: &state, key: &key, vm: &vm, with_identity };
-        exporter.export(&uids, snapshot).await.map(|content| hold_permit(permit, content))
+        let exporter = ExportContext { node, state: &state, key: &key, vm: &vm, identity };
+        exporter.build_bundle(&uids, snapshot).await.map(|content| hold_permit(permit, content))
     };
+
     tokio::select! {
         staged = staged => staged,
         () = node.shutdown.cancelled() => Err(shutting_down()),
@@ -74,49 +89,56 @@ struct ExportContext<'a> {
     state: &'a Snapshot,
     key: &'a Key,
     vm: &'a Object<Vm>,
-    /// Include what distinguishes this VM from others with the same disks.
-    with_identity: bool,
+    identity: Identity,
 }
 
 impl ExportContext<'_> {
+    /// Stages each disk, and packs them with the VM's configuration, kernel and firmware state.
     /// `locked` lists the volumes whose locks are held.
-    async fn export(&self, locked: &[Uuid], snapshot: Option<&str>) -> Result<Content> {
+    async fn build_bundle(&self, locked: &[Uuid], snapshot: Option<&str>) -> Result<Content> {
         let volumes = machine::volumes(self.state, self.key, &self.vm.spec.disks)?;
         if uids(&volumes) != locked {
             let message = format!("the disks of VM \"{}\" have just changed", self.vm.name());
             return Err(Error::conflict(message).hint("export it again"));
         }
+
+        // A running guest changes its disks, but not their snapshots.
         let snapshot = snapshot.map(|name| self.snapshot(name)).transpose()?;
         if snapshot.is_none() && self.node.drivers.find(self.vm.meta.uid).await?.is_some() {
-            return Err(running(self.vm.name()));
+            return Err(vm_is_running(self.vm.name()));
         }
+
         let tag = snapshot.as_ref().map(|snapshot| snapshot.meta.uid);
-        let (mut included, mut disks) = (Vec::new(), Vec::new());
+        let mut included = Vec::new();
+        let mut disks = Vec::new();
         for (disk, volume) in self.vm.spec.disks.iter().zip(&volumes) {
             // A disk that was attached after the snapshot is not part of it.
             if snapshot.as_ref().is_none_or(|snapshot| covers(snapshot, volume.name())) {
                 check_ready(volume)?;
-                let (state, key) = (self.state, self.key);
-                let file = stage(self.node, state, key, volume, tag, DiskFormat::Qcow2).await?;
+                let file =
+                    stage(self.node, self.state, self.key, volume, tag, DiskFormat::Qcow2).await?;
                 included.push((disk, volume));
                 disks.push(part(file));
             }
         }
+
         let image = self.image()?;
         let kernel = match &image {
             Some(image) => self.kernel(image).await?,
             None => None,
         };
         let os = image.map(|image| image.spec.os).unwrap_or_default();
+
         let mut machine = machine_of(self.vm, &included)?;
-        let firmware =
-            firmware::for_export(self.node, self.state, self.key, self.vm, snapshot.as_ref());
-        let firmware = if self.with_identity {
-            firmware.await?
+        let firmware = if self.identity == Identity::Keep {
+            firmware::for_export(self.node, self.state, self.key, self.vm, snapshot.as_ref())
+                .await?
         } else {
-            (machine.cloud_init, machine.nics) = (None, vec![Nic::default()]);
+            machine.cloud_init = None;
+            machine.nics = vec![Nic::default()];
             None
         };
+
         let Part { size, bytes } = pack::pack(Packing { os, machine, kernel, firmware, disks })?;
         Ok(Content { size, bytes })
     }
@@ -147,6 +169,7 @@ impl ExportContext<'_> {
         else {
             return Ok(None);
         };
+
         let initrd = match initrd {
             Some(initrd) => Some(part(pool.require_images()?.read(&initrd).await?)),
             None => None,
@@ -178,20 +201,24 @@ fn part(content: Content) -> Part {
 /// The part of the VM's configuration that is safe to export.
 fn machine_of(vm: &Object<Vm>, disks: &[(&Disk, &Object<Volume>)]) -> Result<ImageMachine> {
     let VmSpec { cpus, memory, preset, firmware, tpm, restart, .. } = vm.spec;
-    let disk = |(disk, volume): &(&Disk, &Object<Volume>)| ImageDisk {
+    let image_disk = |(disk, volume): &(&Disk, &Object<Volume>)| ImageDisk {
         name: disk.name.clone(),
         size: volume.spec.size,
         bus: disk.bus,
     };
-    let empty = |cdrom: &Cdrom| Cdrom { name: cdrom.name.clone(), image: None };
+    let empty_drive = |cdrom: &Cdrom| Cdrom { name: cdrom.name.clone(), image: None };
+
     let mut cloud_init = vm.spec.cloud_init.clone();
     if let Some(config) = &mut cloud_init {
         config.password = None;
     }
-    let left_out = |name: &&String| {
-        let of_vm = vm.spec.disks.iter().any(|disk| disk.name.as_str() == *name);
-        of_vm && !disks.iter().any(|(disk, _)| disk.name.as_str() == *name)
+
+    // The boot order must not name a disk that the bundle lacks.
+    let is_omitted_disk = |name: &&String| {
+        let is_disk = vm.spec.disks.iter().any(|disk| disk.name.as_str() == *name);
+        is_disk && !disks.iter().any(|(disk, _)| disk.name.as_str() == *name)
     };
+
     Ok(ImageMachine {
         name: Name::new(vm.name())?,
         labels: vm.meta.labels.clone(),
@@ -201,10 +228,10 @@ fn machine_of(vm: &Object<Vm>, disks: &[(&Disk, &Object<Volume>)]) -> Result<Ima
         firmware,
         tpm,
         restart,
-        disks: disks.iter().map(disk).collect(),
+        disks: disks.iter().map(image_disk).collect(),
         nics: vm.spec.nics.clone().unwrap_or_default(),
-        cdroms: vm.spec.cdroms.iter().map(empty).collect(),
-        boot: vm.spec.boot.iter().filter(|name| !left_out(name)).cloned().collect(),
+        cdroms: vm.spec.cdroms.iter().map(empty_drive).collect(),
+        boot: vm.spec.boot.iter().filter(|name| !is_omitted_disk(name)).cloned().collect(),
         cloud_init,
         notes: vm.spec.notes.clone(),
     })

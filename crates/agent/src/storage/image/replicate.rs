@@ -19,8 +19,9 @@ use novacron_model::{
 };
 use novacron_store::{Key, Snapshot, object};
 use tokio::time::sleep;
+use tracing::{debug, info};
 
-use super::{commit, deleted, progress};
+use super::{commit, progress, wait_for_deletion};
 use crate::actors::ActorSlot;
 use crate::assignments;
 use crate::node::{Node, project_of};
@@ -47,20 +48,25 @@ pub(crate) fn missing(
     key: &Key,
     vm: &Object<Vm>,
 ) -> Result<Vec<Missing>> {
-    let own = vm.spec.image.iter().map(|name| (None, name.as_str()));
-    let media = vm
-        .spec
-        .cdroms
-        .iter()
-        .filter_map(|drive| Some((Some(drive.name.clone()), drive.image.as_ref()?.as_str())));
+    // Each image with the drive that it is in. The VM's own image is in none.
+    let mut images = Vec::new();
+    if let Some(name) = &vm.spec.image {
+        images.push((None, name.as_str()));
+    }
+    for drive in &vm.spec.cdroms {
+        if let Some(name) = &drive.image {
+            images.push((Some(drive.name.clone()), name.as_str()));
+        }
+    }
+
     let mut missing = missing_backing(node, state, key, vm)?;
-    for (drive, name) in own.chain(media) {
+    for (drive, name) in images {
         let Some(image) = object::get::<Image>(state, Some(project_of(key)?), name)? else {
             continue;
         };
-        if drive.is_some() || is_booted(&image) {
-            missing
-                .extend(check_missing(node, state, key, &image)?.map(|it| Missing { drive, ..it }));
+        let is_needed = drive.is_some() || is_booted(&image);
+        if is_needed && let Some(absent) = check_missing(node, state, key, &image)? {
+            missing.push(Missing { drive, ..absent });
         }
     }
     Ok(missing)
@@ -73,9 +79,12 @@ fn missing_backing(
     key: &Key,
     vm: &Object<Vm>,
 ) -> Result<Vec<Missing>> {
+    let incoming =
+        vm.status.migration.as_ref().filter(|migration| migration.to == node.config.node);
+    let Some(migration) = incoming else { return Ok(Vec::new()) };
+
     let mut missing = Vec::new();
-    let incoming = vm.status.migration.iter().filter(|it| it.to == node.config.node);
-    for disk in incoming.flat_map(|it| &it.disks).filter(|disk| disk.image.is_some()) {
+    for disk in migration.disks.iter().filter(|disk| disk.image.is_some()) {
         let project = Some(project_of(key)?);
         let volume = object::expect::<Volume>(state, project, disk.volume.as_str())?;
         let name = volume.spec.image.as_ref().map_or("", |name| name.as_str());
@@ -92,7 +101,12 @@ pub(crate) fn missing_base(
     key: &Key,
     spec: &VolumeSpec,
 ) -> Result<Option<Missing>> {
-    let Some(name) = spec.image.as_ref().filter(|_| spec.source.is_none()) else { return Ok(None) };
+    // A clone is made from its source volume.
+    if spec.source.is_some() {
+        return Ok(None);
+    }
+
+    let Some(name) = &spec.image else { return Ok(None) };
     match object::get::<Image>(state, Some(project_of(key)?), name.as_str())? {
         Some(image) => check_missing(node, state, key, &image),
         None => Ok(None),
@@ -110,12 +124,14 @@ fn check_missing(
     if image.status.is_on(here) || is_shared(state, image)? {
         return Ok(None);
     }
+
     let name = image.name();
     let copy = image.status.copies.iter().find(|copy| copy.node.as_str() == here);
     let reason = match copy.and_then(|copy| copy.error.as_ref()) {
         Some(error) => format!("cannot copy image \"{name}\" to node \"{here}\": {error}"),
         None => format!("image \"{name}\" is being copied to node \"{here}\""),
     };
+
     let image = Key::from(key::object::<Image>(Some(project_of(key)?), name));
     Ok(Some(Missing { image, drive: None, reason }))
 }
@@ -141,8 +157,9 @@ pub(super) async fn reconcile(
 ) -> Result<()> {
     let own = image.status.copies.iter().find(|copy| copy.node == node.config.node);
     if image.meta.deleting.is_some() {
-        return remove(node, slot, image, own).await;
+        return remove_copy(node, slot, image, own).await;
     }
+
     let content = image.status.content.as_ref().filter(|content| content.ready.is_some());
     let Some(content) = content else { return Ok(()) };
     if is_shared(state, image)? {
@@ -155,31 +172,37 @@ pub(super) async fn reconcile(
 
     if users(node, state, image)?.is_empty() && !image.status.is_prefetched_to(node.name()) {
         // No VM or volume needs the image any more.
-        return remove(node, slot, image, own).await;
+        return remove_copy(node, slot, image, own).await;
     }
+
+    // The copy is reported before it has files, so that a deletion of the image waits for it.
     if own.is_none() {
-        report_copy(node, slot, image, None, None).await?;
+        report_copy(node, slot, image, CopyState::Fetching).await?;
+        info!(pool = %image.spec.pool, "fetching the image from another node");
     }
+
     let uid = image.meta.uid;
     let fetched = tokio::select! {
         fetched = fetch(node, state, image, content) => fetched,
-        () = deleted(node, slot, uid) => return Ok(()),
+        () = wait_for_deletion(node, slot, uid) => return Ok(()),
         () = node.shutdown.cancelled() => return Ok(()),
     };
     node.progress.pause(uid);
-    let error = fetched.as_ref().err();
-    let ready = error.is_none().then(|| node.now());
-    let known = own.and_then(|copy| copy.error.as_ref());
-    if ready.is_some() || known != error.map(|error| &error.message) {
-        report_copy(node, slot, image, ready, error).await?;
+
+    let reported_error = own.and_then(|copy| copy.error.as_ref());
+    match &fetched {
+        Ok(()) => report_copy(node, slot, image, CopyState::Ready(node.now())).await?,
+        Err(error) if reported_error == Some(&error.message) => {}
+        Err(error) => report_copy(node, slot, image, CopyState::Failed(error)).await?,
     }
     node.progress.clear(uid);
     wake_users(node, image)?;
+
     if fetched.is_err() {
         // Waiting actors wake this one each time they reconcile; that must not shorten the delay.
         tokio::select! {
             () = sleep(RETRY_DELAY) => {}
-            () = deleted(node, slot, uid) => {}
+            () = wait_for_deletion(node, slot, uid) => {}
             () = node.shutdown.cancelled() => {}
         }
     }
@@ -194,37 +217,53 @@ fn wake_users(node: &Arc<Node>, image: &Object<Image>) -> Result<()> {
     Ok(())
 }
 
-/// Reports the state of this node's copy.
+/// How far this node's copy of an image has come.
+#[derive(Clone, Copy)]
+enum CopyState<'a> {
+    Fetching,
+    Ready(Time),
+    Failed(&'a Error),
+}
+
+/// Reports the state of this node's copy, with an event if a fetch has ended.
 async fn report_copy(
     node: &Node,
     slot: &ActorSlot,
     image: &Object<Image>,
-    ready: Option<Time>,
-    error: Option<&Error>,
+    copy_state: CopyState<'_>,
 ) -> Result<()> {
-    let (here, name) = (node.config.node.clone(), image.name());
-    let section = format!("{COPIES}/{here}");
-    let copy = ImageCopy { node: here, ready, error: error.map(|error| error.message.clone()) };
-    let mut txn = report::section(&node.store.snapshot(), slot.object_key(), &section, &copy)?;
+    let mut copy = ImageCopy { node: node.config.node.clone(), ready: None, error: None };
+    match copy_state {
+        CopyState::Fetching => {}
+        CopyState::Ready(time) => copy.ready = Some(time),
+        CopyState::Failed(error) => copy.error = Some(error.message.clone()),
+    }
+
+    // The index is how this node finds the images of which it has a copy.
     let here = node.name();
-    let found_by = (COPY_INDEX.to_owned(), here.to_owned());
-    txn.puts.iter_mut().for_each(|put| put.index.push(found_by.clone()));
-    let (level, kind, text) = match error {
-        Some(error) => {
+    let section = format!("{COPIES}/{here}");
+    let mut txn = report::section(&node.store.snapshot(), slot.object_key(), &section, &copy)?;
+    for put in &mut txn.puts {
+        put.index.push((COPY_INDEX.to_owned(), here.to_owned()));
+    }
+
+    let name = image.name();
+    match copy_state {
+        CopyState::Fetching => {}
+        CopyState::Ready(_) => {
+            let text = format!("image \"{name}\" was copied to node \"{here}\"");
+            report::add_event(&mut txn, node, image, Level::Info, "image.copied", text)?;
+        }
+        CopyState::Failed(error) => {
             let text = format!("cannot copy image \"{name}\" to node \"{here}\": {error}");
-            (Level::Warning, "image.not_copied", text)
+            report::add_event(&mut txn, node, image, Level::Warning, "image.not_copied", text)?;
         }
-        None if ready.is_some() => {
-            (Level::Info, "image.copied", format!("image \"{name}\" was copied to node \"{here}\""))
-        }
-        None => return commit(node, slot.object_key(), txn).await,
-    };
-    report::add_event(&mut txn, node, image, level, kind, text)?;
+    }
     commit(node, slot.object_key(), txn).await
 }
 
 /// Removes this node's copy of an image. A node without a status section has no copy.
-async fn remove(
+async fn remove_copy(
     node: &Node,
     slot: &ActorSlot,
     image: &Object<Image>,
@@ -235,6 +274,8 @@ async fn remove(
     let pool = node.pool(&state, image.spec.pool.as_str()).await?;
     pool.require_images()?.delete_image(image.meta.uid).await?;
     node.progress.clear(image.meta.uid);
+    info!(pool = %image.spec.pool, "deleted this node's copy of the image");
+
     let section = key::section(slot.object_key().as_str(), &format!("{COPIES}/{}", own.node));
     commit(node, slot.object_key(), novacron_store::Txn::new().delete(section)).await
 }
@@ -248,14 +289,17 @@ async fn fetch(
 ) -> Result<()> {
     let name = image.spec.pool.as_str();
     let pool = node.pool(state, name).await?;
+
     let uid = image.meta.uid;
+    // An image can be ready before its checksum has been computed.
     let sha256 = Some(content.sha256.clone()).filter(|sum| !sum.is_empty());
     let request = ImageRequest { uid, sha256, format: image.spec.format };
     let stored = content.stored.unwrap_or(content.size);
+
     let mut failure = Error::unavailable("no node has it");
     for source in sources(node, image) {
         let files = node.config.peers.image(&source, name, uid).await;
-        let adopted = match files {
+        let received = match files {
             Ok(files) => {
                 pool.require_images()?
                     .receive_image(&request, stored, files, progress(node, uid))
@@ -263,11 +307,16 @@ async fn fetch(
             }
             Err(error) => Err(error),
         };
-        match adopted {
-            Ok(()) => return Ok(()),
+
+        match received {
+            Ok(()) => {
+                info!(peer = %source, bytes = stored.0, "fetched the image");
+                return Ok(());
+            }
             // The image is just as large on every other source.
             Err(error) if error.code == Code::StorageFull => return Err(error),
             Err(error) => {
+                debug!(peer = %source, %error, "cannot fetch the image");
                 let message = format!("fetching from node \"{source}\" failed: {}", error.message);
                 failure = Error { message, ..error };
             }
@@ -289,35 +338,38 @@ fn users(node: &Node, state: &Snapshot, image: &Object<Image>) -> Result<Vec<Key
     let mut users = state.indexed(IMAGE_INDEX, &image.meta.uid.to_string(), "");
     let here = (NODE_INDEX.to_owned(), node.name().to_owned());
     users.retain(|user| {
-        state.object_records(user.as_str()).iter().any(|it| it.index.contains(&here))
+        state.object_records(user.as_str()).iter().any(|record| record.index.contains(&here))
     });
+
     let mut needing = Vec::new();
     for user in users {
-        if needs(state, &user, image)? {
+        if needs_image(state, &user, image)? {
             needing.push(user);
         }
     }
     Ok(needing)
 }
 
-fn needs(state: &Snapshot, user: &Key, image: &Object<Image>) -> Result<bool> {
+/// Whether the volume or VM `user`, which refers to the image, needs its files.
+fn needs_image(state: &Snapshot, user: &Key, image: &Object<Image>) -> Result<bool> {
     let kind = user.as_str().split('/').next().unwrap_or_default();
     if kind == Volume::KIND {
         let Some(volume) = object::by_key::<Volume>(state, user.as_str())? else {
             return Ok(false);
         };
-        let created = volume.status.data.as_ref().is_some_and(|data| data.ready.is_some());
-        return Ok(
-            !created && volume.spec.source.is_none() || is_backed_by(state, user, &volume.spec)?
-        );
+        let is_created = volume.status.data.as_ref().is_some_and(|data| data.ready.is_some());
+        let will_copy_image = !is_created && volume.spec.source.is_none();
+        return Ok(will_copy_image || is_backed_by(state, user, &volume.spec)?);
     }
+
     let Some(vm) = object::by_key::<Vm>(state, user.as_str())? else { return Ok(false) };
     // This is never called for a VM that is migrating away.
     let mut disks = vm.status.migration.iter().flat_map(|migration| &migration.disks);
     if disks.any(|disk| disk.image == Some(image.meta.uid)) {
         return Ok(true);
     }
+
     let is_own = vm.spec.image.as_ref().map(ImageName::as_str) == Some(image.name());
     let mut media = vm.spec.cdroms.iter().filter_map(|drive| drive.image.as_ref());
-    Ok(is_own && is_booted(image) || media.any(|name| name.as_str() == image.name()))
+    Ok((is_own && is_booted(image)) || media.any(|name| name.as_str() == image.name()))
 }
