@@ -37,6 +37,7 @@ impl Block {
             }
             _ => return Err(Error::internal(format!("pool \"{}\" has no settings", pool.name))),
         };
+
         let pool = BlockPool::open(backend, pool.uid, state_dir.clone(), qemu_img).await?;
         Ok(Self { pool, state_dir })
     }
@@ -45,7 +46,8 @@ impl Block {
 #[async_trait]
 impl Pool for Block {
     async fn usage(&self) -> Result<PoolUsage> {
-        let (usage, path) = (self.pool.usage().await?, self.pool.location());
+        let usage = self.pool.usage().await?;
+        let path = self.pool.location();
         Ok(PoolUsage { path, total: usage.total, free: usage.free, ..PoolUsage::default() })
     }
 

@@ -56,6 +56,44 @@ impl HostPools {
         Self { catalogue, ..self }
     }
 
+    /// Opens a replicated, LVM-thin or RBD pool.
+    async fn open_block_pool(&self, pool: &Opening<'_>) -> Result<Arc<dyn Pool>> {
+        let state_dir = self.state_dir(pool);
+        let qemu_img = self.qemu_img.clone();
+        if pool.spec.kind == PoolKind::Drbd
+            && let Some(lvm) = &pool.spec.lvm
+        {
+            let directories = [self.data.join(novacron_storage::drbd::DIRECTORY), state_dir];
+            let opened = DrbdPool::open(lvm, pool.uid, directories, qemu_img).await?;
+            return Ok(Arc::new(super::replicated::Replicated(opened)));
+        }
+
+        let opened = super::block::Block::open(pool, state_dir, qemu_img).await?;
+        Ok(Arc::new(opened))
+    }
+
+    /// Opens a directory pool. One that was open before must have its marker, so that a bare mount
+    /// point is not taken for an empty pool.
+    async fn open_directory(&self, pool: &Opening<'_>) -> Result<DirPool> {
+        let path = self.path(pool);
+        let qemu_img = self.qemu_img.clone();
+        if pool.spec.shared {
+            return DirPool::open_shared(path, qemu_img, shared_member(pool)).await;
+        }
+
+        if pool.spec.path.is_some() {
+            check_own_path(pool, &path).await?;
+            let opened = DirPool::open_own(path, qemu_img, Some(pool.node.to_owned())).await?;
+            return opened.identify(pool.uid).await;
+        }
+
+        // A pool in the data directory is absent after a state restore on a new machine.
+        if pool.was_opened && path.exists() {
+            DirPool::check_marked(path.clone()).await?;
+        }
+        DirPool::open(path, qemu_img).await
+    }
+
     fn state_dir(&self, pool: &Opening<'_>) -> PathBuf {
         self.data.join("block-pools").join(pool.uid.to_string())
     }
@@ -79,30 +117,10 @@ impl Pools for HostPools {
             return Ok(self.san_pools.open(self.san_config(pool)?, pool.all_pools).await?);
         }
         if pool.spec.kind.is_block() {
-            let state_dir = self.state_dir(pool);
-            if let Some(lvm) = pool.spec.lvm.as_ref().filter(|_| pool.spec.kind == PoolKind::Drbd) {
-                let directories = [self.data.join(novacron_storage::drbd::DIRECTORY), state_dir];
-                let opened = DrbdPool::open(lvm, pool.uid, directories, self.qemu_img.clone());
-                return Ok(Arc::new(super::replicated::Replicated(opened.await?)));
-            }
-            let opened = super::block::Block::open(pool, state_dir, self.qemu_img.clone()).await?;
-            return Ok(Arc::new(opened));
+            return self.open_block_pool(pool).await;
         }
-        let (path, qemu_img) = (self.path(pool), self.qemu_img.clone());
-        let pool = if pool.spec.shared {
-            DirPool::open_shared(path, qemu_img, share(pool)).await?
-        } else if pool.spec.path.is_some() {
-            check_own_path(pool, &path).await?;
-            let opened = DirPool::open_own(path, qemu_img, Some(pool.node.to_owned())).await?;
-            opened.identify(pool.uid).await?
-        } else {
-            // A pool in the data directory is absent after a state restore on a new machine.
-            if pool.was_opened && path.exists() {
-                DirPool::check_marked(path.clone()).await?;
-            }
-            DirPool::open(path, qemu_img).await?
-        };
-        let pool = Arc::new(pool);
+
+        let pool = Arc::new(self.open_directory(pool).await?);
         let importer = Importer::new(pool.clone(), self.qemu_img.clone(), self.limits);
         Ok(Arc::new(Dir { pool, importer, catalogue: self.catalogue.clone() }))
     }
@@ -111,14 +129,14 @@ impl Pools for HostPools {
         if pool.spec.kind == PoolKind::San {
             return SanPool::check_vacant(self.san_config(pool)?, pool.all_pools).await;
         }
-        DirPool::check_vacant(self.path(pool), share(pool)).await
+        DirPool::check_vacant(self.path(pool), shared_member(pool)).await
     }
 
     async fn mark(&self, pool: &Opening<'_>) -> Result<()> {
         if pool.spec.kind == PoolKind::San {
             return SanPool::open(self.san_config(pool)?).await.map(drop);
         }
-        DirPool::mark(self.path(pool), share(pool)).await
+        DirPool::mark(self.path(pool), shared_member(pool)).await
     }
 }
 
@@ -127,6 +145,7 @@ async fn check_own_path(pool: &Opening<'_>, path: &Path) -> Result<()> {
     if pool.was_opened {
         DirPool::check_marked(path.to_owned()).await?;
     }
+
     let other = DirPool::read_uid(path.to_owned()).await?.filter(|uid| *uid != pool.uid);
     if other.is_some_and(|other| pool.was_opened || pool.all_pools.contains(&other)) {
         return Err(marker::has_other_uid(path));
@@ -134,7 +153,7 @@ async fn check_own_path(pool: &Opening<'_>, path: &Path) -> Result<()> {
     Ok(())
 }
 
-fn share(pool: &Opening<'_>) -> SharedPoolMember {
+fn shared_member(pool: &Opening<'_>) -> SharedPoolMember {
     SharedPoolMember { pool: pool.uid, node: pool.node.to_owned() }
 }
 
@@ -149,10 +168,12 @@ impl Pool for Dir {
     async fn usage(&self) -> Result<PoolUsage> {
         let usage = self.pool.usage().await?;
         let path = self.pool.path().display().to_string();
+
         let directory = self.pool.path().to_owned();
         let mount =
             tokio::task::spawn_blocking(move || novacron_host::mounts::containing(&directory));
         let mount = mount.await.ok().flatten();
+
         Ok(PoolUsage {
             path,
             total: usage.total,
@@ -314,6 +335,7 @@ impl ImageStore for Dir {
             Source::Upload { length, content } => image::Source::Upload { length, content },
             Source::File(file) => image::Source::File(file),
         };
+
         let sha256 = image.sha256.as_deref();
         self.importer.receive(image.uid, source, sha256, &*progress).await.map(drop)
     }
@@ -397,6 +419,7 @@ impl ImageStore for Dir {
             let size = file.metadata().map_err(io_error::at(&path, "read"))?.len();
             Ok(Content { size: Bytes(size), bytes: stream_file(file) })
         };
+
         let aborted = |error| Error::internal(format!("a pool operation was aborted: {error}"));
         tokio::task::spawn_blocking(open).await.map_err(aborted)?
     }

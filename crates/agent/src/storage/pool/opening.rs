@@ -7,8 +7,9 @@ use std::sync::Arc;
 use novacron_model::storage::pool::PoolInitializer;
 use novacron_model::{Error, Node as NodeKind, Object, Pool as PoolKind, Result, Secret, key};
 use novacron_storage::san::Coordinator;
-use novacron_store::{CommitError, Key, Precondition, Snapshot, object};
+use novacron_store::{CommitError, Key, Snapshot, object};
 use parking_lot::Mutex;
+use tracing::{Instrument, info};
 
 use super::san_coordinator::StoreCoordinator;
 use super::{Opening, Pool};
@@ -17,27 +18,45 @@ use crate::report;
 
 const SECTION: &str = "founder";
 
+/// How far the founder has come with the pool's marker.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Marker {
+    Pending,
+    Written,
+}
+
+/// Opens a pool with its decrypted credentials, after initializing its shared storage if necessary.
 pub(crate) async fn open(node: &Node, pool: &Object<PoolKind>) -> Result<Arc<dyn Pool>> {
-    let (name, uid) = (pool.name(), pool.meta.uid);
+    let name = pool.name();
     let mut spec = pool.spec.clone();
     if let Some(secret) = spec.credential_mut() {
         let owner = Key::from(key::object::<PoolKind>(None, name));
         *secret = Secret::Plain(node.config.secrets.open(&owner, secret).await?);
     }
-    let was_opened = pool.status.was_opened_on(node.name());
+
     let pools = object::list::<PoolKind>(&node.store.snapshot(), None);
-    let all_pools: &Vec<_> = &pools.iter().map(|pool| pool.meta.uid).collect();
+    let all_pools: Vec<_> = pools.iter().map(|pool| pool.meta.uid).collect();
     let coordinator = if spec.san.is_some() { Some(join_san(node, pool).await?) } else { None };
-    let coordinator = coordinator.as_ref();
-    let opening =
-        Opening { name, uid, spec: &spec, node: node.name(), was_opened, all_pools, coordinator };
+    let opening = Opening {
+        name,
+        uid: pool.meta.uid,
+        spec: &spec,
+        node: node.name(),
+        was_opened: pool.status.was_opened_on(node.name()),
+        all_pools: &all_pools,
+        coordinator: coordinator.as_ref(),
+    };
+
     if spec.shared && spec.rbd.is_none() {
         initialize_pool(node, &opening).await?;
     }
-    node.config.pools.open(&opening).await
+
+    // The pool's background tasks must not log in the span of whichever actor opens it first.
+    node.config.pools.open(&opening).instrument(node.span().clone()).await
 }
 
-/// Registers before any login, so that a reboot releases the volumes of a node that has lost the LUN.
+/// Registers this boot with a SAN pool. That happens before any login, so that a reboot releases
+/// the volumes of a node that has lost the LUN.
 async fn join_san(node: &Node, pool: &Object<PoolKind>) -> Result<Arc<dyn Coordinator>> {
     let coordinator = StoreCoordinator {
         store: node.store.clone(),
@@ -58,18 +77,22 @@ async fn initialize_pool(node: &Node, opening: &Opening<'_>) -> Result<()> {
     let pool = object::expect::<PoolKind>(&state, None, opening.name)?;
     match &pool.status.founder {
         Some(founder) if founder.done => return Ok(()),
+        // An earlier attempt of this node was interrupted.
         Some(founder) if founder.node == node.config.node => {}
         Some(founder) if founder_exists(&state, founder)? => return Ok(()),
+        // There is no founder, or it has left the cluster.
         _ => {
             node.config.pools.check_vacant(opening).await?;
-            if !claim(node, &state, opening.name, false).await? {
+            if !record_founder(node, &state, opening.name, Marker::Pending).await? {
                 // Another node won the race; its marker will be visible here too.
                 return Ok(());
             }
         }
     }
+
     node.config.pools.mark(opening).await?;
-    if claim(node, &node.store.snapshot(), opening.name, true).await? {
+    if record_founder(node, &node.store.snapshot(), opening.name, Marker::Written).await? {
+        info!(pool = opening.name, "initialized the storage of a shared pool");
         return Ok(());
     }
     Err(Error::unavailable("cannot report the pool's new marker to the other nodes"))
@@ -80,15 +103,13 @@ fn founder_exists(state: &Snapshot, founder: &PoolInitializer) -> Result<bool> {
 }
 
 /// Records this node as the founder; returns `false` if the record has changed since `state`.
-async fn claim(node: &Node, state: &Snapshot, pool: &str, done: bool) -> Result<bool> {
+async fn record_founder(node: &Node, state: &Snapshot, pool: &str, marker: Marker) -> Result<bool> {
+    let done = marker == Marker::Written;
     let key = Key::from(key::object::<PoolKind>(None, pool));
     let founder = PoolInitializer { node: node.config.node.clone(), done };
-    let section = key::section(key.as_str(), SECTION);
-    let unchanged = match state.get(&section) {
-        Some(record) => Precondition::At(record.key.clone(), record.revision),
-        None => Precondition::Absent(Key::from(section)),
-    };
+    let unchanged = report::unchanged(state, &key::section(key.as_str(), SECTION));
     let txn = report::section(state, &key, SECTION, &founder)?.require(unchanged);
+
     let committed = node.commit(txn).await;
     match &committed {
         // A worker that has lost the race for the first claim is refused.

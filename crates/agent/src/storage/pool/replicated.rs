@@ -22,7 +22,8 @@ pub(super) struct Replicated(pub DrbdPool);
 #[async_trait]
 impl Pool for Replicated {
     async fn usage(&self) -> Result<PoolUsage> {
-        let (usage, path) = (self.0.usage().await?, self.0.location());
+        let usage = self.0.usage().await?;
+        let path = self.0.location();
         let geometry = self.0.geometry().await?;
         Ok(PoolUsage {
             path,
@@ -162,7 +163,7 @@ impl VolumeExports for Replicated {
     }
 }
 
-fn is_no_file() -> Error {
+fn not_a_file() -> Error {
     Error::unsupported("a replicated volume cannot be transferred as a file")
 }
 
@@ -170,7 +171,7 @@ fn is_no_file() -> Error {
 #[async_trait]
 impl VolumeTransfers for Replicated {
     async fn send_volume(&self, _uid: Uuid, _format: DiskFormat) -> Result<ByteStream> {
-        Err(is_no_file())
+        Err(not_a_file())
     }
 
     async fn receive_volume(
@@ -179,7 +180,7 @@ impl VolumeTransfers for Replicated {
         _file: ByteStream,
         _keep: ReceiveMode,
     ) -> Result<()> {
-        Err(is_no_file())
+        Err(not_a_file())
     }
 
     async fn prepare_incoming(&self, uid: Uuid, migration: Uuid) -> Result<()> {

@@ -37,6 +37,7 @@ pub(super) struct San {
     tasks: [AbortOnDropHandle<()>; 4],
 }
 
+/// How to reach the pool's LUN; `None` if the settings are incomplete.
 fn connection(settings: &SanSettings) -> Option<Connection> {
     let chap = match (&settings.chap_user, &settings.chap_password) {
         (Some(user), Some(Secret::Plain(password))) => {
@@ -46,6 +47,7 @@ fn connection(settings: &SanSettings) -> Option<Connection> {
     };
     let portals = settings.portal_addresses()?;
     let number = settings.lun_number();
+
     Some(match settings.transport {
         SanTransport::Iscsi => {
             let lun = u16::try_from(number).ok()?;
@@ -79,6 +81,7 @@ pub(super) fn config(
     })
 }
 
+/// Runs `work` again and again, with a pause of `interval`, until the handle is dropped.
 fn repeat<F: Future<Output = Result<()>> + Send>(
     pool: &Arc<SanPool>,
     interval: Duration,
@@ -112,11 +115,14 @@ impl SanPools {
         let uid = config.uid;
         let pools = || self.0.lock();
         pools().retain(|open, _| *open == uid || all_pools.contains(open));
+
         let open = pools().get(&uid).cloned();
-        if let Some(open) = open.filter(|open| open.pool.set_connection(config.connection.clone()))
+        if let Some(open) = open
+            && open.pool.set_connection(config.connection.clone())
         {
             return Ok(open);
         }
+
         pools().remove(&uid);
         let opened = Arc::new(San::open(config).await?);
         Ok(pools().entry(uid).or_insert(opened).clone())
@@ -124,9 +130,12 @@ impl SanPools {
 }
 
 impl San {
+    /// Opens the pool and starts its periodic tasks.
     async fn open(config: SanConfig) -> Result<Self> {
+        // Only the pool's founder may initialize the LUN, which it does in `Pools::mark`.
         let config = SanConfig { initialization: Initialization::Never, ..config };
         let pool = Arc::new(SanPool::open(config).await?);
+
         let tasks = [
             repeat(&pool, GROWTH_INTERVAL, "a volume cannot grow", |pool| async move {
                 pool.grow_ahead().await
@@ -220,7 +229,10 @@ impl VolumeStore for San {
 
     async fn io_recovery(&self, uid: Uuid) -> IoRecovery {
         let capacity = self.pool.writable_size(uid).await;
-        capacity.map_or(IoRecovery::Waiting, |capacity| IoRecovery::Ready { capacity })
+        match capacity {
+            Some(capacity) => IoRecovery::Ready { capacity },
+            None => IoRecovery::Waiting,
+        }
     }
 
     async fn volume_used(&self, uid: Uuid) -> Result<Bytes> {
@@ -272,7 +284,7 @@ impl VolumeExports for San {
     }
 }
 
-fn is_no_file() -> Error {
+fn not_a_file() -> Error {
     Error::unsupported("a volume in a SAN pool cannot be transferred as a file")
 }
 
@@ -280,7 +292,7 @@ fn is_no_file() -> Error {
 #[async_trait]
 impl VolumeTransfers for San {
     async fn send_volume(&self, _uid: Uuid, _format: DiskFormat) -> Result<ByteStream> {
-        Err(is_no_file())
+        Err(not_a_file())
     }
 
     async fn receive_volume(
@@ -289,7 +301,7 @@ impl VolumeTransfers for San {
         _file: ByteStream,
         _keep: ReceiveMode,
     ) -> Result<()> {
-        Err(is_no_file())
+        Err(not_a_file())
     }
 
     async fn prepare_incoming(&self, uid: Uuid, migration: Uuid) -> Result<()> {

@@ -58,11 +58,13 @@ impl StoreCoordinator {
         if let Some(reason) = rejoin::fence_blocker(node, state) {
             return Err(Error::unavailable(reason));
         }
+
         lock.boot_ids.insert(self.node.clone(), Some(self.boot_id.clone()));
         let lock_key = SanLock::key(&self.pool);
         let mut txn = Txn::new().freeing().require(report::unchanged(state, &lock_key));
         txn.preconditions.push(rejoin::unfenced(node, state));
         txn.puts.push(Put::json(Key::from(lock_key), &lock)?);
+
         match self.store.commit(txn).await {
             Ok(_) => Ok(true),
             Err(CommitError::Precondition { .. }) => {
@@ -84,27 +86,33 @@ impl StoreCoordinator {
         }
     }
 
+    /// The volumes that this node may use: its own, the sources of its clones, and those of
+    /// migrating guests.
     fn find_assignments(&self, state: &Snapshot) -> Assignments {
         let mut assignments = Assignments::new();
         let is_pool = |name: &Name| name.as_str() == self.pool;
+
         for volume in object::indexed::<Volume>(state, key::NODE_INDEX, self.node.as_str()) {
             let moving = volume.status.moving.as_ref();
-            if is_pool(&volume.spec.pool)
-                || moving.is_some_and(|moving| is_pool(&moving.from) || is_pool(&moving.to))
-            {
+            let is_moving_in_or_out =
+                moving.is_some_and(|moving| is_pool(&moving.from) || is_pool(&moving.to));
+            if is_pool(&volume.spec.pool) || is_moving_in_or_out {
                 assignments.insert(volume.meta.uid, Assignment::Owner);
             }
             if let Some(copying) = &volume.status.copying {
                 assignments.entry(copying.volume_uid).or_insert(Assignment::CopySource);
             }
         }
+
+        // These come last, to replace `Owner` on the source of a migration.
         for object_key in state.indexed(key::NODE_INDEX, self.node.as_str(), "") {
             assignments.extend(self.migrating_volumes(state, &object_key).unwrap_or_default());
         }
         assignments
     }
 
-    /// `None` unless the key is that of a VM whose guest is migrating from or to this node.
+    /// The volumes of a VM whose guest is migrating from or to this node; `None` for any other
+    /// object.
     fn migrating_volumes(&self, state: &Snapshot, object_key: &Key) -> Option<Assignments> {
         state.get(&key::section(object_key.as_str(), "migration"))?;
         let vm = object::by_key::<Vm>(state, object_key.as_str()).ok()??;
@@ -113,6 +121,8 @@ impl StoreCoordinator {
             [own, peer] | [peer, own] if *own == self.node => peer,
             _ => return None,
         };
+
+        // The guest may still have a disk that the spec no longer lists.
         let project = project_of(object_key).ok();
         let hardware = vm.status.runtime.as_ref().and_then(|runtime| runtime.hardware.as_ref());
         let disks = hardware.iter().flat_map(|hardware| &hardware.disks).chain(&vm.spec.disks);
@@ -130,6 +140,7 @@ impl Coordinator for StoreCoordinator {
         Holder { node: self.node.to_string(), boot_id: self.boot_id.clone() }
     }
 
+    /// Takes the pool's metadata lock. Fails if one other node keeps it for [`LOCK_TIMEOUT`].
     async fn lock(&self) -> Result<()> {
         let mut waiting: Option<(Name, Instant)> = None;
         loop {
@@ -138,6 +149,7 @@ impl Coordinator for StoreCoordinator {
             if let Some(reason) = rejoin::start_blocker(self.node.as_str(), &state) {
                 return Err(Error::unavailable(reason));
             }
+
             let lock = self.read(&state)?;
             let Some(owner) = lock.owner.clone().filter(|owner| *owner != self.node) else {
                 waiting = None;
@@ -146,6 +158,9 @@ impl Coordinator for StoreCoordinator {
                 }
                 continue;
             };
+
+            // The timeout starts again with each new owner. It never breaks the lock, because a
+            // silent owner may still be writing.
             waiting.take_if(|(earlier, _)| *earlier != owner);
             let (_, since) = waiting.get_or_insert_with(|| (owner.clone(), Instant::now()));
             if since.elapsed() > LOCK_TIMEOUT {
@@ -185,10 +200,12 @@ impl Coordinator for StoreCoordinator {
     fn assignment(&self, volume: Uuid) -> Option<Assignment> {
         let mut cache = self.assignments.lock();
         let state = self.store.snapshot();
-        if cache.0 != state.revision() {
-            *cache = (state.revision(), self.find_assignments(&state));
+        let (revision, assignments) = &mut *cache;
+        if *revision != state.revision() {
+            *assignments = self.find_assignments(&state);
+            *revision = state.revision();
         }
-        cache.1.get(&volume).cloned()
+        assignments.get(&volume).cloned()
     }
 
     fn is_busy(&self, volume: Uuid) -> bool {
