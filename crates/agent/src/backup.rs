@@ -55,7 +55,7 @@ pub(crate) async fn run(node: Arc<Node>, mut slot: ActorSlot) {
             Ok(()) if slot.try_release() => return,
             Ok(()) => backoff.reset(),
             Err(error) => {
-                tracing::warn!(key = %slot.object_key(), %error, "backup work failed; retrying");
+                tracing::warn!(%error, "backup work failed; retrying");
                 tokio::select! {
                     () = node.shutdown.cancelled() => return,
                     () = sleep(backoff.next_delay()) => {}
@@ -66,11 +66,13 @@ pub(crate) async fn run(node: Arc<Node>, mut slot: ActorSlot) {
     }
 }
 
+/// Does the work that the object needs, if it is assigned to this node.
 async fn reconcile(node: &Node, key: &Key) -> Result<()> {
     let state = node.store.snapshot();
     if !is_assigned(node, &state, key) {
         return Ok(());
     }
+
     match KindId::of_key(key.as_str()) {
         Some(KindId::Repository) => repository::check(node, &state, key).await,
         Some(KindId::BootTest) => Box::pin(boot_test::run(node, &state, key)).await,
@@ -94,8 +96,11 @@ fn is_assigned(node: &Node, state: &Snapshot, key: &Key) -> bool {
 /// The object, if it still exists, is assigned here and is not being deleted.
 fn current<K: Kind>(node: &Node, state: &Snapshot, key: &Key, uid: Uuid) -> Option<Object<K>> {
     let found = object::by_key::<K>(state, key.as_str()).ok()??;
-    (found.meta.uid == uid && found.meta.deleting.is_none() && is_assigned(node, state, key))
-        .then_some(found)
+    let is_gone = found.meta.uid != uid || found.meta.deleting.is_some();
+    if is_gone || !is_assigned(node, state, key) {
+        return None;
+    }
+    Some(found)
 }
 
 /// Runs `work` while `is_wanted` holds and the agent is running; `None` if it was dropped.
@@ -109,6 +114,8 @@ async fn run_while<T>(
             sleep(POLL_INTERVAL).await;
         }
     };
+
+    // The order keeps work that is already unwanted from starting.
     tokio::select! {
         biased;
         () = node.shutdown.cancelled() => None,
@@ -120,7 +127,8 @@ async fn run_while<T>(
 /// Runs `work` and publishes the bytes done and in total that `measure` returns.
 async fn with_progress<T>(
     node: &Node,
-    (uid, step): (Uuid, &str),
+    uid: Uuid,
+    step: &str,
     measure: impl Fn() -> (u64, u64),
     work: impl Future<Output = T>,
 ) -> T {
@@ -135,6 +143,19 @@ async fn with_progress<T>(
     }
 }
 
+/// Like [`with_progress`], for the engine's work on `transfer`.
+fn with_transfer_progress<T>(
+    node: &Node,
+    uid: Uuid,
+    step: &str,
+    transfer: &Transfer,
+    work: impl Future<Output = T>,
+) -> impl Future<Output = T> {
+    let measure = move || (transfer.progress.done(), transfer.progress.total());
+    with_progress(node, uid, step, measure, work)
+}
+
+/// A new transfer, limited to `bandwidth` bytes per second.
 fn transfer(bandwidth: Option<Bytes>) -> Transfer {
     let bandwidth_limit = bandwidth.and_then(|limit| NonZeroU64::new(limit.0));
     Transfer { bandwidth_limit, ..Transfer::default() }

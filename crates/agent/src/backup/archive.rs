@@ -16,10 +16,12 @@ use novacron_model::{Bytes, Error, Level, Name, Object, Result, Time, Volume, ke
 use novacron_storage::DiskInfo;
 use novacron_store::{Key, Snapshot, Txn, object};
 use serde::Deserialize;
+use tracing::{info, warn};
 
 use super::bitmaps::Base;
 use super::{
-    commit, current, disks, driver, engine_error, repository, run_while, transfer, with_progress,
+    commit, current, disks, driver, engine_error, repository, run_while, transfer,
+    with_transfer_progress,
 };
 use crate::node::Node;
 use crate::report;
@@ -38,7 +40,8 @@ pub(super) fn is_archive(manifest: &Manifest) -> bool {
 
 /// Completes `found` with the description of an archive, as a backup with one disk.
 pub(super) fn describe(manifest: &Manifest, mut found: FoundBackup) -> Option<FoundBackup> {
-    let (id, volume_uid) = (found.id()?, manifest.source_id.parse().ok()?);
+    let id = found.id()?;
+    let volume_uid = manifest.source_id.parse().ok()?;
     let format = DiskFormat::deserialize(&manifest.metadata[FORMAT]).unwrap_or_default();
     let disk = BackupDisk {
         name: Name::new(DISK).ok()?,
@@ -51,6 +54,9 @@ pub(super) fn describe(manifest: &Manifest, mut found: FoundBackup) -> Option<Fo
         rescan_reason: Some("it is an archive".to_owned()),
         cluster_size: None,
     };
+
+    // An archive has no VM, so the volume stands in for one. Its name is cut to leave room for the
+    // suffix.
     found.name = Name::new(format!("{:.55}-archive", manifest.source_name)).ok()?;
     found.spec.vm = Name::new(manifest.source_name.as_str()).ok()?;
     found.data = Some(BackupData {
@@ -84,29 +90,44 @@ pub(crate) fn pending(volume: &Object<Volume>) -> Option<&VolumeArchive> {
 /// Takes the [`pending`] step. After an error, the caller must try again.
 pub(crate) async fn run(node: &Node, key: &Key, volume: &Object<Volume>) -> Result<()> {
     let Some(archive) = pending(volume) else { return Ok(()) };
-    let (uid, id) = (volume.meta.uid, archive.id);
-    let first = ArchiveProgress { id, step: ArchiveStep::Failed, stored: Bytes(0), error: None };
+    let uid = volume.meta.uid;
+    // An upload counts as failed unless it replaces this step.
+    let first = ArchiveProgress {
+        id: archive.id,
+        step: ArchiveStep::Failed,
+        stored: Bytes(0),
+        error: None,
+    };
     let mut progress = volume.status.archive_report().cloned().unwrap_or(first);
     let mut mismatch = None;
+
     match archive.phase {
         ArchivePhase::Uploading => {
+            info!(repository = %archive.repository, "archiving the volume");
             let result = Box::pin(upload(node, key, volume, archive)).await;
             node.progress.clear(uid);
             match result {
                 Ok(None) => return Ok(()),
                 Ok(Some(stored)) => {
-                    (progress.step, progress.stored) = (ArchiveStep::Stored, stored);
+                    info!(stored_bytes = stored.0, "stored and verified the volume's archive");
+                    progress.step = ArchiveStep::Stored;
+                    progress.stored = stored;
                 }
-                Err(error) => progress.error = Some(error),
+                Err(error) => {
+                    warn!(%error, "cannot archive the volume");
+                    progress.error = Some(error);
+                }
             }
         }
         ArchivePhase::Archived => {
-            if !release(node, key, volume, archive).await? {
+            if !delete_from_pool(node, key, volume, archive).await? {
                 return Ok(());
             }
             progress.step = ArchiveStep::Released;
         }
         ArchivePhase::Recalling | ArchivePhase::Discarding => {
+            // If the pool's copy was deleted, the archive goes only if the recalled volume matches
+            // it.
             if progress.step == ArchiveStep::Released {
                 mismatch = compare_recalled(node, key, volume, archive).await?;
             }
@@ -116,8 +137,20 @@ pub(crate) async fn run(node: &Node, key: &Key, volume: &Object<Volume>) -> Resu
             progress.step = ArchiveStep::Discarded;
         }
     }
+
+    report_progress(node, key, volume, &progress, mismatch).await
+}
+
+/// Stores the result of a step. `mismatch` is why an archive was kept after its recall.
+async fn report_progress(
+    node: &Node,
+    key: &Key,
+    volume: &Object<Volume>,
+    progress: &ArchiveProgress,
+    mismatch: Option<Error>,
+) -> Result<()> {
     let state = node.store.snapshot();
-    let mut txn = report::section(&state, key, PROGRESS, &progress)?;
+    let mut txn = report::section(&state, key, PROGRESS, progress)?;
     if let Some(error) = mismatch {
         let text = format!(
             "the archive of volume \"{}\" was not deleted, and `novacron backup scan` lists it: {error}",
@@ -125,19 +158,21 @@ pub(crate) async fn run(node: &Node, key: &Key, volume: &Object<Volume>) -> Resu
         );
         report::add_event(&mut txn, node, volume, Level::Error, "volume.archive_kept", text)?;
     }
+
     if progress.step == ArchiveStep::Discarded
         && let Some(mut data) = volume.status.data.clone()
     {
         // A recall fills the volume after its first report.
         let pool = node.pool(&state, volume.spec.pool.as_str()).await?;
-        data.used = pool.volumes().volume_used(uid).await?;
+        data.used = pool.volumes().volume_used(volume.meta.uid).await?;
         object::put_section(&mut txn, &state, key.as_str(), DATA, &data, Vec::new())?;
     }
+
     commit(node, &state, key, txn).await
 }
 
 /// Deletes the volume's copy in the pool. Returns `false` if that is no longer this node's job.
-async fn release(
+async fn delete_from_pool(
     node: &Node,
     key: &Key,
     volume: &Object<Volume>,
@@ -146,11 +181,14 @@ async fn release(
     let uid = volume.meta.uid;
     let _locks = node.volume_locks.lock(vec![uid]).await;
     let pool = node.pool(&node.store.snapshot(), volume.spec.pool.as_str()).await?;
+
+    // A recall may have been requested during the wait for the lock.
     let state = node.store.snapshot();
-    let now = current::<Volume>(node, &state, key, uid);
-    if now.as_ref().and_then(pending) != volume.status.archive.as_ref() {
+    let latest = current::<Volume>(node, &state, key, uid);
+    if latest.as_ref().and_then(pending) != volume.status.archive.as_ref() {
         return Ok(false);
     }
+
     // This commit fails if the node's view is outdated. Another node may have recalled the volume
     // into a shared pool meanwhile, and then the file is its only copy.
     let txn = Txn::new().delete(key::section(key.as_str(), DATA));
@@ -163,6 +201,7 @@ async fn release(
     volume_record::unless_full(recorded.clone())?;
 
     pool.volumes().delete_volume(uid).await?;
+    info!(pool = %volume.spec.pool, "deleted the archived volume from its pool");
 
     // A pool that was too full for the record has room now.
     if recorded.is_err() {
@@ -196,9 +235,11 @@ async fn compare_recalled(
             }
             manifest => manifest.map_err(engine_error)?,
         };
+
         let recalled = volume_info::read(node, key, volume).await?;
         Ok(archived_disk(&manifest).check_copy(&recalled).err())
     };
+
     let result = run_while(node, |_| true, Box::pin(check)).await;
     result.ok_or_else(|| Error::unavailable("the node is shutting down"))?
 }
@@ -212,18 +253,28 @@ pub(crate) async fn discard(node: &Node, key: &Key, volume: &Object<Volume>) -> 
         match namespace.delete(&archive.id.to_string()).await {
             // Another cluster has listed the archive as a backup, and keeps it.
             // An immutable one stays too, and a scan lists it so that it can be deleted later.
-            Err(novacron_backup::Error::Pinned(_) | novacron_backup::Error::Locked(..)) => Ok(()),
+            Err(novacron_backup::Error::Pinned(_) | novacron_backup::Error::Locked(..)) => {
+                info!(repository = %archive.repository, "kept a pinned or immutable archive");
+                Ok(())
+            }
             other => other.map_err(engine_error),
         }
     };
     let result = run_while(node, |_| true, delete).await;
     let result = result.ok_or_else(|| Error::unavailable("the node is shutting down"))?;
+
     // An unfinished upload has usually stored nothing, often because its repository is down.
     let progress = volume.status.archive_report();
-    if progress.is_some_and(|progress| progress.error.is_none()) { result } else { Ok(()) }
+    let was_uploaded = progress.is_some_and(|progress| progress.error.is_none());
+    if !was_uploaded && let Err(error) = &result {
+        warn!(%error, "cannot delete what an unfinished archive may have stored");
+        return Ok(());
+    }
+    result
 }
 
-/// Returns the stored bytes, or `None` if the upload is no longer wanted.
+/// Stores the volume in the repository as a backup with one disk. Returns the stored bytes, or
+/// `None` if the upload is no longer wanted.
 async fn upload(
     node: &Node,
     key: &Key,
@@ -232,9 +283,10 @@ async fn upload(
 ) -> Result<Option<Bytes>> {
     let uid = volume.meta.uid;
     let is_wanted = |state: &Snapshot| {
-        let now = current::<Volume>(node, state, key, uid);
-        now.is_some_and(|now| now.status.archive.as_ref() == Some(archive))
+        current::<Volume>(node, state, key, uid)
+            .is_some_and(|latest| latest.status.archive.as_ref() == Some(archive))
     };
+
     node.progress.step(uid, step::OPEN_REPOSITORY);
     let open = async {
         let (opened, secret) =
@@ -244,10 +296,13 @@ async fn upload(
     let Some(namespace) = run_while(node, is_wanted, open).await.transpose()? else {
         return Ok(None);
     };
+
+    // The upload may be cancelled during the wait for the lock.
     let _locks = node.volume_locks.lock(vec![uid]).await;
     if !is_wanted(&node.store.snapshot()) {
         return Ok(None);
     }
+
     let layers = disks::layers_of(node, &node.store.snapshot(), key, volume).await?;
     let original = volume_info::read(node, key, volume).await?;
     let disks = vec![CaptureDisk { layers, size: original.size, base_bitmap: None }];
@@ -256,9 +311,10 @@ async fn upload(
         Capture { vm: uid, handle: None, disks, new_bitmap: String::new(), scratch_limit: None };
     let export = driver(node)?.export(&capture).await?.pop();
     let export = export.ok_or_else(|| Error::internal("the driver exported no disk"))?;
-    let (view, live) = ((export.view, None), export.current);
+    let streams = disks::Exports { view: export.view, bitmap: None, current: export.current };
+
     let store = async {
-        let input = disks::connect(&Name::new(DISK)?, Base::Rescan(""), view, live).await;
+        let input = disks::connect(&Name::new(DISK)?, Base::Rescan(""), streams).await;
         let mut request =
             BackupRequest::new(&archive.id.to_string(), &uid.to_string(), volume.name());
         request.disks.push(input.map_err(engine_error)?);
@@ -269,11 +325,15 @@ async fn upload(
         store_and_verify(node, volume, &original, &namespace, request).await
     };
     let result = run_while(node, is_wanted, Box::pin(store)).await;
+
+    // The export is removed whatever the result.
     export.close.await;
     node.config.hypervisor.forget(uid).await?;
     result.transpose()
 }
 
+/// Uploads the archive, compares it with the `original`, and reads it back, because it is about to
+/// become the only copy.
 async fn store_and_verify(
     node: &Node,
     volume: &Object<Volume>,
@@ -281,17 +341,19 @@ async fn store_and_verify(
     namespace: &Namespace,
     request: BackupRequest,
 ) -> Result<Bytes> {
-    let (uid, id) = (volume.meta.uid, request.id.clone());
-    let (upload, check) = (transfer(None), transfer(None));
-    let measure = || (upload.progress.done(), upload.progress.total());
+    let uid = volume.meta.uid;
+    let id = request.id.clone();
+
+    let upload = transfer(None);
     let work = namespace.backup(request, &upload);
-    let outcome = with_progress(node, (uid, step::BACK_UP), measure, work).await;
+    let outcome = with_transfer_progress(node, uid, step::BACK_UP, &upload, work).await;
     let manifest = outcome.map_err(engine_error)?.manifest;
     original.check_copy(&archived_disk(&manifest))?;
 
-    let measure = || (check.progress.done(), check.progress.total());
-    let verified = with_progress(node, (uid, step::VERIFY), measure, namespace.verify(&id, &check));
-    if verified.await.map_err(engine_error)?.affected_backups.contains(&id) {
+    let check = transfer(None);
+    let work = namespace.verify(&id, &check);
+    let verified = with_transfer_progress(node, uid, step::VERIFY, &check, work).await;
+    if verified.map_err(engine_error)?.affected_backups.contains(&id) {
         return Err(Error::conflict("the repository did not return the data that was written"));
     }
     Ok(Bytes(manifest.statistics.stored_bytes))

@@ -10,8 +10,9 @@ use novacron_model::backup::{BackupData, DEFINITION, VmDefinition};
 use novacron_model::compute::vm::VmState;
 use novacron_model::monitoring::event::Level;
 use novacron_model::task::step;
-use novacron_model::{Backup, Error, Object, Result, Vm, key};
-use novacron_store::{Key, Snapshot, object};
+use novacron_model::{Backup, Error, Object, Result, Vm, Volume, key};
+use novacron_store::{Key, Snapshot, Txn, object};
+use tracing::{info, warn};
 use uuid::Uuid;
 
 use self::attempt::{Attempt, Outcome};
@@ -20,48 +21,66 @@ use super::{POLL_INTERVAL, commit, current, driver, engine_error, repository, ru
 use crate::compute::vm::machine;
 use crate::node::{Node, project_of};
 use crate::report;
+use crate::storage::volume_lock::VolumeLockGuard;
 
 const ATTEMPTS_MAX: usize = 5;
 
+/// Creates the backup and reports its data, or why it has failed.
 pub(super) async fn run(node: &Node, key: &Key, backup: &Object<Backup>) -> Result<()> {
     let uid = backup.meta.uid;
+    info!(vm = %backup.spec.vm, repository = %backup.spec.repository, "starting a backup");
     node.progress.step(uid, step::OPEN_REPOSITORY);
+
+    // An earlier daemon may have died in the middle of a capture.
     release_guest(node, backup).await?;
-    let result = create(node, key, backup).await;
+    let result = Box::pin(create(node, key, backup)).await;
     // The VM may be migrated after the report, so its guest must be as before.
     release_guest(node, backup).await?;
+
     let state = node.store.snapshot();
-    let is_current = current::<Backup>(node, &state, key, uid).is_some();
-    let Some(result) = result.transpose().filter(|_| is_current) else {
-        node.progress.clear(uid);
-        return Ok(());
-    };
-    let mut txn = match &result {
-        Ok((data, definition)) => {
-            let mut txn = report::section(&state, key, "data", data)?;
-            object::put_section(&mut txn, &state, key.as_str(), DEFINITION, definition, vec![])?;
-            let text = format!("VM \"{}\" was backed up as \"{}\"", backup.spec.vm, backup.name());
-            report::add_event(&mut txn, node, backup, Level::Info, "backup.completed", text)?;
-            if let Some(reason) = &data.crash_reason {
-                let text =
-                    format!("backup \"{}\" is only crash-consistent: {reason}", backup.name());
-                report::add_event(
-                    &mut txn,
-                    node,
-                    backup,
-                    Level::Warning,
-                    "backup.crash_consistent",
-                    text,
-                )?;
-            }
-            txn
+    let is_wanted = current::<Backup>(node, &state, key, uid).is_some();
+    let mut txn = match result {
+        Ok(Some((data, definition))) if is_wanted => {
+            info!(read_bytes = data.read.0, stored_bytes = data.stored.0, "the backup is complete");
+            completion_txn(node, &state, key, backup, &data, &definition)?
         }
-        Err(error) => report::section(&state, key, "error", error)?,
+        Err(error) if is_wanted => {
+            warn!(%error, "the backup has failed");
+            report::section(&state, key, "error", &error)?
+        }
+        _ => {
+            let reason = if is_wanted { "shutdown" } else { "deleted or reassigned" };
+            info!(reason, "stopped the backup");
+            node.progress.clear(uid);
+            return Ok(());
+        }
     };
+
     report::add_log(&mut txn, node, &state, key, uid)?;
     commit(node, &state, key, txn).await?;
     node.progress.clear(uid);
     Ok(())
+}
+
+/// The transaction that reports a stored backup, with its events.
+fn completion_txn(
+    node: &Node,
+    state: &Snapshot,
+    key: &Key,
+    backup: &Object<Backup>,
+    data: &BackupData,
+    definition: &VmDefinition,
+) -> Result<Txn> {
+    let mut txn = report::section(state, key, "data", data)?;
+    object::put_section(&mut txn, state, key.as_str(), DEFINITION, definition, vec![])?;
+
+    let text = format!("VM \"{}\" was backed up as \"{}\"", backup.spec.vm, backup.name());
+    report::add_event(&mut txn, node, backup, Level::Info, "backup.completed", text)?;
+    if let Some(reason) = &data.crash_reason {
+        let text = format!("backup \"{}\" is only crash-consistent: {reason}", backup.name());
+        report::add_event(&mut txn, node, backup, Level::Warning, "backup.crash_consistent", text)?;
+    }
+    Ok(txn)
 }
 
 /// Removes what this backup has added to its guest, also under an earlier daemon.
@@ -72,14 +91,17 @@ pub(super) async fn release_guest(node: &Node, backup: &Object<Backup>) -> Resul
     }
 }
 
-/// `None` if the backup is no longer wanted here, or the agent is shutting down.
+/// Makes attempts until the repository has the backup, and returns its description. `None` if the
+/// backup is no longer wanted here, or the agent is shutting down.
 async fn create(
     node: &Node,
     key: &Key,
     backup: &Object<Backup>,
 ) -> Result<Option<(BackupData, VmDefinition)>> {
-    let (uid, spec) = (backup.meta.uid, &backup.spec);
+    let uid = backup.meta.uid;
+    let spec = &backup.spec;
     let is_wanted = |state: &Snapshot| current::<Backup>(node, state, key, uid).is_some();
+
     let open = async {
         let (repository, secret) = repository::open(node, key, &spec.repository, &spec.key).await?;
         repository.create_namespace(&secret).await.map_err(engine_error)
@@ -87,30 +109,33 @@ async fn create(
     let Some(namespace) = run_while(node, is_wanted, open).await.transpose()? else {
         return Ok(None);
     };
+
     let vm_key = Key::from(key::object::<Vm>(Some(project_of(key)?), spec.vm.as_str()));
-    let mut rescan_reason = spec.rescan.then_some("a rescan was requested");
+    let mut rescan_reason = if spec.rescan { Some("a rescan was requested") } else { None };
     for _ in 0..ATTEMPTS_MAX {
+        // An earlier attempt may have reached the commit point before it was interrupted.
         if let Some(manifest) = find_manifest(&namespace, uid).await? {
             return describe(&namespace, &manifest).await.map(Some);
         }
-        let locked = run_while(node, is_wanted, lock_disks(node, &vm_key, backup)).await;
+
+        let locked = run_while(node, is_wanted, Box::pin(lock_disks(node, &vm_key, backup))).await;
         let Some((_locks, vm)) = locked.transpose()? else { return Ok(None) };
         let handle = node.config.hypervisor.find(vm.meta.uid).await?;
-        let (driver, namespace, vm_key) = (driver(node)?, &namespace, &vm_key);
         let attempt = Attempt {
             node,
-            driver,
-            namespace,
+            driver: driver(node)?,
+            namespace: &namespace,
             key,
             backup,
-            vm_key,
+            vm_key: &vm_key,
             vm: &vm,
             handle,
             rescan_reason,
         };
+
         match Box::pin(attempt.run()).await? {
             Outcome::Stored(stored) => {
-                return describe(namespace, &stored.manifest).await.map(Some);
+                return describe(&namespace, &stored.manifest).await.map(Some);
             }
             _ if node.shutdown.is_cancelled() || !is_wanted(&node.store.snapshot()) => {
                 return Ok(None);
@@ -119,11 +144,13 @@ async fn create(
                 rescan_reason = Some("the previous backup is damaged or was deleted");
             }
             Outcome::Interrupted => {
+                info!("the VM started, stopped or changed; starting the backup over");
                 node.progress
                     .write(uid, "the VM started, stopped or changed; starting over".into());
             }
         }
     }
+
     Err(Error::conflict(format!("VM \"{}\" started or stopped {ATTEMPTS_MAX} times", spec.vm))
         .hint("back it up again when it is stable"))
 }
@@ -149,38 +176,50 @@ async fn lock_disks(
     node: &Node,
     vm_key: &Key,
     backup: &Object<Backup>,
-) -> Result<(crate::storage::volume_lock::VolumeLockGuard, Object<Vm>)> {
-    let read = || {
-        let state = node.store.snapshot();
-        let is_source = |vm: &Object<Vm>| {
-            vm.meta.deleting.is_none()
-                && backup.status.source.as_ref().is_some_and(|source| source.vm_uid == vm.meta.uid)
-        };
-        let vm = object::by_key::<Vm>(&state, vm_key.as_str())?.filter(is_source);
-        let vm =
-            vm.ok_or_else(|| Error::conflict(format!("VM \"{}\" was deleted", backup.spec.vm)))?;
-        let volumes = machine::volumes(&state, vm_key, &vm.spec.disks)?;
-        // There is no list while a disk is moving to another pool, or has not been found.
-        let uid = |volume: &Object<novacron_model::Volume>| {
-            let status = &volume.status;
-            (status.moving.is_none() && !status.is_being_searched()).then_some(volume.meta.uid)
-        };
-        Ok::<_, Error>((volumes.iter().map(uid).collect::<Option<Vec<_>>>(), vm))
-    };
+) -> Result<(VolumeLockGuard, Object<Vm>)> {
     loop {
-        let (volumes, vm) = read()?;
-        if let Some(volumes) = volumes.filter(|_| is_settled(&vm)) {
+        if let Some((_, volumes)) = read_settled_vm(node, vm_key, backup)? {
             let locks = node.volume_locks.lock(volumes.clone()).await;
-            let (now, vm) = read()?;
-            if now == Some(volumes) && is_settled(&vm) {
+
+            // The VM may have changed during the wait for the locks.
+            if let Some((vm, current_volumes)) = read_settled_vm(node, vm_key, backup)?
+                && current_volumes == volumes
+            {
                 return Ok((locks, vm));
             }
         }
+
         node.progress.step(backup.meta.uid, "waiting for the VM");
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
+/// The backup's VM and the UIDs of its volumes; `None` while any of them is changing.
+fn read_settled_vm(
+    node: &Node,
+    vm_key: &Key,
+    backup: &Object<Backup>,
+) -> Result<Option<(Object<Vm>, Vec<Uuid>)>> {
+    // A new VM may have taken the name, so the UID must match.
+    let source_uid = backup.status.source.as_ref().map(|source| source.vm_uid);
+    let state = node.store.snapshot();
+    let vm = object::by_key::<Vm>(&state, vm_key.as_str())?
+        .filter(|vm| vm.meta.deleting.is_none() && source_uid == Some(vm.meta.uid))
+        .ok_or_else(|| Error::conflict(format!("VM \"{}\" was deleted", backup.spec.vm)))?;
+
+    let volumes = machine::volumes(&state, vm_key, &vm.spec.disks)?;
+    let may_change_pool = |volume: &Object<Volume>| {
+        volume.status.moving.is_some() || volume.status.is_being_searched()
+    };
+    if volumes.iter().any(may_change_pool) || !is_settled(&vm) {
+        return Ok(None);
+    }
+
+    let uids = volumes.iter().map(|volume| volume.meta.uid).collect();
+    Ok(Some((vm, uids)))
+}
+
+/// Whether the VM is not being created, started, stopped or rolled back to a snapshot.
 fn is_settled(vm: &Object<Vm>) -> bool {
     let Some(runtime) = &vm.status.runtime else { return false };
     let is_changing =

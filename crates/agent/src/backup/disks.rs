@@ -24,6 +24,8 @@ pub(super) struct SourceDisk {
     pub layers: DiskLayers,
 }
 
+/// The disks that a backup of the VM stores: all but attached backups and the `excluded` ones.
+/// Fails if one of them is incomplete.
 pub(super) async fn of_vm(
     node: &Node,
     state: &Snapshot,
@@ -37,27 +39,29 @@ pub(super) async fn of_vm(
         if status.is_read_only() || excluded.contains(&disk.name) {
             continue;
         }
+
         let is_ready = status.data.as_ref().is_some_and(|data| data.ready.is_some());
-        if !is_ready
-            || status.unfinished_restore().is_some()
-            || status.search_requested_at.is_some()
-        {
+        let may_lack_data =
+            status.unfinished_restore().is_some() || status.search_requested_at.is_some();
+        if !is_ready || may_lack_data {
             return Err(Error::conflict(format!("volume \"{}\" is not ready", volume.name())));
         }
+
         let layers = layers_of(node, state, key, &volume).await?;
         disks.push(SourceDisk { name: disk.name.clone(), vm_uid: vm.meta.uid, volume, layers });
     }
     Ok(disks)
 }
 
-/// `key` is that of any object in the volume's project.
+/// What a driver needs to open a volume. `key` is that of any object in the volume's project.
 pub(crate) async fn layers_of(
     node: &Node,
     state: &Snapshot,
     key: &Key,
     volume: &Object<Volume>,
 ) -> Result<DiskLayers> {
-    let (pool, format) = (node.pool(state, volume.spec.pool.as_str()).await?, volume.spec.format);
+    let pool = node.pool(state, volume.spec.pool.as_str()).await?;
+    let format = volume.spec.format;
     let backing = backing(node, state, key, &volume.spec).await?;
     let source = pool.volumes().source(volume.meta.uid, format).await?;
     let backing = backing.map(|image| (DiskSource::File(image.path), image.format));
@@ -65,18 +69,26 @@ pub(crate) async fn layers_of(
     Ok(DiskLayers { source, format, backing, key })
 }
 
+/// The fields of a [`DiskExport`](novacron_driver::backup::DiskExport) that its reader needs.
+pub(super) struct Exports {
+    pub view: NbdExport,
+    pub bitmap: Option<String>,
+    pub current: Option<NbdExport>,
+}
+
 /// Connects to a disk's exports and reads its dirty bitmap.
 pub(super) async fn connect(
     name: &Name,
     base: Base,
-    (view, bitmap): (NbdExport, Option<String>),
-    current: Option<NbdExport>,
+    exports: Exports,
 ) -> novacron_backup::Result<DiskInput> {
+    let Exports { view, bitmap, current } = exports;
     let view = NbdClient::connect(view.stream, &view.name, bitmap.as_deref()).await?;
     let current = match current {
         Some(export) => Some(NbdClient::connect(export.stream, &export.name, None).await?),
         None => None,
     };
+
     let incremental = match base {
         Base::Bitmap(name) => {
             Some(Incremental { parent: name.backup.to_string(), dirty: view.dirty_ranges().await? })
@@ -120,6 +132,7 @@ impl BlockSource for View {
     }
 }
 
+/// Sorts ranges, and merges those that overlap or touch.
 fn union(mut ranges: Vec<Range<u64>>) -> Vec<Range<u64>> {
     ranges.sort_by_key(|range| range.start);
     ranges.dedup_by(|next, kept| {

@@ -8,9 +8,12 @@ use novacron_model::backup::job::{BackupJobResult, BackupOperation, LISTED};
 use novacron_model::task::step;
 use novacron_model::{Backup, BackupJob, Error, Name, Object, Result};
 use novacron_store::{Key, Snapshot, object};
+use tracing::{info, warn};
 use uuid::Uuid;
 
-use super::{commit, current, engine_error, repository, run_while, transfer, with_progress};
+use super::{
+    commit, current, engine_error, repository, run_while, transfer, with_transfer_progress,
+};
 use crate::node::{Node, project_of};
 use crate::report;
 
@@ -27,27 +30,31 @@ pub(super) struct JobRun<'a> {
     listed: Option<Vec<Uuid>>,
 }
 
+/// Runs a job that has no result yet, and reports the result.
 pub(super) async fn run(node: &Node, state: &Snapshot, key: &Key) -> Result<()> {
     let job = object::by_key::<BackupJob>(state, key.as_str())?;
     let Some(job) = job.filter(|job| job.status.result.is_none()) else { return Ok(()) };
     let uid = job.meta.uid;
+
+    info!(
+        operation = ?job.spec.operation,
+        repository = %job.spec.repository,
+        "starting a backup job"
+    );
     node.progress.step(uid, step::OPEN_REPOSITORY);
     let mut run = JobRun { node, key, job: &job, result: BackupJobResult::default(), listed: None };
     let is_wanted = |state: &Snapshot| current::<BackupJob>(node, state, key, uid).is_some();
-    if let Some(outcome) = run_while(node, is_wanted, Box::pin(run.perform())).await {
-        let error = outcome.err().or(run.result.error.take());
-        let result = BackupJobResult { finished: node.now(), error, ..run.result };
-        let state = node.store.snapshot();
-        let mut txn = report::section(&state, key, "result", &result)?;
-        if let Some(listed) = &run.listed {
-            object::put_section(&mut txn, &state, key.as_str(), LISTED, listed, Vec::new())?;
-        }
-        report::add_log(&mut txn, node, &state, key, uid)?;
-        commit(node, &state, key, txn).await?;
+    let outcome = run_while(node, is_wanted, Box::pin(run.perform())).await;
+
+    if let Some(outcome) = outcome {
+        run.report_result(outcome).await?;
     }
     node.progress.clear(uid);
 
-    if let Some(journal) = scrub_journal(node, uid).filter(|_| !node.shutdown.is_cancelled()) {
+    // After a shutdown, the next daemon continues the scrub from its journal.
+    if !node.shutdown.is_cancelled()
+        && let Some(journal) = scrub_journal(node, uid)
+    {
         // Most jobs have none.
         let _ = std::fs::remove_file(journal);
     }
@@ -60,11 +67,15 @@ fn scrub_journal(node: &Node, job: Uuid) -> Option<PathBuf> {
 }
 
 impl JobRun<'_> {
+    /// Carries out the job's operation, and collects what it finds in `self.result`.
     async fn perform(&mut self) -> Result<()> {
         let job = self.job;
+
+        // This is the copying of a sync or a repair. A sync then scans, to import the new backups.
         if let Some(from) = &job.spec.from {
             Box::pin(self.copy_from(from)).await?;
         }
+
         let namespaces = self.open_namespaces().await?;
         match job.spec.operation {
             BackupOperation::Scan | BackupOperation::Sync => self.scan(&namespaces).await?,
@@ -81,6 +92,8 @@ impl JobRun<'_> {
                 return Ok(());
             }
         }
+
+        // The controller takes a backup that this list lacks for lost, so it is never truncated.
         if self.job.spec.backup.is_none() {
             let mut ids = Vec::new();
             for (_, namespace) in &namespaces {
@@ -92,9 +105,33 @@ impl JobRun<'_> {
         Ok(())
     }
 
-    /// Skips the keys that have never been used in this repository, unless that is all of them.
+    /// Stores the job's result. An error that has ended the job replaces any earlier one.
+    async fn report_result(self, outcome: Result<()>) -> Result<()> {
+        let Self { node, key, job, mut result, listed } = self;
+        result.finished = node.now();
+        if let Err(error) = outcome {
+            result.error = Some(error);
+        }
+
+        if let Some(error) = &result.error {
+            warn!(%error, "the backup job has failed");
+        } else {
+            info!(damaged_backups = result.damaged_backups.len(), "the backup job has finished");
+        }
+
+        let state = node.store.snapshot();
+        let mut txn = report::section(&state, key, "result", &result)?;
+        if let Some(listed) = &listed {
+            object::put_section(&mut txn, &state, key.as_str(), LISTED, listed, Vec::new())?;
+        }
+        report::add_log(&mut txn, node, &state, key, job.meta.uid)?;
+        commit(node, &state, key, txn).await
+    }
+
+    /// Opens the namespace of each key that has been used in this repository. Fails if none has.
     async fn open_namespaces(&mut self) -> Result<Vec<(Name, Namespace)>> {
-        let (mut namespaces, repository) = (Vec::new(), &self.job.spec.repository);
+        let repository = &self.job.spec.repository;
+        let mut namespaces = Vec::new();
         for name in &self.job.spec.keys {
             let (opened, key) = repository::open(self.node, self.key, repository, name).await?;
             match opened.namespace(&key).await {
@@ -102,10 +139,14 @@ impl JobRun<'_> {
                 other => namespaces.push((name.clone(), other.map_err(engine_error)?)),
             }
         }
+
         if namespaces.is_empty() {
             // The repository has proved its identity, so the project's backups in it are gone.
             let is_listing = self.job.spec.operation != BackupOperation::Prune;
-            self.listed = (is_listing && self.job.spec.backup.is_none()).then(Vec::new);
+            if is_listing && self.job.spec.backup.is_none() {
+                self.listed = Some(Vec::new());
+            }
+
             let message = format!("repository \"{repository}\" has no data for the project's keys");
             return Err(Error::conflict(message)
                 .hint("check its location, and import the key that its backups were made with"));
@@ -113,43 +154,58 @@ impl JobRun<'_> {
         Ok(namespaces)
     }
 
+    /// Reads back the job's backup, or else the whole namespace, and adds the damage to the result.
     pub(super) async fn verify(&mut self, namespace: &Namespace) -> Result<()> {
-        let (node, spec) = (self.node, &self.job.spec);
+        let node = self.node;
+        let spec = &self.job.spec;
+        let uid = self.job.meta.uid;
+        let single_backup = spec.backup.as_ref().map(|name| self.id_of(name)).transpose()?;
+
+        // A repair scrubs twice, and must see what it has changed, so it has no journal.
+        let can_resume = spec.operation == BackupOperation::Verify;
+        let journal = if can_resume { scrub_journal(node, uid) } else { None };
         let transfer = transfer(spec.bandwidth);
-        let only = spec.backup.as_ref().map(|name| self.id_of(name)).transpose()?;
-        // A repair scrubs twice, and must see what it has changed.
-        let journal = scrub_journal(node, self.job.meta.uid)
-            .filter(|_| spec.operation == BackupOperation::Verify);
         let work = async {
-            match only {
+            match single_backup {
                 Some(id) => namespace.verify(&id.to_string(), &transfer).await,
                 None => namespace.resume_scrub(journal, &transfer).await,
             }
         };
-        let measure = || (transfer.progress.done(), transfer.progress.total());
-        let report = with_progress(node, (self.job.meta.uid, step::VERIFY), measure, work).await;
+        let report = with_transfer_progress(node, uid, step::VERIFY, &transfer, work).await;
+
         let result = &mut self.result;
-        let report = match (report, only) {
+        let report = match (report, single_backup) {
             (Err(novacron_backup::Error::NotFound(_)), Some(id)) => {
+                warn!(backup = %id, "the backup is missing from its repository");
                 result.damaged_backups.push(id);
                 return Ok(());
             }
             (report, _) => report.map_err(engine_error)?,
         };
+        info!(
+            backups = report.checked_backups,
+            bytes = report.checked_bytes,
+            damaged_backups = report.affected_backups.len(),
+            "verified backups"
+        );
+
         result.backups += report.checked_backups;
         result.verified.0 += report.checked_bytes;
         let ids = report.affected_backups.iter().filter_map(|id| Uuid::parse_str(id).ok());
         result.damaged_backups.extend(ids);
+
         // One backup can be intact although another copy of its data is not.
-        if only.is_none() || !report.affected_backups.is_empty() {
+        if single_backup.is_none() || !report.affected_backups.is_empty() {
             result.damaged_files.extend(report.damaged_objects);
         }
         result.damaged_files.truncate(DAMAGED_FILES_MAX);
         Ok(())
     }
 
+    /// The id that a backup has in its repository.
     pub(super) fn id_of(&self, name: &Name) -> Result<Uuid> {
-        let (state, project) = (self.node.store.snapshot(), project_of(self.key)?);
+        let state = self.node.store.snapshot();
+        let project = project_of(self.key)?;
         let backup = object::expect::<Backup>(&state, Some(project), name.as_str())?;
         Ok(backup.status.stored_id().unwrap_or(backup.meta.uid))
     }

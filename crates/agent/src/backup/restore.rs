@@ -15,12 +15,13 @@ use novacron_model::task::step;
 use novacron_model::{Bytes, Error, Object, Result, Vm, Volume, key};
 use novacron_store::{Key, Snapshot, object};
 use tokio::sync::Mutex;
+use tracing::{info, warn};
 use uuid::Uuid;
 
 use super::metadata::FIRMWARE;
 use super::{
     POLL_INTERVAL, commit, current, disks, driver, engine_error, repository, run_while, salvage,
-    transfer, with_progress,
+    transfer, with_progress, with_transfer_progress,
 };
 use crate::node::{Node, project_of};
 use crate::storage::volume::grow;
@@ -59,6 +60,7 @@ pub(crate) async fn fill_new(node: &Arc<Node>, key: &Key, volume: &Object<Volume
             _ => restore.write(volume.meta.uid, step::COPY_DISK).await,
         }
     });
+
     let written = run_while(node, |state| restore.is_wanted(state), write).await;
     node.progress.pause(volume.meta.uid);
     Ok(written.transpose()?.is_some())
@@ -94,21 +96,22 @@ impl Restore<'_> {
         repository::open_namespace(self.node, self.key, &source.repository, &source.key).await
     }
 
+    /// Verifies the backup unless an earlier attempt has got past that, and writes the volume.
     async fn overwrite(&self) -> Result<()> {
         if self.volume.status.restore_progress(self.source.request).is_none() {
-            let verified = if self.is_first() { self.verify().await } else { self.follow().await };
+            let verified = if self.is_first() {
+                self.verify().await
+            } else {
+                self.wait_for_verification().await
+            };
             if let Err(error) = verified {
-                // A volume that an earlier restore left incomplete must stay unusable.
-                let earlier = self.volume.status.restored.as_ref();
-                if earlier.is_some_and(|earlier| earlier.phase == RestorePhase::Writing) {
-                    self.report(RestorePhase::Writing, Some(error.clone())).await?;
-                    return Err(error);
-                }
-                let error = error.hint("the disks are unchanged");
-                return self.report(RestorePhase::Abandoned, Some(error)).await;
+                return self.report_failed_verification(error).await;
             }
+
+            // After this report the disk may have changed, so the restore is never abandoned.
             self.report(RestorePhase::Writing, None).await?;
         }
+
         let _locks = self.node.volume_locks.lock(vec![self.volume.meta.uid]).await;
         if let Err(error) = self.write(self.source.backup_uid, step::RESTORE).await {
             let hint = "the restore is retried, and the VM cannot start until it is complete";
@@ -116,6 +119,20 @@ impl Restore<'_> {
             return Err(error);
         }
         self.report(RestorePhase::Done, None).await
+    }
+
+    /// Abandons the restore if the volume is intact, and otherwise has it retried.
+    async fn report_failed_verification(&self, error: Error) -> Result<()> {
+        // A volume that an earlier restore left incomplete must stay unusable.
+        let earlier = self.volume.status.restored.as_ref();
+        if earlier.is_some_and(|earlier| earlier.phase == RestorePhase::Writing) {
+            self.report(RestorePhase::Writing, Some(error.clone())).await?;
+            return Err(error);
+        }
+
+        warn!(%error, "abandoning the restore; the disks are unchanged");
+        let error = error.hint("the disks are unchanged");
+        self.report(RestorePhase::Abandoned, Some(error)).await
     }
 
     /// Checks that all volumes of the restore can be written.
@@ -130,21 +147,29 @@ impl Restore<'_> {
         Ok(())
     }
 
+    /// Fails unless each volume can be opened with its key, and the whole backup can be read.
     async fn verify(&self) -> Result<()> {
         self.verify_keys().await?;
-        let (namespace, transfer) = (self.namespace().await?, transfer(None));
-        let (id, target) = (self.source.id.to_string(), (self.source.backup_uid, step::VERIFY));
-        let measure = || (transfer.progress.done(), transfer.progress.total());
-        let report = with_progress(self.node, target, measure, namespace.verify(&id, &transfer));
-        if report.await.map_err(engine_error)?.affected_backups.contains(&id) {
+        let namespace = self.namespace().await?;
+
+        info!(backup = %self.source.backup, "verifying the backup before any disk is overwritten");
+        let id = self.source.id.to_string();
+        let transfer = transfer(None);
+        let work = namespace.verify(&id, &transfer);
+        let uid = self.source.backup_uid;
+        let report = with_transfer_progress(self.node, uid, step::VERIFY, &transfer, work).await;
+
+        if report.map_err(engine_error)?.affected_backups.contains(&id) {
             return Err(Error::conflict(format!("backup \"{}\" is damaged", self.source.backup)));
         }
         Ok(())
     }
 
     /// Waits for the result of the first volume's verification.
-    async fn follow(&self) -> Result<()> {
-        let (project, name) = (Some(project_of(self.key)?), self.source.first_volume.as_str());
+    async fn wait_for_verification(&self) -> Result<()> {
+        let project = Some(project_of(self.key)?);
+        let name = self.source.first_volume.as_str();
+
         loop {
             let first = object::expect::<Volume>(&self.node.store.snapshot(), project, name)?;
             match first.status.restore_progress(self.source.request) {
@@ -166,38 +191,58 @@ impl Restore<'_> {
         if self.volume.status.restored.as_ref() == Some(&progress) {
             return Ok(());
         }
+
         let state = self.node.store.snapshot();
         let txn = report::section(&state, self.key, "restored", &progress)?;
         commit(self.node, &state, self.key, txn).await
     }
 
+    /// Copies the backup's disk into the volume, and its firmware state into the VM. The progress
+    /// is published as `step` of the object `progress_uid`.
     async fn write(&self, progress_uid: Uuid, step: &str) -> Result<()> {
-        let (node, volume, id) = (self.node, self.volume, self.source.id.to_string());
+        let Self { node, key, volume, source } = *self;
+        let id = source.id.to_string();
         let namespace = self.namespace().await?;
-        let lost = salvage::find_lost(node, (self.key, volume), &namespace, self.source).await?;
-        let reader = namespace.open_disk_without(&id, self.source.disk.as_str(), &lost).await;
+        let lost = salvage::find_lost(node, key, volume, &namespace, source).await?;
+        let reader = namespace.open_disk_without(&id, source.disk.as_str(), &lost).await;
         let reader = reader.map_err(engine_error)?;
         let total = reader.used_bytes();
-        // A second attempt on a new volume writes the same blocks as the first.
-        let is_empty = self.source.mode == RestoreMode::Copy;
-        let size = self.grow_to(Bytes(reader.size())).await?.0;
-        let throttle = Mutex::new(Throttle::new(transfer(self.source.bandwidth).bandwidth_limit));
-        let (done, error) = (AtomicU64::new(0), OnceLock::new());
-        let source = Arc::new(Source { reader, size, throttle, done, error });
-        let layers = disks::layers_of(node, &node.store.snapshot(), self.key, volume).await?;
+
+        let size = self.grow_to(Bytes(reader.size())).await?;
+        let disk = Arc::new(PaddedDisk::new(reader, size, source.bandwidth));
+        let layers = disks::layers_of(node, &node.store.snapshot(), key, volume).await?;
         let pool = node.pool(&node.store.snapshot(), volume.spec.pool.as_str()).await?;
         pool.volumes().reserve(volume.meta.uid, Bytes(total)).await?;
+
+        // A new volume counts as empty even on a second attempt, which writes the same blocks. An
+        // existing one is recorded as incomplete before its first block changes.
+        let is_empty = source.mode == RestoreMode::Copy;
         if !is_empty {
             self.record_start().await?;
         }
+
+        // The driver's writer reads the backup from this process over NBD.
+        info!(
+            backup = %source.backup,
+            disk = %source.disk,
+            mode = ?source.mode,
+            bytes = total,
+            "restoring the volume"
+        );
         let writer = driver(node)?.write_disk(&layers, is_empty).await?;
-        let copy = async { tokio::join!(writer.done, serve(writer.stream, "", source.clone())).0 };
-        let measure = || (source.done.load(Ordering::Relaxed).min(total), total);
-        let written = with_progress(node, (progress_uid, step), measure, copy).await;
-        written.map_err(|error| source.error.get().cloned().map_or(error, engine_error))?;
+        let copy = async {
+            let (written, _) = tokio::join!(writer.done, serve(writer.stream, "", disk.clone()));
+            written
+        };
+        let measure = || (disk.done.load(Ordering::Relaxed).min(total), total);
+        let written = with_progress(node, progress_uid, step, measure, copy).await;
+        written.map_err(|error| disk.root_cause(error))?;
+
         pool.volumes().release_reservation(volume.meta.uid).await?;
         self.write_firmware(&namespace, &id).await?;
-        volume_record::write(node, volume, Content::Complete).await
+        volume_record::write(node, volume, Content::Complete).await?;
+        info!(backup = %source.backup, bytes = total, "restored the volume");
+        Ok(())
     }
 
     /// Makes room for the backup's disk, and returns the volume's real size. After a state restore,
@@ -206,13 +251,15 @@ impl Restore<'_> {
         grow(self.node, &self.node.store.snapshot(), self.volume, None, size).await
     }
 
+    /// Records in the pool that the volume is incomplete, and where its data comes from.
     async fn record_start(&self) -> Result<()> {
         let archive = self.volume.status.needed_archive().cloned();
         let content = Content::Restoring(Box::new(self.source.clone()), archive);
         volume_record::write(self.node, self.volume, content).await
     }
 
-    /// The volume stays empty. Starting its server shows that the backup can be opened.
+    /// Prepares a volume that stays empty and reads from the backup. Starting its server shows that
+    /// the backup can be opened.
     async fn prepare_served(&self) -> Result<()> {
         super::served::backing(self.node, self.key, self.volume).await?;
 
@@ -227,18 +274,21 @@ impl Restore<'_> {
         self.write_firmware(&namespace, &id).await
     }
 
+    /// Restores the VM's UEFI variables and TPM state, if the restore and the backup include them.
+    /// The first volume does that for the whole VM.
     async fn write_firmware(&self, namespace: &Namespace, id: &str) -> Result<()> {
         let node = self.node;
-        let is_responsible = self.source.machine_state && self.is_first();
-        let attachment = self.volume.status.attachment.as_ref().filter(|_| is_responsible);
-        let Some((attachment, driver)) = attachment.zip(node.config.hypervisor.firmware_state())
-        else {
+        if !self.source.machine_state || !self.is_first() {
             return Ok(());
-        };
+        }
+        let Some(attachment) = &self.volume.status.attachment else { return Ok(()) };
+        let Some(driver) = node.config.hypervisor.firmware_state() else { return Ok(()) };
+
         let manifest = namespace.manifest(id).await.map_err(engine_error)?;
         if manifest.attachments.iter().all(|attachment| attachment.name != FIRMWARE) {
             return Ok(());
         }
+
         let archive = match namespace.attachment(id, FIRMWARE).await {
             Err(novacron_backup::Error::Damaged(_)) if self.source.skip_damaged => {
                 return salvage::report_lost_firmware(node, self.key, self.volume, self.source)
@@ -247,6 +297,8 @@ impl Restore<'_> {
             other => other.map_err(engine_error)?,
         };
         driver.write(attachment.vm_uid, &archive).await?;
+        info!(vm = %attachment.vm, "restored the UEFI variables and TPM state");
+
         // The VM's actor copies the new state to the store.
         let vm_key = key::object::<Vm>(Some(project_of(self.key)?), attachment.vm.as_str());
         assignments::wake(node, &Key::from(vm_key));
@@ -255,7 +307,7 @@ impl Restore<'_> {
 }
 
 /// A backup's disk, extended with zeros to the size of a volume that has grown since.
-struct Source {
+struct PaddedDisk {
     reader: DiskReader,
     size: u64,
     throttle: Mutex<Throttle>,
@@ -264,8 +316,27 @@ struct Source {
     error: OnceLock<novacron_backup::Error>,
 }
 
+impl PaddedDisk {
+    fn new(reader: DiskReader, size: Bytes, bandwidth: Option<Bytes>) -> Self {
+        let throttle = Mutex::new(Throttle::new(transfer(bandwidth).bandwidth_limit));
+        Self { reader, size: size.0, throttle, done: AtomicU64::new(0), error: OnceLock::new() }
+    }
+
+    fn keep_first_error(&self, error: &novacron_backup::Error) {
+        self.error.get_or_init(|| error.clone());
+    }
+
+    /// Why the writer has failed: the repository's error if there was one, or else its own.
+    fn root_cause(&self, write_error: Error) -> Error {
+        match self.error.get() {
+            Some(error) => engine_error(error.clone()),
+            None => write_error,
+        }
+    }
+}
+
 #[async_trait]
-impl BlockSource for Source {
+impl BlockSource for PaddedDisk {
     fn size(&self) -> u64 {
         self.size
     }
@@ -281,11 +352,12 @@ impl BlockSource for Source {
     ) -> novacron_backup::Result<Vec<bytes::Bytes>> {
         let left = self.reader.size().saturating_sub(offset);
         let stored = usize::try_from(left).map_or(length, |left| left.min(length));
+
         let mut parts = Vec::new();
         if stored > 0 {
             self.throttle.lock().await.admit(stored as u64).await;
             let read = self.reader.read_uncached(offset, stored).await;
-            parts = read.inspect_err(|error| drop(self.error.set(error.clone())))?;
+            parts = read.inspect_err(|error| self.keep_first_error(error))?;
         }
         self.done.fetch_add(stored as u64, Ordering::Relaxed);
 
@@ -300,6 +372,6 @@ impl BlockSource for Source {
         if stored.is_empty() {
             return Ok(Vec::new());
         }
-        self.reader.allocated(stored).await.inspect_err(|error| drop(self.error.set(error.clone())))
+        self.reader.allocated(stored).await.inspect_err(|error| self.keep_first_error(error))
     }
 }

@@ -17,6 +17,7 @@ use novacron_model::storage::volume::DiskFormat;
 use novacron_model::{Error, Object, Result, Vm, Volume, key};
 use novacron_store::{Key, Snapshot, object};
 use tokio::time::sleep;
+use tracing::{info, warn};
 
 use super::{commit, current, disks, driver, engine_error, repository, run_while, salvage};
 use crate::node::{Node, project_of};
@@ -31,7 +32,8 @@ const EXIT_DELAY: Duration = Duration::from_secs(1);
 /// The restore for which the volume needs a running server now.
 pub(crate) fn pending(volume: &Object<Volume>) -> Option<&VolumeRestore> {
     let status = &volume.status;
-    status.served_restore().filter(|_| !status.is_read_only() || status.attachment.is_some())
+    let has_no_reader = status.is_read_only() && status.attachment.is_none();
+    if has_no_reader { None } else { status.served_restore() }
 }
 
 /// The backup that backs a volume, if any. Starts its server. `key` is that of any object in the
@@ -43,8 +45,10 @@ pub(crate) async fn backing(
 ) -> Result<Option<(DiskSource, DiskFormat)>> {
     let Some(source) = volume.status.served_restore() else { return Ok(None) };
     let key = &Key::from(key::object::<Volume>(Some(project_of(key)?), volume.name()));
+
     let server = Served { node, key, volume, source }.connect().await.map_err(|error| {
-        let (name, backup) = (volume.name(), volume.status.describe_source(source));
+        let name = volume.name();
+        let backup = volume.status.describe_source(source);
         let message = format!("volume \"{name}\" cannot read {backup}: {error}");
         Error::new(error.code, message)
     })?;
@@ -59,19 +63,24 @@ pub(crate) async fn run(
     source: &VolumeRestore,
 ) -> Result<()> {
     let served = Served { node, key, volume, source };
+
+    // This occupies the volume's actor, so it ends for any change that the actor must apply.
     let is_wanted = |state: &Snapshot| {
-        current::<Volume>(node, state, key, volume.meta.uid).is_some_and(|now| {
-            now.meta.generation == volume.meta.generation
-                && now.status.attachment == volume.status.attachment
-                && pending(&now).is_some_and(|now| now.request == source.request)
-        })
+        let Some(latest) = current::<Volume>(node, state, key, volume.meta.uid) else {
+            return false;
+        };
+        latest.meta.generation == volume.meta.generation
+            && latest.status.attachment == volume.status.attachment
+            && pending(&latest).is_some_and(|restore| restore.request == source.request)
     };
+
     match run_while(node, is_wanted, Box::pin(served.serve())).await {
         None => Ok(()),
         // The lock keeps a guest from starting on top of a server that would not be restarted.
         Some(Ok(_locks)) => {
             volume_record::write(node, volume, Content::Complete).await?;
             served.report(RestorePhase::Done, None).await?;
+            info!(backup = %source.backup, "the volume has all of the backup's data");
             driver(node)?.forget_server(volume.meta.uid).await
         }
         Some(Err(error)) => {
@@ -89,9 +98,13 @@ struct Served<'a> {
 }
 
 impl Served<'_> {
+    /// Connects to the NBD server of the volume's backup, and starts it unless it is running.
     async fn connect(&self) -> Result<BackupServer> {
-        let (driver, uid, source) = (driver(self.node)?, self.volume.meta.uid, self.source);
+        let driver = driver(self.node)?;
+        let uid = self.volume.meta.uid;
+        let source = self.source;
         let vm = self.volume.status.attachment.as_ref().map(|attachment| attachment.vm_uid);
+
         if source.skip_damaged && !salvage::is_reported(self.node, self.key, source) {
             // The server of an earlier attempt fails at the damage.
             driver.forget_server(uid).await?;
@@ -99,26 +112,35 @@ impl Served<'_> {
         if let Some(server) = driver.find_server(uid, vm).await? {
             return Ok(server);
         }
+
         let namespace =
             repository::open_namespace(self.node, self.key, &source.repository, &source.key)
                 .await?;
-        let lost =
-            salvage::find_lost(self.node, (self.key, self.volume), &namespace, source).await?;
+        let lost = salvage::find_lost(self.node, self.key, self.volume, &namespace, source).await?;
         let (location, key) =
             repository::decrypt(self.node, self.key, &source.repository, &source.key).await?;
-        let (backup, disk) = (source.id.to_string(), source.disk.to_string());
 
         // A server that gives up root can only read the cache.
         namespace.update_cache().await.map_err(engine_error)?;
         let cache_dir = repository::cache_dir(self.node, &source.repository, &key)?;
 
+        let config = DiskServerConfig {
+            location,
+            key: key.export(),
+            backup: source.id.to_string(),
+            disk: source.disk.to_string(),
+            lost,
+            cache_dir,
+        };
         let config =
-            DiskServerConfig { location, key: key.export(), backup, disk, lost, cache_dir };
-        let config = serde_json::to_vec(&config).map_err(|it| Error::internal(it.to_string()))?;
+            serde_json::to_vec(&config).map_err(|error| Error::internal(error.to_string()))?;
+
+        info!(volume = self.volume.name(), backup = %source.backup, "starting an NBD server");
         driver.start_server(uid, vm, &config).await
     }
 
-    /// Returns only when an instant restore is complete, with the volume's lock.
+    /// Keeps the server running. Returns only when an instant restore is complete, with the
+    /// volume's lock.
     async fn serve(&self) -> Result<VolumeLockGuard> {
         loop {
             let BackupServer { source, exited } = self.connect().await?;
@@ -129,19 +151,27 @@ impl Served<'_> {
                 self.report(RestorePhase::Writing, None).await?;
                 std::future::pending().await
             };
+
+            // The server's exit also fails the copy. It is checked first, so that both are
+            // restarted.
             tokio::select! {
                 biased;
-                () = exited => tracing::warn!(key = %self.key, "a backup's NBD server has exited"),
+                () = exited => warn!("a backup's NBD server has exited"),
                 result = work => return result,
             }
             sleep(EXIT_DELAY).await;
         }
     }
 
+    /// Copies the backup into the volume, across starts and stops of its guest. Returns the
+    /// volume's lock once the copy is complete.
     async fn fill(&self, server: DiskSource) -> Result<VolumeLockGuard> {
-        let (node, driver) = (self.node, driver(self.node)?);
+        let node = self.node;
+        let driver = driver(node)?;
         let own = disks::layers_of(node, &node.store.snapshot(), self.key, self.volume).await?;
         let layers = DiskLayers { backing: Some((server, DiskFormat::Raw)), ..own };
+        info!(backup = %self.source.backup, "copying the backup into the volume in the background");
+
         loop {
             let guest = self.guest().await?;
             let filled = self.fill_live(guest.as_ref(), &layers).await?;
@@ -155,6 +185,7 @@ impl Served<'_> {
             match filled {
                 Fill::Complete => return Ok(locks),
                 Fill::NotOpen => {
+                    // This copy holds the lock, so it gives way to a VM that wants to start.
                     let is_unused = |state: &Snapshot| self.is_vm_at_rest(state);
                     let filled = run_while(node, is_unused, driver.fill_stopped(&layers)).await;
                     if filled.transpose()?.is_some() {
@@ -162,14 +193,17 @@ impl Served<'_> {
                     }
                 }
             }
+
             drop(locks);
             sleep(FILL_POLL_INTERVAL).await;
         }
     }
 
+    /// Has the guest's hypervisor do the copy. A failure because the guest has exited is no error.
     async fn fill_live(&self, guest: Option<&Handle>, disk: &DiskLayers) -> Result<Fill> {
         let Some(handle) = guest else { return Ok(Fill::NotOpen) };
         let result = driver(self.node)?.fill_live(handle, disk, self.source.bandwidth).await;
+
         if result.is_err() {
             sleep(EXIT_DELAY).await;
             if self.guest().await?.as_ref() != Some(handle) {
@@ -194,15 +228,19 @@ impl Served<'_> {
         matches!(state, Some(VmState::Stopped | VmState::Failed))
     }
 
+    /// Stores the restore's phase if it has changed, with an event for an error or the completion.
     async fn report(&self, phase: RestorePhase, error: Option<Error>) -> Result<()> {
-        let (node, state) = (self.node, self.node.store.snapshot());
+        let node = self.node;
+        let state = node.store.snapshot();
         let progress = RestoreProgress { request: self.source.request, phase, error };
         let old = object::section::<RestoreProgress>(&state, self.key.as_str(), "restored")?;
         if old.as_ref() == Some(&progress) {
             return Ok(());
         }
+
         let mut txn = report::section(&state, self.key, "restored", &progress)?;
-        let (name, backup) = (self.volume.name(), self.volume.status.describe_source(self.source));
+        let name = self.volume.name();
+        let backup = self.volume.status.describe_source(self.source);
         if let Some(error) = &progress.error {
             let text = format!("volume \"{name}\" cannot read {backup}: {error}");
             let kind = "volume.backup_unreadable";

@@ -7,11 +7,12 @@ use novacron_model::backup::job::BackupOperation;
 use novacron_model::task::step;
 use novacron_model::{Error, Name, Result};
 use novacron_store::version::BACKUP_INTEGRITY;
+use tracing::info;
 use uuid::Uuid;
 
 use super::job::JobRun;
 use super::metadata::Metadata;
-use super::{archive, engine_error, known, repository, transfer, with_progress};
+use super::{archive, engine_error, known, repository, transfer, with_transfer_progress};
 
 /// The namespace of one key in both repositories.
 struct Pair<'a> {
@@ -21,23 +22,31 @@ struct Pair<'a> {
 }
 
 impl JobRun<'_> {
+    /// Syncs or repairs the job's repository from the repository `from`, one key at a time.
     pub(super) async fn copy_from(&mut self, from: &Name) -> Result<()> {
-        let (node, spec) = (self.node, &self.job.spec);
+        let node = self.node;
+        let spec = &self.job.spec;
+        let is_repair = spec.operation == BackupOperation::Repair;
+
         let mut has_data = false;
         for key in &spec.keys {
-            let (opened, secret) = repository::open(node, self.key, from, key).await?;
+            let (source, secret) = repository::open(node, self.key, from, key).await?;
             let (target, _) = repository::open(node, self.key, &spec.repository, key).await?;
-            let source = match opened.namespace(&secret).await {
+            let source = match source.namespace(&secret).await {
                 Err(novacron_backup::Error::WrongKey(_)) => None,
                 other => Some(other.map_err(engine_error)?),
             };
-            let is_repair = spec.operation == BackupOperation::Repair;
+
+            // The source has nothing under this key. A repair still reports the target's damage.
             let Some(source) = source else {
-                if let Some(target) = target.namespace(&secret).await.ok().filter(|_| is_repair) {
+                if let Ok(target) = target.namespace(&secret).await
+                    && is_repair
+                {
                     self.verify(&target).await?;
                 }
                 continue;
             };
+
             has_data = true;
             let target = target.create_namespace(&secret).await.map_err(engine_error)?;
             let pair = Pair { key, source, target };
@@ -47,6 +56,7 @@ impl JobRun<'_> {
                 self.sync(&pair, from).await?;
             }
         }
+
         if has_data {
             return Ok(());
         }
@@ -57,10 +67,12 @@ impl JobRun<'_> {
     async fn sync(&mut self, pair: &Pair<'_>, from: &Name) -> Result<()> {
         let selected = self.select(&pair.source).await?;
         let transfer = transfer(self.job.spec.bandwidth);
-        let measure = || (transfer.progress.done(), transfer.progress.total());
         let work = pair.source.sync_to(&pair.target, Some(selected.as_slice()), &transfer);
-        let report = with_progress(self.node, (self.job.meta.uid, step::SYNC), measure, work).await;
+        let uid = self.job.meta.uid;
+        let report = with_transfer_progress(self.node, uid, step::SYNC, &transfer, work).await;
         let report = report.map_err(engine_error)?;
+        info!(%from, copied = report.copied.len(), bytes = report.stored_bytes, "synced backups");
+
         self.result.copied += report.copied.len() as u64;
         self.result.stored.0 += report.stored_bytes;
         if let Some(id) = report.damaged.iter().find_map(|id| Uuid::parse_str(id).ok()) {
@@ -68,6 +80,8 @@ impl JobRun<'_> {
             let hint = format!("find it with `novacron backup verify --repository {from}`");
             self.result.error = Some(Error::conflict(message).hint(hint));
         }
+
+        // A backup can be repaired only from a copy that is intact in the source.
         let mut damaged = pair.target.suspect_backups().await.map_err(engine_error)?;
         let known = known::in_namespace(self.node, self.key, &self.job.spec.repository, pair.key)?;
         damaged.extend(known.into_iter().filter(|(_, known)| known.is_damaged).map(|(id, _)| id));
@@ -75,7 +89,8 @@ impl JobRun<'_> {
         self.repair(pair, &damaged).await
     }
 
-    /// Archives have no labels, so only a sync without a selector copies them.
+    /// The ids of the backups to copy. Archives have no labels, so only a sync without a selector
+    /// copies them.
     async fn select(&self, source: &Namespace) -> Result<Vec<String>> {
         let selector = &self.job.spec.selector;
         let lists_archives = self.node.has_version(BACKUP_INTEGRITY);
@@ -84,6 +99,7 @@ impl JobRun<'_> {
             (lists_archives || !archive::is_archive(manifest))
                 && selector.iter().all(|(key, value)| labels.get(key) == Some(value))
         };
+
         let listing = source.list().await.map_err(engine_error)?;
         let selected = listing.backups.into_iter().filter(is_selected);
         let mut ids: Vec<String> = selected.map(|manifest| manifest.id).collect();
@@ -94,17 +110,23 @@ impl JobRun<'_> {
         Ok(ids)
     }
 
+    /// Finds the backups that are damaged or missing in the target, and repairs them.
     async fn verify_and_repair(&mut self, pair: &Pair<'_>) -> Result<()> {
         let spec = &self.job.spec;
+
+        // The damage is taken out of the result again; the repair adds what it cannot fix.
         let earlier = self.result.damaged_backups.len();
         self.verify(&pair.target).await?;
         let found = self.result.damaged_backups.split_off(earlier);
         let mut damaged: BTreeSet<String> = found.iter().map(Uuid::to_string).collect();
+
+        // A verification of the whole namespace does not notice a backup that is gone.
         if spec.backup.is_none() {
             let listed = pair.target.backup_ids().await.map_err(engine_error)?;
             let known = known::in_namespace(self.node, self.key, &spec.repository, pair.key)?;
             damaged.extend(known.into_keys().filter(|id| !listed.contains(id)));
         }
+
         // The next prune removes the damaged files that the repair has replaced.
         self.result.damaged_files.clear();
         self.repair(pair, &damaged).await
@@ -112,10 +134,11 @@ impl JobRun<'_> {
 
     async fn repair(&mut self, pair: &Pair<'_>, ids: &BTreeSet<String>) -> Result<()> {
         let transfer = transfer(self.job.spec.bandwidth);
-        let measure = || (transfer.progress.done(), transfer.progress.total());
         let work = pair.target.repair_from(&pair.source, ids, &transfer);
-        let report = with_progress(self.node, (self.job.meta.uid, step::SYNC), measure, work).await;
+        let uid = self.job.meta.uid;
+        let report = with_transfer_progress(self.node, uid, step::SYNC, &transfer, work).await;
         let report = report.map_err(engine_error)?;
+
         let parse = |id: &String| Uuid::parse_str(id).ok();
         self.result.stored.0 += report.stored_bytes;
         self.result.damaged_backups.extend(report.damaged.iter().filter_map(parse));

@@ -12,13 +12,14 @@ use novacron_model::storage::snapshot::Consistency;
 use novacron_model::task::step;
 use novacron_model::{Backup, Bytes, Error, Name, Object, Repository, Result, Time, Vm};
 use novacron_store::{Key, Snapshot, object};
+use tracing::{info, warn};
 use uuid::Uuid;
 
 use super::is_settled;
 use crate::backup::bitmaps::{Base, BitmapName, Bitmaps};
-use crate::backup::disks::{self, SourceDisk};
+use crate::backup::disks::{self, Exports, SourceDisk};
 use crate::backup::metadata::{DEFINITION, FIRMWARE, Metadata};
-use crate::backup::{current, engine_error, run_while, transfer, with_progress};
+use crate::backup::{current, engine_error, run_while, transfer, with_transfer_progress};
 use crate::compute::vm::{firmware, machine, snapshot};
 use crate::node::Node;
 
@@ -33,7 +34,7 @@ pub(super) enum Outcome {
     ParentUnusable,
 }
 
-/// The VM's volumes are locked.
+/// The inputs of one attempt. Its creator holds the locks of the VM's volumes.
 pub(super) struct Attempt<'a> {
     pub node: &'a Node,
     pub driver: &'a dyn Backups,
@@ -50,37 +51,41 @@ pub(super) struct Attempt<'a> {
 /// The state of the VM, other than its disks, at the instant of the capture.
 struct Captured {
     time: Time,
+    /// The error says why the disks are only crash-consistent.
     consistent: Result<()>,
     firmware: Option<Vec<u8>>,
 }
 
 impl Attempt<'_> {
+    /// Stores the VM's disks as they are at one instant, and cleans up whatever the outcome.
     pub async fn run(&self) -> Result<Outcome> {
-        let (node, state) = (self.node, self.node.store.snapshot());
+        let node = self.node;
+        let state = node.store.snapshot();
         let excluded = &self.backup.spec.exclude_disks;
         let disks = disks::of_vm(node, &state, self.vm_key, self.vm, excluded).await?;
+
         let repository = self.backup.spec.repository.as_str();
         let repository = object::expect::<Repository>(&state, None, repository)?.meta.uid;
         let new = BitmapName { repository, backup: self.backup.meta.uid, attempt: Uuid::now_v7() };
         let bitmaps = Bitmaps { driver: self.driver, handle: self.handle.as_ref(), new };
+
+        // The exports are closed here, so that it also happens after an error or an interruption.
         let mut closers = Vec::new();
         let result = self.store(&bitmaps, &disks, &mut closers).await;
         join_all(closers).await;
-        let clean_up = async {
-            self.driver.release(self.vm.meta.uid).await?;
-            let is_stored = matches!(&result, Ok(Outcome::Stored(outcome)) if outcome.created);
-            for disk in &disks {
-                bitmaps.remove_obsolete(disk, is_stored).await?;
-            }
-            Ok::<(), Error>(())
-        };
-        if let Err(error) = clean_up.await {
-            tracing::warn!(key = %self.key, %error, "cannot clean up after a backup attempt");
+
+        // This cannot fail the backup: the caller releases the guest again, and a bitmap that is
+        // left over is trusted only if it matches a stored attempt.
+        let is_stored = matches!(&result, Ok(Outcome::Stored(outcome)) if outcome.created);
+        if let Err(error) = self.clean_up(&bitmaps, &disks, is_stored).await {
+            warn!(%error, "cannot clean up after a backup attempt");
         }
+
         match result {
             Ok(outcome) => Ok(outcome),
             Err(error) if self.handle.is_none() => Err(error),
             Err(error) => {
+                // A guest that exits takes its exports with it, which calls for another attempt.
                 tokio::time::sleep(EXIT_DELAY).await;
                 let has_exited =
                     node.config.hypervisor.find(self.vm.meta.uid).await? != self.handle;
@@ -89,19 +94,39 @@ impl Attempt<'_> {
         }
     }
 
-    /// A stopped VM's actor may need the volume locks after any change of the VM.
-    fn is_wanted(&self, state: &Snapshot) -> bool {
-        let vm = object::by_key::<Vm>(state, self.vm_key.as_str()).ok().flatten();
-        let is_undisturbed = |vm: Object<Vm>| {
-            let is_same = vm.meta.generation == self.vm.meta.generation && is_settled(&vm);
-            let handle = |vm: &Object<Vm>| vm.status.runtime.as_ref()?.handle.clone();
-            if self.handle.is_some() { handle(&vm) == handle(self.vm) } else { is_same }
-        };
-        current::<Backup>(self.node, state, self.key, self.backup.meta.uid).is_some()
-            && vm.is_some_and(is_undisturbed)
+    /// Ends the capture, and removes the bitmaps that no later backup can continue from.
+    async fn clean_up(
+        &self,
+        bitmaps: &Bitmaps<'_>,
+        disks: &[SourceDisk],
+        is_stored: bool,
+    ) -> Result<()> {
+        self.driver.release(self.vm.meta.uid).await?;
+        for disk in disks {
+            bitmaps.remove_obsolete(disk, is_stored).await?;
+        }
+        Ok(())
     }
 
-    /// Only work on the repository is interrupted; the driver's steps run to their end.
+    /// Whether the attempt may continue: the backup is still due here, and its VM is undisturbed.
+    fn is_wanted(&self, state: &Snapshot) -> bool {
+        if current::<Backup>(self.node, state, self.key, self.backup.meta.uid).is_none() {
+            return false;
+        }
+
+        let Ok(Some(vm)) = object::by_key::<Vm>(state, self.vm_key.as_str()) else { return false };
+        if self.handle.is_some() {
+            let handle = |vm: &Object<Vm>| vm.status.runtime.as_ref()?.handle.clone();
+            handle(&vm) == handle(self.vm)
+        } else {
+            // A stopped VM's actor may need the volume locks after any change of the VM.
+            vm.meta.generation == self.vm.meta.generation && is_settled(&vm)
+        }
+    }
+
+    /// Chooses each disk's base, captures the disks, and uploads them. The caller must run the
+    /// `closers` that this adds. Only work on the repository is interrupted; the driver's steps run
+    /// to their end.
     async fn store(
         &self,
         bitmaps: &Bitmaps<'_>,
@@ -115,23 +140,33 @@ impl Attempt<'_> {
             let Some(base) = run_while(self.node, is_wanted, base).await else {
                 return Ok(Outcome::Interrupted);
             };
-            bases.push(base?);
+            let base = base?;
+            log_base(disk, base);
+            bases.push(base);
         }
+
         let capture = self.capture_request(bitmaps.new, disks, &bases);
         let captured = self.capture(&capture).await?;
         let mut streams = Vec::new();
         for export in self.driver.export(&capture).await? {
             closers.push(export.close);
-            streams.push(((export.view, export.bitmap), export.current));
+            streams.push(Exports {
+                view: export.view,
+                bitmap: export.bitmap,
+                current: export.current,
+            });
         }
+
         let upload = async {
-            // QEMU drops a client that takes over ten seconds to begin its handshake.
+            // All disks connect at once, because QEMU drops a client that takes over ten seconds to
+            // begin its handshake.
             let mut connections = Vec::new();
-            for ((disk, base), (view, current)) in disks.iter().zip(&bases).zip(streams) {
-                connections.push(disks::connect(&disk.name, *base, view, current));
+            for ((disk, base), exports) in disks.iter().zip(&bases).zip(streams) {
+                connections.push(disks::connect(&disk.name, *base, exports));
             }
             let inputs =
                 try_join_all(connections).await.map_err(|error| self.upload_error(error))?;
+
             self.upload(bitmaps.new.attempt, &captured, disks, bases, inputs).await
         };
         run_while(self.node, is_wanted, upload).await.unwrap_or(Ok(Outcome::Interrupted))
@@ -146,6 +181,7 @@ impl Attempt<'_> {
                 Base::Rescan(_) => None,
             },
         };
+
         Capture {
             vm: self.vm.meta.uid,
             handle: self.handle.clone(),
@@ -155,26 +191,44 @@ impl Attempt<'_> {
         }
     }
 
+    /// Fixes the content of the disks and the firmware state, with the guest's file systems frozen
+    /// if possible. A freeze that fails only makes the backup crash-consistent.
     async fn capture(&self, capture: &Capture) -> Result<Captured> {
         let node = self.node;
         node.progress.step(self.backup.meta.uid, step::CAPTURE_DISKS);
+
+        // The slow part comes before the freeze.
         self.driver.prepare(capture).await?;
+
         let instant = async {
             self.driver.capture(capture).await?;
-            let (time, state) = (node.now(), node.store.snapshot());
+            let time = node.now();
+            let state = node.store.snapshot();
             let firmware = firmware::for_export(node, &state, self.vm_key, self.vm, None);
             Ok::<_, Error>((time, firmware.await?))
         };
         let (result, consistent) = if let Some(handle) = &self.handle {
             let time_limit = self.vm.spec.effective_freeze_timeout();
+            info!(timeout_seconds = time_limit.as_secs(), "freezing the guest's file systems");
             while_frozen(&*node.config.hypervisor, handle, time_limit, instant).await
         } else {
             let runtime = self.vm.status.runtime.clone().unwrap_or_default();
             (instant.await, snapshot::check_clean_shutdown(&runtime))
         };
-        result.map(|(time, firmware)| Captured { time, consistent, firmware })
+        let (time, firmware) = result?;
+
+        let crash_reason = consistent.as_ref().err().map(|error| error.message.as_str());
+        info!(
+            live = self.handle.is_some(),
+            filesystem_consistent = consistent.is_ok(),
+            crash_reason,
+            "captured the disks"
+        );
+        Ok(Captured { time, consistent, firmware })
     }
 
+    /// Stores the captured disks in the repository. `disks`, `bases` and `inputs` have the same
+    /// order.
     async fn upload(
         &self,
         attempt: Uuid,
@@ -188,10 +242,9 @@ impl Attempt<'_> {
         let request = self.request(attempt, captured, described, inputs).await?;
 
         let transfer = transfer(self.backup.spec.bandwidth);
-        let measure = || (transfer.progress.done(), transfer.progress.total());
         let work = self.namespace.backup(request, &transfer);
-        let target = (self.backup.meta.uid, step::BACK_UP);
-        match with_progress(self.node, target, measure, work).await {
+        let uid = self.backup.meta.uid;
+        match with_transfer_progress(self.node, uid, step::BACK_UP, &transfer, work).await {
             Ok(outcome) => Ok(Outcome::Stored(Box::new(outcome))),
             Err(novacron_backup::Error::ParentUnusable { .. }) => Ok(Outcome::ParentUnusable),
             Err(error) => Err(self.upload_error(error)),
@@ -209,6 +262,7 @@ impl Attempt<'_> {
         engine_error(error)
     }
 
+    /// Builds the engine's request, with everything that another cluster needs to restore the VM.
     async fn request(
         &self,
         attempt: Uuid,
@@ -216,38 +270,24 @@ impl Attempt<'_> {
         described: Vec<BackupDisk>,
         disks: Vec<DiskInput>,
     ) -> Result<BackupRequest> {
-        let (backup, vm) = (self.backup, self.vm);
+        let Self { backup, vm, .. } = *self;
         let definition = self.definition(&described).await;
-        let crash_reason = captured.consistent.as_ref().err().map(|error| error.message.clone());
-        let data = BackupData {
-            id: backup.meta.uid,
-            vm_uid: vm.meta.uid,
-            taken: captured.time,
-            consistency: crash_reason
-                .as_ref()
-                .map_or(Consistency::Filesystem, |_| Consistency::Crash),
-            crash_reason,
-            disks: described,
-            read: Bytes(0),
-            stored: Bytes(0),
-            duration_ms: 0,
-            predecessors: backup
-                .status
-                .source
-                .iter()
-                .flat_map(|source| source.predecessors.clone())
-                .collect(),
-            is_archive: false,
-            locked_until: None,
+        let metadata = Metadata {
+            name: Name::new(backup.name())?,
+            vm: backup.spec.vm.clone(),
+            labels: backup.meta.labels.clone(),
+            excluded_disks: backup.spec.exclude_disks.clone(),
+            attempt,
+            data: self.backup_data(captured, described),
         };
-        let (name, labels) = (Name::new(backup.name())?, backup.meta.labels.clone());
-        let excluded_disks = backup.spec.exclude_disks.clone();
-        let metadata =
-            Metadata { name, vm: backup.spec.vm.clone(), labels, excluded_disks, attempt, data };
+
         let unencodable = |error: serde_json::Error| Error::internal(error.to_string());
         let definition = serde_json::to_vec(&definition).map_err(unencodable)?;
         let mut attachments = BTreeMap::from([(DEFINITION.to_owned(), definition)]);
-        attachments.extend(captured.firmware.clone().map(|archive| (FIRMWARE.to_owned(), archive)));
+        if let Some(archive) = &captured.firmware {
+            attachments.insert(FIRMWARE.to_owned(), archive.clone());
+        }
+
         Ok(BackupRequest {
             id: backup.meta.uid.to_string(),
             time_ms: captured.time.0.unsigned_abs(),
@@ -259,6 +299,30 @@ impl Attempt<'_> {
         })
     }
 
+    /// Describes the backup. Its statistics and its lock are filled in when it is read back.
+    fn backup_data(&self, captured: &Captured, disks: Vec<BackupDisk>) -> BackupData {
+        let crash_reason = captured.consistent.as_ref().err().map(|error| error.message.clone());
+        let consistency =
+            if crash_reason.is_some() { Consistency::Crash } else { Consistency::Filesystem };
+        let source = self.backup.status.source.as_ref();
+
+        BackupData {
+            id: self.backup.meta.uid,
+            vm_uid: self.vm.meta.uid,
+            taken: captured.time,
+            consistency,
+            crash_reason,
+            disks,
+            read: Bytes(0),
+            stored: Bytes(0),
+            duration_ms: 0,
+            predecessors: source.map(|source| source.predecessors.clone()).unwrap_or_default(),
+            is_archive: false,
+            locked_until: None,
+        }
+    }
+
+    /// The VM as a restore creates it: with only the stored disks, and without its passwords.
     async fn definition(&self, disks: &[BackupDisk]) -> VmDefinition {
         let mut spec = self.vm.spec.clone();
         // Attached backups and excluded disks are left out.
@@ -268,6 +332,7 @@ impl Attempt<'_> {
                 spec.boot.retain(|name| name != disk.name.as_str());
             }
         }
+
         if let Some(cloud_init) = &mut spec.cloud_init {
             cloud_init.password = None;
         }
@@ -282,6 +347,15 @@ impl Attempt<'_> {
         }
 
         VmDefinition { spec, labels: self.vm.meta.labels.clone() }
+    }
+}
+
+fn log_base(disk: &SourceDisk, base: Base) {
+    match base {
+        Base::Bitmap(bitmap) => {
+            info!(disk = %disk.name, base = %bitmap.backup, "chose an incremental backup");
+        }
+        Base::Rescan(reason) => info!(disk = %disk.name, reason, "chose a full backup"),
     }
 }
 
