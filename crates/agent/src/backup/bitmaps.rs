@@ -55,15 +55,20 @@ pub(super) struct Bitmaps<'a> {
 impl Bitmaps<'_> {
     /// The disk's own bitmaps, newest first, and whether each is consistent.
     async fn list(&self, disk: &SourceDisk) -> Result<Vec<(BitmapName, bool)>> {
-        let all = self.driver.bitmaps(self.handle, &disk.layers).await?;
-        let mut own: Vec<_> = all
-            .iter()
-            .filter_map(|it| Some((BitmapName::parse(&it.name)?, it.consistent)))
-            .collect();
+        let mut own = Vec::new();
+        for bitmap in self.driver.bitmaps(self.handle, &disk.layers).await? {
+            if let Some(name) = BitmapName::parse(&bitmap.name) {
+                own.push((name, bitmap.consistent));
+            }
+        }
+
+        // The ID of an attempt begins with its time.
         own.sort_by_key(|(name, _)| std::cmp::Reverse(name.attempt));
         Ok(own)
     }
 
+    /// Chooses the newest bitmap that continues a backup in this repository. Without one, or with a
+    /// `rescan_reason`, the whole disk is read.
     pub async fn choose_base(
         &self,
         namespace: &Namespace,
@@ -74,6 +79,8 @@ impl Bitmaps<'_> {
         if let Some(reason) = rescan_reason {
             return Ok(Base::Rescan(reason));
         }
+
+        // Each bitmap that is rejected gives a more specific reason than this one.
         let mut reason = match disk.layers.format {
             DiskFormat::Raw => "a raw disk keeps its dirty bitmap only while its guest runs",
             DiskFormat::Qcow2 => {
@@ -92,12 +99,11 @@ impl Bitmaps<'_> {
                 reason = "the repository has no backup that the dirty bitmap continues from";
             }
         }
-        let is_first = backup.status.source.as_ref().is_some_and(|source| source.first);
-        Ok(Base::Rescan(if is_first {
-            "it is the first backup in this repository"
-        } else {
-            reason
-        }))
+
+        if backup.status.source.as_ref().is_some_and(|source| source.first) {
+            reason = "it is the first backup in this repository";
+        }
+        Ok(Base::Rescan(reason))
     }
 
     /// Removes the bitmaps that the outcome of the attempt has made useless.
@@ -107,11 +113,13 @@ impl Bitmaps<'_> {
             let is_obsolete = if name == self.new {
                 !is_stored
             } else if name.repository == self.new.repository {
+                // Until the new backup is stored, the next attempt needs the old bitmap.
                 is_stored
             } else {
                 others += 1;
                 others > OTHERS_MAX || !is_consistent
             };
+
             if is_obsolete {
                 self.driver.remove_bitmap(self.handle, &disk.layers, &name.encode()).await?;
             }
@@ -120,18 +128,20 @@ impl Bitmaps<'_> {
     }
 }
 
+/// Whether the repository has this disk from the very attempt that created the bitmap. Another
+/// attempt at the same backup has captured another instant.
 async fn is_stored(namespace: &Namespace, name: BitmapName, disk: &SourceDisk) -> Result<bool> {
     use novacron_backup::Error::{Damaged, NotFound};
     let manifest = match namespace.manifest(&name.backup.to_string()).await {
         Err(NotFound(_) | Damaged(_)) => return Ok(false),
         other => other.map_err(engine_error)?,
     };
-    Ok(Metadata::of(&manifest).is_ok_and(|Metadata { attempt, data, .. }| {
-        let mut disks = data.disks.iter();
-        attempt == name.attempt
-            && data.vm_uid == disk.vm_uid
-            && disks.any(|it| it.name == disk.name && it.volume_uid == disk.volume.meta.uid)
-    }))
+    let Ok(Metadata { attempt, data, .. }) = Metadata::of(&manifest) else { return Ok(false) };
+
+    let volume_uid = disk.volume.meta.uid;
+    let has_disk =
+        data.disks.iter().any(|stored| stored.name == disk.name && stored.volume_uid == volume_uid);
+    Ok(attempt == name.attempt && data.vm_uid == disk.vm_uid && has_disk)
 }
 
 #[cfg(test)]

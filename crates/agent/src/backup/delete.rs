@@ -4,6 +4,7 @@ use novacron_model::backup::BackupPin;
 use novacron_model::{Backup, Object, Result};
 use novacron_store::version::BACKUP_INTEGRITY;
 use novacron_store::{Key, Snapshot};
+use tracing::{info, warn};
 
 use super::{commit, create, engine_error, is_assigned, pin, repository, run_while};
 use crate::node::Node;
@@ -11,6 +12,13 @@ use crate::report;
 
 const DELETE_ERROR: &str = "delete_error";
 
+/// What a repository has done with a request to delete a backup.
+enum Deletion {
+    Deleted,
+    Pinned,
+}
+
+/// Deletes the backup, and reports that its object can be removed, or why not.
 pub(super) async fn run(node: &Node, key: &Key, backup: &Object<Backup>) -> Result<()> {
     if report::is_cleaned(&node.store.snapshot(), key) {
         return Ok(());
@@ -18,34 +26,52 @@ pub(super) async fn run(node: &Node, key: &Key, backup: &Object<Backup>) -> Resu
     if backup.status.is_unfinished() {
         create::release_guest(node, backup).await?;
     }
-    let (spec, stored_id) = (&backup.spec, backup.status.stored_id());
-    let delete = async {
-        let namespace = repository::open_namespace(node, key, &spec.repository, &spec.key).await?;
-        match namespace.delete(&stored_id.unwrap_or(backup.meta.uid).to_string()).await {
-            Err(novacron_backup::Error::Pinned(_)) if node.has_version(BACKUP_INTEGRITY) => {
-                Ok(false)
-            }
-            result => result.map(|()| true).map_err(engine_error),
-        }
-    };
+
     let is_wanted = |state: &Snapshot| is_assigned(node, state, key);
+    let delete = delete_from_repository(node, key, backup);
     let Some(result) = run_while(node, is_wanted, delete).await else { return Ok(()) };
+
     let state = node.store.snapshot();
     match result {
+        Ok(Deletion::Deleted) => {}
         // The controller cancels the deletion of a backup that turns out to be pinned.
-        Ok(false) if backup.status.is_pin_stored() => Ok(()),
-        Ok(false) => pin::store(node, key, &BackupPin { stored: true, error: None }).await,
+        Ok(Deletion::Pinned) if backup.status.is_pin_stored() => return Ok(()),
+        Ok(Deletion::Pinned) => {
+            info!("kept a backup that is pinned in its repository");
+            return pin::store(node, key, &BackupPin { stored: true, error: None }).await;
+        }
         // A backup without data has usually stored nothing, often because its repository is down.
-        Err(error) if stored_id.is_some() => {
+        Err(error) if backup.status.stored_id().is_none() => {
+            warn!(%error, "cannot delete what an unfinished backup may have stored");
+        }
+        Err(error) => {
             if backup.status.delete_error.as_ref() != Some(&error) {
-                commit(node, &state, key, report::section(&state, key, DELETE_ERROR, &error)?)
-                    .await?;
+                let txn = report::section(&state, key, DELETE_ERROR, &error)?;
+                commit(node, &state, key, txn).await?;
             }
-            Err(error)
+            return Err(error);
         }
-        _ => {
-            let txn = report::cleaned(node, &state, key, backup.meta.uid, DELETE_ERROR)?;
-            commit(node, &state, key, txn).await
+    }
+
+    let txn = report::cleaned(node, &state, key, backup.meta.uid, DELETE_ERROR)?;
+    commit(node, &state, key, txn).await
+}
+
+async fn delete_from_repository(
+    node: &Node,
+    key: &Key,
+    backup: &Object<Backup>,
+) -> Result<Deletion> {
+    let spec = &backup.spec;
+    let namespace = repository::open_namespace(node, key, &spec.repository, &spec.key).await?;
+
+    // A backup that has reported no data may still have stored its manifest, under its UID.
+    let id = backup.status.stored_id().unwrap_or(backup.meta.uid);
+    match namespace.delete(&id.to_string()).await {
+        Ok(()) => Ok(Deletion::Deleted),
+        Err(novacron_backup::Error::Pinned(_)) if node.has_version(BACKUP_INTEGRITY) => {
+            Ok(Deletion::Pinned)
         }
+        Err(error) => Err(engine_error(error)),
     }
 }

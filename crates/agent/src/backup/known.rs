@@ -15,28 +15,35 @@ pub(super) struct Known {
     pub is_damaged: bool,
 }
 
-/// By id, those of `job`'s project under one key. Those that are being deleted are left out.
+/// Lists by id the backups and archives that `job`'s project has in one repository under one key.
+/// Those that are being deleted are left out.
 pub(super) fn in_namespace(
     node: &Node,
     job: &Key,
     repository: &Name,
     key: &Name,
 ) -> Result<BTreeMap<String, Known>> {
-    let (state, project) = (node.store.snapshot(), Some(project_of(job)?));
+    let state = node.store.snapshot();
+    let project = Some(project_of(job)?);
     let mut known = BTreeMap::new();
+
     for backup in object::list::<Backup>(&state, project) {
-        let (spec, status) = (&backup.spec, &backup.status);
-        let is_here = (&spec.repository, &spec.key) == (repository, key);
-        if let Some(id) = status.stored_id().filter(|_| is_here && backup.meta.deleting.is_none()) {
+        if let Some(id) = backup.status.stored_id()
+            && backup.spec.repository == *repository
+            && backup.spec.key == *key
+            && backup.meta.deleting.is_none()
+        {
             let description = format!("backup \"{}\"", backup.name());
-            let is_damaged = status.state != BackupState::Ready;
+            let is_damaged = backup.status.state != BackupState::Ready;
             known.insert(id.to_string(), Known { description, is_damaged });
         }
     }
+
     for volume in object::list::<Volume>(&state, project) {
-        let archive = volume.status.needed_archive().filter(|_| volume.meta.deleting.is_none());
-        if let Some(archive) =
-            archive.filter(|own| (&own.repository, &own.key) == (repository, key))
+        if let Some(archive) = volume.status.needed_archive()
+            && archive.repository == *repository
+            && archive.key == *key
+            && volume.meta.deleting.is_none()
         {
             let description = format!("the archive of volume \"{}\"", volume.name());
             let is_damaged = volume.status.has_damaged_archive();

@@ -32,12 +32,15 @@ pub(super) struct Metadata {
 }
 
 impl Metadata {
+    /// Decodes a manifest's metadata, and adds the statistics, which were unknown when it was
+    /// encoded.
     pub fn of(manifest: &Manifest) -> Result<Self> {
         let decoded = Self::deserialize(&manifest.metadata);
         let mut metadata = decoded.map_err(|error| undecodable(&manifest.id, &error))?;
-        let (data, statistics) = (&mut metadata.data, manifest.statistics);
-        (data.read, data.stored) = (Bytes(statistics.read_bytes), Bytes(statistics.stored_bytes));
-        data.duration_ms = statistics.duration_ms;
+
+        metadata.data.read = Bytes(manifest.statistics.read_bytes);
+        metadata.data.stored = Bytes(manifest.statistics.stored_bytes);
+        metadata.data.duration_ms = manifest.statistics.duration_ms;
         Ok(metadata)
     }
 }
@@ -49,9 +52,11 @@ pub(super) async fn definition(namespace: &Namespace, id: &str) -> Result<VmDefi
 
 /// The end of a backup's lock. The manifest cannot have it, because each copy has its own.
 pub(super) async fn locked_until(namespace: &Namespace, id: &str) -> Result<Option<Time>> {
-    let until = namespace.locked_until(id).await.map_err(engine_error)?;
-    let millis = until.and_then(|until| Some(until.duration_since(UNIX_EPOCH).ok()?.as_millis()));
-    Ok(millis.and_then(|millis| i64::try_from(millis).ok()).map(Time))
+    let Some(until) = namespace.locked_until(id).await.map_err(engine_error)? else {
+        return Ok(None);
+    };
+    let Ok(since_epoch) = until.duration_since(UNIX_EPOCH) else { return Ok(None) };
+    Ok(i64::try_from(since_epoch.as_millis()).ok().map(Time))
 }
 
 fn undecodable(id: &str, error: &serde_json::Error) -> Error {

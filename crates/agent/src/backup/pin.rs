@@ -8,11 +8,15 @@ use super::{commit, current, engine_error, repository, run_while};
 use crate::node::Node;
 use crate::report;
 
+/// Makes the pin in the repository match the spec, and reports the result.
 pub(super) async fn run(node: &Node, key: &Key, backup: &Object<Backup>) -> Result<()> {
-    let (spec, was_stored) = (&backup.spec, backup.status.is_pin_stored());
-    let Some(id) = backup.status.stored_id().filter(|_| spec.pinned != was_stored) else {
+    let spec = &backup.spec;
+    let was_stored = backup.status.is_pin_stored();
+    if spec.pinned == was_stored {
         return Ok(());
-    };
+    }
+    let Some(id) = backup.status.stored_id() else { return Ok(()) };
+
     let change = async {
         let namespace = repository::open_namespace(node, key, &spec.repository, &spec.key).await?;
         namespace.set_pinned(&id.to_string(), spec.pinned).await.map_err(engine_error)
@@ -20,6 +24,7 @@ pub(super) async fn run(node: &Node, key: &Key, backup: &Object<Backup>) -> Resu
     let is_wanted =
         |state: &Snapshot| current::<Backup>(node, state, key, backup.meta.uid).is_some();
     let Some(result) = run_while(node, is_wanted, change).await else { return Ok(()) };
+
     let stored = if result.is_ok() { spec.pinned } else { was_stored };
     let pin = BackupPin { stored, error: result.clone().err() };
     if backup.status.pin.as_ref() != Some(&pin) {

@@ -19,9 +19,11 @@ const VIEW_DELAY: Duration = Duration::from_secs(1);
 const NAMED_MAX: usize = 5;
 
 impl JobRun<'_> {
+    /// Prunes one namespace, and adds the freed and the remaining space to the job's result.
     pub(super) async fn prune(&mut self, key: &Name, namespace: &Namespace) -> Result<()> {
         self.node.progress.step(self.job.meta.uid, step::PRUNE);
         let mut report = self.prune_once(key, namespace).await?;
+
         let is_immediate = self.job.spec.grace.is_some_and(|grace| grace.0 == 0);
         // One run only marks; the next one deletes.
         for _ in 1..RUNS_MAX {
@@ -31,6 +33,7 @@ impl JobRun<'_> {
             self.result.freed.0 += report.deleted_bytes;
             report = self.prune_once(key, namespace).await?;
         }
+
         self.result.freed.0 += report.deleted_bytes;
         self.result.pending.0 += report.pending_bytes;
         let usage = namespace.usage().await.map_err(engine_error)?;
@@ -38,17 +41,23 @@ impl JobRun<'_> {
         Ok(())
     }
 
+    /// Runs the engine's prune, which refuses unless the repository lists every backup that the
+    /// cluster knows. An incomplete listing would make chunks in use look unused.
     async fn prune_once(&self, key: &Name, namespace: &Namespace) -> Result<PruneReport> {
         let spec = &self.job.spec;
         let read_known = || known::in_namespace(self.node, self.key, &spec.repository, key);
         let mut options = PruneOptions { allow_empty: spec.allow_empty, ..PruneOptions::default() };
-        options.grace = spec.grace.map_or(options.grace, |grace| Duration::from_secs(grace.0));
+        if let Some(grace) = spec.grace {
+            options.grace = Duration::from_secs(grace.0);
+        }
+
         loop {
             options.expected = read_known()?.into_keys().collect();
             let error = match namespace.prune(&options).await {
                 Ok(report) => return Ok(report),
                 Err(error) => error,
             };
+
             // Backups may have been deleted on purpose since they were read from the store.
             if let EngineError::Unlisted(ids) = &error {
                 tokio::time::sleep(VIEW_DELAY).await;
@@ -62,6 +71,7 @@ impl JobRun<'_> {
     }
 }
 
+/// Turns a refused prune into an error that names the backups, and says what to do.
 fn explain(error: EngineError, repository: &Name, known: &BTreeMap<String, Known>) -> Error {
     let scan = format!("`novacron backup scan --repository {repository}`");
     match &error {
@@ -72,6 +82,7 @@ fn explain(error: EngineError, repository: &Name, known: &BTreeMap<String, Known
             let message = format!(
                 "repository \"{repository}\" does not list {names}{more}; nothing was pruned"
             );
+
             Error::conflict(message).hint(format!(
                 "restore the missing files, or mount the complete repository; {scan} marks what \
                  is missing"
@@ -81,15 +92,17 @@ fn explain(error: EngineError, repository: &Name, known: &BTreeMap<String, Known
             "restore the missing files; if release 0.2.0 deleted all backups, add --allow-empty",
         ),
         EngineError::DamagedManifest(id) => {
-            let (subject, first) = match known.get(id) {
+            // The user can repair or delete only a backup that the cluster lists.
+            let (subject, first_step) = match known.get(id) {
                 Some(known) => (known.description.clone(), String::new()),
                 None => (format!("backup \"{id}\""), format!("list it with {scan}; ")),
             };
             let message = format!(
                 "the chunk map or the manifest of {subject} is damaged; nothing was pruned"
             );
+
             Error::conflict(message).hint(format!(
-                "{first}repair it from a replica, or delete it; see \
+                "{first_step}repair it from a replica, or delete it; see \
                  `novacron backup repair --help`"
             ))
         }

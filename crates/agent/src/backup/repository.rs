@@ -6,7 +6,7 @@ use std::time::Duration;
 use novacron_backup::{Format, IndexCache, Location, Repository, S3Location};
 use novacron_model::backup::order::is_future;
 use novacron_model::backup::repository::{CHECK_INTERVAL, RepositoryCheck, RepositoryState};
-use novacron_model::{BackupKey, Error, Name, Object, Repository as RepositoryKind, Result};
+use novacron_model::{BackupKey, Error, Name, Object, Repository as RepositoryKind, Result, Time};
 use novacron_store::{Key, Snapshot, object, version};
 
 use super::{commit, current, engine_error, run_while};
@@ -21,52 +21,87 @@ pub(super) async fn check(node: &Node, state: &Snapshot, key: &Key) -> Result<()
     let is_periodic = version::active(state.state()) >= version::REPOSITORY_CHECKS;
     let repository = object::by_key::<RepositoryKind>(state, key.as_str())?;
     let Some(repository) = repository else { return Ok(()) };
-    let last = repository.status.check.as_ref();
+
     let is_ready = repository.status.state == RepositoryState::Ready;
-    // The leader decides when a check is due. Half the interval allows for a different clock.
-    let is_recent = last
-        .and_then(|last| last.succeeded_at)
-        .filter(|time| !is_future(*time, node.now()))
-        .is_some_and(|time| node.now().since(time) / 1000 < CHECK_INTERVAL.0 / 2);
-    if is_ready && (is_recent || !is_periodic) {
+    let is_due = is_periodic && !was_checked_recently(node, &repository);
+    if is_ready && !is_due {
         return Ok(());
     }
-    let (uid, generation) = (repository.meta.uid, repository.meta.generation);
+
+    // A result for earlier settings would say nothing about the new ones.
     let is_wanted = |state: &Snapshot| {
-        current::<RepositoryKind>(node, state, key, uid)
-            .is_some_and(|now| now.meta.generation == generation)
+        current::<RepositoryKind>(node, state, key, repository.meta.uid)
+            .is_some_and(|latest| latest.meta.generation == repository.meta.generation)
     };
     let work = probe(node, key, &repository);
     let Some(result) = run_while(node, is_wanted, work).await else { return Ok(()) };
-    // A check from before cluster version 5 has no time.
-    let succeeded_at = match last {
-        Some(last) if result.is_err() && last.error.is_some() => last.succeeded_at,
-        Some(last) if result.is_err() => last.succeeded_at.or(Some(repository.meta.created)),
-        _ => result.is_ok().then(|| node.now()),
-    };
-    let found = result.clone().unwrap_or_default();
-    let check = RepositoryCheck {
-        node: node.config.node.clone(),
-        generation,
-        write_error: found.write_error.filter(|_| is_periodic),
-        upgrade_error: found.upgrade_error,
-        id: found
-            .id
-            .or_else(|| last?.id.clone())
-            .filter(|_| node.has_version(version::BACKUP_INTEGRITY)),
-        format_version: found
-            .format_version
-            .or(repository.format_version())
-            .filter(|_| node.has_version(version::REPOSITORY_FORMAT)),
-        error: result.err(),
-        succeeded_at: succeeded_at.filter(|_| is_periodic),
-    };
-    if last != Some(&check) {
+
+    let check = build_check(node, &repository, result, is_periodic);
+    if repository.status.check.as_ref() != Some(&check) {
         let mut txn = report::section(state, key, "check", &check)?;
         txn.preconditions.push(report::unchanged(state, key.as_str()));
         commit(node, state, key, txn).await?;
     }
-    check.error.map_or(Ok(()), Err)
+
+    // An error has the actor repeat the check.
+    match check.error {
+        Some(error) => Err(error),
+        None => Ok(()),
+    }
+}
+
+/// Whether a check has succeeded within half the interval. The leader decides when one is due, and
+/// the other half allows for its different clock.
+fn was_checked_recently(node: &Node, repository: &Object<RepositoryKind>) -> bool {
+    let Some(last) = &repository.status.check else { return false };
+    let Some(time) = last.succeeded_at else { return false };
+    !is_future(time, node.now()) && node.now().since(time) / 1000 < CHECK_INTERVAL.0 / 2
+}
+
+/// The report of a check. One that has failed keeps what earlier checks have found.
+fn build_check(
+    node: &Node,
+    repository: &Object<RepositoryKind>,
+    result: Result<ProbeResult>,
+    is_periodic: bool,
+) -> RepositoryCheck {
+    let last = repository.status.check.as_ref();
+    let succeeded_at = if result.is_ok() { Some(node.now()) } else { last_success(repository) };
+    let error = result.as_ref().err().cloned();
+    let found = result.unwrap_or_default();
+    let mut check = RepositoryCheck {
+        node: node.config.node.clone(),
+        generation: repository.meta.generation,
+        write_error: found.write_error,
+        upgrade_error: found.upgrade_error,
+        id: found.id.or_else(|| last?.id.clone()),
+        format_version: found.format_version.or(repository.format_version()),
+        error,
+        succeeded_at,
+    };
+
+    // A field is stored only once the cluster's version has it.
+    if !is_periodic {
+        check.write_error = None;
+        check.succeeded_at = None;
+    }
+    if !node.has_version(version::BACKUP_INTEGRITY) {
+        check.id = None;
+    }
+    if !node.has_version(version::REPOSITORY_FORMAT) {
+        check.format_version = None;
+    }
+    check
+}
+
+/// When a check last succeeded, if one ever has.
+fn last_success(repository: &Object<RepositoryKind>) -> Option<Time> {
+    let last = repository.status.check.as_ref()?;
+    if last.error.is_some() {
+        return last.succeeded_at;
+    }
+    // A check from before cluster version 5 has no time.
+    Some(last.succeeded_at.unwrap_or(repository.meta.created))
 }
 
 /// What a successful check has found.
@@ -83,22 +118,28 @@ struct ProbeResult {
 async fn probe(node: &Node, key: &Key, repository: &Object<RepositoryKind>) -> Result<ProbeResult> {
     let location = location(node, key, repository).await?;
     let last = repository.status.check.as_ref();
-    let exists = last.is_some_and(|last| last.error.is_none() || last.succeeded_at.is_some());
-    let wanted =
+    let is_known_to_exist = last_success(repository).is_some() || repository.spec.id.is_some();
+    let wanted_format =
         repository.spec.format_version.map(Format::try_from).transpose().map_err(engine_error)?;
 
-    let opened = if exists || repository.spec.id.is_some() {
+    // A repository that has existed is never created again: an empty location is a missing mount.
+    let opened = if is_known_to_exist {
         Repository::open(&location).await
     } else {
         let newest =
             if node.has_version(version::REPOSITORY_FORMAT) { Format::V2 } else { Format::V1 };
-        Repository::create_on(location.storage().map_err(engine_error)?, wanted.unwrap_or(newest))
-            .await
+        Repository::create_on(
+            location.storage().map_err(engine_error)?,
+            wanted_format.unwrap_or(newest),
+        )
+        .await
     };
     let mut opened = opened.map_err(engine_error)?;
-    if (repository.spec.id.is_some() || repository.expected_id().is_none())
-        && let Err(error) = opened.assign_id(repository.expected_id()).await
-    {
+
+    // Once the cluster expects an ID, a repository without one may be another repository. It then
+    // gets the ID only if the spec says so.
+    let may_assign_id = repository.spec.id.is_some() || repository.expected_id().is_none();
+    if may_assign_id && let Err(error) = opened.assign_id(repository.expected_id()).await {
         tracing::debug!(%error, "cannot store the ID of a repository");
     }
     let mut opened =
@@ -110,7 +151,7 @@ async fn probe(node: &Node, key: &Key, repository: &Object<RepositoryKind>) -> R
     let written = if is_known_writable { Ok(()) } else { opened.check_writing().await };
     opened.check_listing().await.map_err(engine_error)?;
 
-    let upgraded = opened.upgrade(wanted.unwrap_or(opened.format())).await;
+    let upgraded = opened.upgrade(wanted_format.unwrap_or(opened.format())).await;
     Ok(ProbeResult {
         id: opened.id().map(str::to_owned),
         format_version: Some(opened.format() as u32),
@@ -119,8 +160,10 @@ async fn probe(node: &Node, key: &Key, repository: &Object<RepositoryKind>) -> R
     })
 }
 
+/// Fails unless the opened repository is the one that the cluster expects at its location.
 fn check_id(opened: Repository, repository: &Object<RepositoryKind>) -> Result<Repository> {
-    let (name, expected) = (repository.name(), repository.expected_id());
+    let name = repository.name();
+    let expected = repository.expected_id();
     let id = opened.id().or(expected).unwrap_or_default().to_owned();
     opened.expect_id(expected).map_err(|error| {
         engine_error(error).hint(format!(
@@ -130,7 +173,8 @@ fn check_id(opened: Repository, repository: &Object<RepositoryKind>) -> Result<R
     })
 }
 
-/// `owner` is the object whose work needs the repository.
+/// The repository's directory, or its bucket with the decrypted credentials. `owner` is the object
+/// whose work needs the repository.
 async fn location(
     node: &Node,
     owner: &Key,
@@ -139,10 +183,10 @@ async fn location(
     let incomplete =
         || Error::internal(format!("repository \"{}\" is incomplete", repository.name()));
     let Some(s3) = &repository.spec.s3 else {
-        return Ok(Location::Directory(
-            repository.spec.path.as_ref().ok_or_else(incomplete)?.into(),
-        ));
+        let path = repository.spec.path.as_ref().ok_or_else(incomplete)?;
+        return Ok(Location::Directory(path.into()));
     };
+
     let url = s3.parse_url()?;
     let secret = s3.secret_access_key.as_ref().ok_or_else(incomplete)?;
     Ok(Location::S3(S3Location {
@@ -196,6 +240,7 @@ pub(super) async fn decrypt(
     let state = node.store.snapshot();
     let repository = object::expect::<RepositoryKind>(&state, None, repository.as_str())?;
     let stored = object::expect::<BackupKey>(&state, Some(project_of(owner)?), key.as_str())?;
+
     let missing = || Error::internal(format!("backup key \"{key}\" is empty"));
     let secret = stored.spec.key.ok_or_else(missing)?;
     let key = node.config.secrets.open(owner, &secret).await?.parse().map_err(engine_error)?;

@@ -8,6 +8,7 @@ use novacron_model::backup::job::{FOUND, FoundBackup};
 use novacron_model::task::step;
 use novacron_model::{Code, Error, Name, Result, key};
 use novacron_store::version::BACKUP_INTEGRITY;
+use tracing::warn;
 use uuid::Uuid;
 
 use super::job::JobRun;
@@ -30,65 +31,87 @@ struct Entry<'a> {
 }
 
 impl JobRun<'_> {
+    /// Reports all backups in batches, and returns once the controller has imported the last one.
     pub(super) async fn scan(&mut self, namespaces: &[(Name, Namespace)]) -> Result<()> {
         self.node.progress.step(self.job.meta.uid, step::SCAN);
-        let (mut found, mut bytes) = (Vec::new(), 0);
         let entries = list_entries(namespaces).await?;
         let outdated = outdated_archives(&entries);
+
+        let mut found = Vec::new();
+        let mut bytes = 0;
         for (id, entry) in entries {
             if let Some(mut backup) = self.read_entry(id, &entry).await? {
                 if outdated.contains(&id) {
+                    // The last twelve digits of the id tell the archives of a volume apart.
                     let suffix = &id.simple().to_string()[20..];
                     backup.name = Name::new(format!("{:.50}-{suffix}", backup.name.as_str()))?;
                 }
                 bytes += serde_json::to_vec(&backup).map_or(0, |json| json.len());
                 found.push(backup);
             }
+
             if bytes >= FOUND_BYTES {
                 self.report_found(std::mem::take(&mut found)).await?;
                 bytes = 0;
             }
         }
+
         self.report_found(found).await?;
         self.wait_for_import().await;
         Ok(())
     }
 
-    /// `None` for what the cluster cannot list. One unreadable backup must not hide the others.
+    /// Describes one backup or archive; `None` for what the cluster cannot list. One unreadable
+    /// backup must not hide the others, so damage is no error.
     async fn read_entry(&mut self, id: Uuid, entry: &Entry<'_>) -> Result<Option<FoundBackup>> {
-        let has_records = self.node.has_version(BACKUP_INTEGRITY);
-        let (repository, key) = (self.job.spec.repository.clone(), entry.key.clone());
-        let mut spec = BackupSpec::new(Name::new(UNKNOWN_VM)?, repository, key);
-        spec.pinned = entry.pinned && has_records;
-        let (name, labels) = (Name::new(id.to_string())?, BTreeMap::new());
-        let unreadable = FoundBackup { name, labels, spec, data: None, definition: None };
+        let has_integrity_version = self.node.has_version(BACKUP_INTEGRITY);
+
+        // This is what the cluster lists if nothing more can be read.
+        let repository = self.job.spec.repository.clone();
+        let mut spec = BackupSpec::new(Name::new(UNKNOWN_VM)?, repository, entry.key.clone());
+        spec.pinned = entry.pinned && has_integrity_version;
+        let name = Name::new(id.to_string())?;
+        let placeholder =
+            FoundBackup { name, labels: BTreeMap::new(), spec, data: None, definition: None };
+
         let read = match &entry.manifest {
             Some(manifest) if archive::is_archive(manifest) => {
-                let mut found = archive::describe(manifest, unreadable).filter(|_| has_records);
-                if let Some(data) = found.as_mut().and_then(|found| found.data.as_mut()) {
-                    data.locked_until =
-                        metadata::locked_until(entry.namespace, &manifest.id).await?;
+                if !has_integrity_version {
+                    return Ok(None);
                 }
-                return Ok(found);
+                return read_archive(entry.namespace, manifest, placeholder).await;
             }
             Some(manifest) => {
                 self.result.backups += 1;
-                read_backup(entry.namespace, manifest, unreadable.spec.clone(), has_records).await
+                read_backup(
+                    entry.namespace,
+                    manifest,
+                    placeholder.spec.clone(),
+                    has_integrity_version,
+                )
+                .await
             }
             None => Err(engine_error(novacron_backup::Error::Damaged(id.to_string()))),
         };
+
         match read {
             Ok(backup) => Ok(Some(backup)),
             Err(error) if error.code == Code::Unavailable => Err(error),
             Err(_) if is_gone(entry.namespace, id).await => Ok(None),
             Err(error) => {
+                warn!(backup = %id, %error, "the scan cannot read a backup");
                 self.result.damaged_backups.push(id);
+
                 // A backup of a newer version is not damaged, and does not stop a prune.
-                Ok((has_records && error.code != Code::Unsupported).then_some(unreadable))
+                if !has_integrity_version || error.code == Code::Unsupported {
+                    return Ok(None);
+                }
+                Ok(Some(placeholder))
             }
         }
     }
 
+    /// Hands one batch to the controller, after it has taken the previous one.
     async fn report_found(&self, found: Vec<FoundBackup>) -> Result<()> {
         self.wait_for_import().await;
         let state = self.node.store.snapshot();
@@ -126,41 +149,64 @@ async fn is_gone(namespace: &Namespace, id: Uuid) -> bool {
     matches!(namespace.manifest(&id.to_string()).await, Err(novacron_backup::Error::NotFound(_)))
 }
 
-/// In the order of the ids, which the controller relies on.
+/// Lists the intact and the damaged backups in the order of their ids, which the controller relies
+/// on.
 async fn list_entries(namespaces: &[(Name, Namespace)]) -> Result<BTreeMap<Uuid, Entry<'_>>> {
     let mut entries = BTreeMap::new();
     for (key, namespace) in namespaces {
         let listing = namespace.list().await.map_err(engine_error)?;
         let pins = namespace.pinned_ids().await.map_err(engine_error)?;
+
         let intact =
             listing.backups.into_iter().map(|manifest| (manifest.id.clone(), Some(manifest)));
-        for (id, manifest) in intact.chain(listing.damaged.into_iter().map(|id| (id, None))) {
-            let entry = Entry { key, namespace, manifest, pinned: pins.contains(&id) };
-            entries.extend(Uuid::parse_str(&id).ok().map(|id| (id, entry)));
+        let damaged = listing.damaged.into_iter().map(|id| (id, None));
+        for (id, manifest) in intact.chain(damaged) {
+            let pinned = pins.contains(&id);
+            if let Ok(id) = Uuid::parse_str(&id) {
+                entries.insert(id, Entry { key, namespace, manifest, pinned });
+            }
         }
     }
     Ok(entries)
 }
 
+/// Describes an archive as a backup with one disk.
+async fn read_archive(
+    namespace: &Namespace,
+    manifest: &Manifest,
+    placeholder: FoundBackup,
+) -> Result<Option<FoundBackup>> {
+    let Some(mut found) = archive::describe(manifest, placeholder) else { return Ok(None) };
+    if let Some(data) = &mut found.data {
+        data.locked_until = metadata::locked_until(namespace, &manifest.id).await?;
+    }
+    Ok(Some(found))
+}
+
+/// Describes a VM's backup. Without `has_integrity_version`, it leaves out the fields that the
+/// cluster version [`BACKUP_INTEGRITY`] has added.
 async fn read_backup(
     namespace: &Namespace,
     manifest: &Manifest,
     mut spec: BackupSpec,
-    has_records: bool,
+    has_integrity_version: bool,
 ) -> Result<FoundBackup> {
     let Metadata { name, vm, labels, excluded_disks, mut data, .. } = Metadata::of(manifest)?;
     let mut definition = metadata::definition(namespace, &manifest.id).await?;
     data.locked_until = metadata::locked_until(namespace, &manifest.id).await?;
-    (spec.vm, spec.exclude_disks) = (vm, excluded_disks);
-    // Another cluster may have a later version.
-    if !has_records {
+    spec.vm = vm;
+    spec.exclude_disks = excluded_disks;
+
+    // The cluster that made the backup may have a later version than this one.
+    if !has_integrity_version {
         // An older member would drop the flag, and the disk would be restored as plain text.
         if data.disks.iter().any(|disk| disk.encrypted) {
             return Err(Error::unsupported(
                 "a backup of encrypted volumes needs cluster version 5",
             ));
         }
-        (spec.exclude_disks, data.predecessors) = (Vec::new(), Vec::new());
+        spec.exclude_disks.clear();
+        data.predecessors.clear();
         definition.spec.smbios_uuid = None;
     }
     Ok(FoundBackup { name, labels, spec, data: Some(data), definition: Some(definition) })
