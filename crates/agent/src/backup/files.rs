@@ -34,15 +34,20 @@ impl ReaderLimit {
         if !projects.iter().any(|(uid, _)| *uid == project) {
             projects.push((project, Arc::new(Semaphore::new(READERS_PER_PROJECT))));
         }
-        let has_room =
-            projects.iter().map(|(_, slots)| used(slots)).sum::<usize>() < READERS_PER_NODE;
-        let own = projects.iter().find(|(uid, _)| *uid == project && has_room);
-        own.and_then(|(_, slots)| Arc::clone(slots).try_acquire_owned().ok()).ok_or_else(|| {
-            Error::unavailable("too many backups are being read").hint("wait for a download to end")
-        })
+
+        let total: usize = projects.iter().map(|(_, slots)| used(slots)).sum();
+        if total < READERS_PER_NODE
+            && let Some((_, slots)) = projects.iter().find(|(uid, _)| *uid == project)
+            && let Ok(permit) = Arc::clone(slots).try_acquire_owned()
+        {
+            return Ok(permit);
+        }
+        Err(Error::unavailable("too many backups are being read")
+            .hint("wait for a download to end"))
     }
 }
 
+/// Lists a path in a backup. The root has one directory for each disk.
 pub(crate) async fn list(
     node: &Node,
     backup: &Object<Backup>,
@@ -59,29 +64,36 @@ pub(crate) async fn list(
             total: disks.len() as u64,
         });
     }
-    match BackupReader::start(node, backup, path, false).await?.next().await? {
+
+    match BackupReader::start(node, backup, path, Purpose::List).await?.next().await? {
         (Message::Listing(listing), _) => Ok(*listing),
         _ => Err(reader_failed()),
     }
 }
 
-/// Also returns whether the content is the tar archive of a directory.
+/// Streams a file or directory. Also returns whether the content is the tar archive of a directory.
 pub(crate) async fn download(
     node: &Arc<Node>,
     backup: &Object<Backup>,
     path: &[String],
 ) -> Result<(Content, bool)> {
-    let mut reader = BackupReader::start(node, backup, path, true).await?;
+    let mut reader = BackupReader::start(node, backup, path, Purpose::Download).await?;
     let (Message::Download { size, is_archive }, _) = reader.next().await? else {
         return Err(reader_failed());
     };
+
     let bytes = futures::stream::try_unfold((reader, size), async |(mut reader, left)| {
         if left == 0 {
             return Ok(None);
         }
+
+        // The reader is untrusted: it must make progress, and stay within the size that it named.
         let (_, bytes) = reader.next().await?;
-        let left = left.checked_sub(bytes.len() as u64).filter(|_| !bytes.is_empty());
-        Ok(Some((bytes.into(), (reader, left.ok_or_else(reader_failed)?))))
+        let length = bytes.len() as u64;
+        if length == 0 || length > left {
+            return Err(reader_failed());
+        }
+        Ok(Some((bytes.into(), (reader, left - length))))
     });
 
     let node = node.clone();
@@ -104,8 +116,16 @@ async fn report_failure<T>(node: Arc<Node>, backup: Object<Backup>, error: Error
 }
 
 fn data(backup: &Object<Backup>) -> Result<&BackupData> {
-    let data = backup.status.data.as_ref().filter(|_| backup.meta.deleting.is_none());
-    data.ok_or_else(|| Error::conflict(format!("backup \"{}\" is not ready", backup.name())))
+    match &backup.status.data {
+        Some(data) if backup.meta.deleting.is_none() => Ok(data),
+        _ => Err(Error::conflict(format!("backup \"{}\" is not ready", backup.name()))),
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    List,
+    Download,
 }
 
 struct BackupReader {
@@ -115,11 +135,12 @@ struct BackupReader {
 }
 
 impl BackupReader {
+    /// Starts a reader process on the disk that the first part of `path` names.
     async fn start(
         node: &Node,
         backup: &Object<Backup>,
         path: &[String],
-        download: bool,
+        purpose: Purpose,
     ) -> Result<Self> {
         let data = data(backup)?;
         let disk = data
@@ -131,14 +152,18 @@ impl BackupReader {
                 Error::new(Code::NotFound, "the path does not start with a disk of the backup");
             error.at("path").hint("list the path / to see the disks")
         })?;
+
         let project = backup.meta.project.as_ref().map_or("", |name| name.as_str());
         let project = object::expect::<Project>(&node.store.snapshot(), None, project)?.meta.uid;
         let permit = node.file_readers.acquire(project)?;
+
         let key = Key::from(key::object::<Backup>(Some(project), backup.name()));
         let spec = &backup.spec;
         let namespace = repository::open_namespace(node, &key, &spec.repository, &spec.key).await?;
         let disk = namespace.open_disk(&data.id.to_string(), disk.name.as_str()).await;
         let disk = disk.map_err(engine_error)?;
+
+        let download = purpose == Purpose::Download;
         let process = Reader::spawn(Arc::new(disk), path, download).await?;
         Ok(Self { backup: backup.name().to_owned(), process, _permit: permit })
     }
