@@ -48,14 +48,17 @@ impl Resource for Bmc {
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
         let mut txn = Txn::new();
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
+
         let node = object::expect::<Node>(request.state, None, &meta.name);
         let node = node.map_err(|error| error.hint("a BMC has the name of its node"))?;
         hypervisor::check_local(&node)?;
         let node_key = key::object::<Node>(None, node.name());
         txn.preconditions.push(Precondition::Present(Key::from(node_key)));
+
         let mut bmc = Object::<Self> { meta, spec: draft.spec, status: BmcStatus::default() };
         let address = check_spec(request, &mut bmc.spec, None)?;
         claim_address(&mut txn, request.state, bmc.name(), &address)?;
+
         request.put_new(&mut txn, &bmc, rows(&address))?;
         bind_to_member(&mut txn, request.state, bmc.name())?;
         Ok(Admitted::done(txn))
@@ -69,25 +72,33 @@ impl Resource for Bmc {
         let state = request.state;
         let has_new_password = matches!(new.spec.password, Some(Secret::Plain(_)));
         let address = check_spec(request, &mut new.spec, Some(&old.spec))?;
+
         let mut txn = Txn::new();
         let has_moved = address != BmcAddress::parse(&old.spec.url)?;
         if has_moved {
             claim_address(&mut txn, state, old.name(), &address)?;
         }
-        if has_moved || (has_new_password && check_member(state, old).is_err()) {
+
+        // Giving the password again confirms that the node's current member is this BMC's machine.
+        // What was observed under the previous binding may be about another machine.
+        let confirms_member = has_new_password && check_member(state, old).is_err();
+        if has_moved || confirms_member {
             bind_to_member(&mut txn, state, old.name())?;
             let outdated = [VERIFIED_AT, power::POWER_ON];
             txn.deletes.extend(outdated.map(|section| Key::from(section_key(old.name(), section))));
         }
+
         request.put_changed(&mut txn, old, &new, Some(rows(&address)))?;
         Ok(Admitted::done(txn))
     }
 
     fn complete(state: &Snapshot, bmc: &mut Object<Self>) {
         checks::summarize(state, bmc);
-        let node = object::get::<Node>(state, None, bmc.name()).ok().flatten();
-        let node = node.filter(|_| bmc.spec.fencing);
-        bmc.status.fencing_suspended = node.and_then(|node| fencing::suspension(state, bmc, &node));
+
+        bmc.status.fencing_suspended = match object::get::<Node>(state, None, bmc.name()) {
+            Ok(Some(node)) if bmc.spec.fencing => fencing::suspension(state, bmc, &node),
+            _ => None,
+        };
     }
 }
 
@@ -99,7 +110,7 @@ fn rows(address: &BmcAddress) -> Vec<Row> {
     vec![row(ADDRESS_INDEX, address)]
 }
 
-/// Two nodes with one BMC would mean that fencing one of them powers off the other.
+/// Requires that no other node has this BMC. Otherwise fencing one would power off the other.
 fn claim_address(txn: &mut Txn, state: &Snapshot, node: &str, address: &BmcAddress) -> Result<()> {
     let overlaps = |other: &&Object<Bmc>| {
         other.name() != node
@@ -109,15 +120,20 @@ fn claim_address(txn: &mut Txn, state: &Snapshot, node: &str, address: &BmcAddre
         let message = format!("{} is the BMC of node \"{}\"", other.spec.url, other.name());
         return Err(Error::conflict(message).at("spec.url"));
     }
+
     txn.preconditions.push(Precondition::NoIndex(ADDRESS_INDEX.to_owned(), address.to_string()));
     Ok(())
 }
 
-/// One address can serve several machines, on different ports or as different Redfish systems.
+/// Whether two addresses may control the same machine. One host can serve several machines, on
+/// different ports or as different Redfish systems.
 fn may_be_same(first: &BmcAddress, second: &BmcAddress) -> bool {
-    let systems = first.system.as_ref().zip(second.system.as_ref());
-    let is_distinct = first.protocol == second.protocol
-        && (first.port != second.port || systems.is_some_and(|(first, second)| first != second));
+    let systems_differ = match (&first.system, &second.system) {
+        (Some(first), Some(second)) => first != second,
+        _ => false,
+    };
+    let is_distinct =
+        first.protocol == second.protocol && (first.port != second.port || systems_differ);
     first.host == second.host && !is_distinct
 }
 
@@ -142,6 +158,7 @@ fn check_member(state: &Snapshot, bmc: &Object<Bmc>) -> Result<()> {
     if bmc.status.member_number == current && (current.is_some() || is_simulated()) {
         return Ok(());
     }
+
     let message = format!("node \"{name}\" may be another machine than when its BMC was set");
     Err(Error::conflict(message).hint(format!(
         "if it is the same machine, confirm that with `novacron node set {name} --password-stdin`"
@@ -181,7 +198,8 @@ fn check_spec(
         let message = "the fencing delay must be between 10 seconds and one day";
         return Err(Error::invalid("spec.fencing_delay", message));
     }
-    // Otherwise a stored password could be sent to another server.
+
+    // The stored password is kept only for the same server, so that it cannot be sent to another.
     let is_same_server = |old: &&BmcSpec| {
         old.url == spec.url
             && old.fingerprint == spec.fingerprint
@@ -189,11 +207,14 @@ fn check_spec(
             && old.cipher_suite == spec.cipher_suite
     };
     let existing = old.filter(is_same_server).and_then(|old| old.password.clone());
+
     let field = "spec.password";
     let hint = "give it with --password-stdin, also when the URL or the certificate changes";
     let password = request.secret(field, spec.password.take(), existing);
-    let missing = || Error::invalid(field, "the password is required").hint(hint);
-    spec.password = Some(password.map_err(|error| error.hint(hint))?.ok_or_else(missing)?);
+    let Some(password) = password.map_err(|error| error.hint(hint))? else {
+        return Err(Error::invalid(field, "the password is required").hint(hint));
+    };
+    spec.password = Some(password);
     Ok(address)
 }
 
@@ -212,10 +233,12 @@ fn check_ipmi(spec: &BmcSpec) -> Result<()> {
         return Err(Error::invalid("spec.url", "IPMI has no certificate to verify")
             .hint("omit the fingerprint and the CA, or use Redfish"));
     }
+
     // The other suites lack authentication or encryption, or use RC4 or MD5.
     if !matches!(spec.cipher_suite, None | Some(3 | 17)) {
         return Err(Error::invalid("spec.cipher_suite", "the cipher suite must be 3 or 17"));
     }
+
     let is_unusable = |text: &str| text.len() > IPMI_PASSWORD_BYTES_MAX || text.contains('\0');
     if matches!(&spec.password, Some(Secret::Plain(text)) if is_unusable(text)) {
         let message = format!("an IPMI password has at most {IPMI_PASSWORD_BYTES_MAX} bytes");
@@ -240,6 +263,7 @@ fn evaluate(state: &Snapshot, task: &Object<Task>) -> Result<Verdict> {
         let message = format!("the BMC of node \"{}\" was removed", target.name);
         return Ok(Verdict::Cancelled(Some(Error::conflict(message))));
     };
+
     Ok(match task.spec.action {
         Action::Check => checks::evaluate(state, &bmc, task),
         _ => power::evaluate(&bmc, task),

@@ -65,12 +65,16 @@ pub(super) fn record(
     let Confirmation { actor, source, loss } = *confirmation;
     let name = node.name();
     let node_key = key::object::<Node>(None, name);
+
+    // A fence lets the node's VMs start elsewhere, so it must not commit after the node's return.
     txn.preconditions.push(Precondition::Present(Key::new(&node_key)));
     require_still_lost(txn, state, name);
     require_unchanged_record(txn, state, &key::section(&node_key, FENCE));
     object::put_section(txn, state, &node_key, FENCE, &Fence { since: now, loss }, Vec::new())?;
+
     // After a cluster recovery, VMs no longer need to wait for this node to report.
     member::stop_awaiting(txn, state, name);
+
     let draft = EventDraft {
         actor,
         level: Level::Warning,

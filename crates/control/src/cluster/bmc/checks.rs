@@ -109,6 +109,7 @@ pub fn record(
     let Some(bmc) = bmc.filter(|bmc| CheckBasis::of_bmc(state, bmc) == Some(basis)) else {
         return Ok(txn);
     };
+
     let check = BmcCheck {
         node: checker.clone(),
         generation: basis.generation,
@@ -117,23 +118,27 @@ pub fn record(
         power: read.clone().unwrap_or_default(),
         error: read.clone().err(),
     };
+
+    // A repeated result is not stored again, so `changed_at` tells how long it has lasted.
     let bmc_key = key::object::<Bmc>(None, node);
     let is_same = |old: &BmcCheck| *old == BmcCheck { changed_at: old.changed_at, ..check.clone() };
-    let stored = bmc.status.checks.iter().find(|old| is_same(old));
-    if stored.is_none() {
+    let same_result = bmc.status.checks.iter().find(|old| is_same(old));
+    if same_result.is_none() {
         let section = format!("{CHECKS}/{checker}");
         object::put_section(&mut txn, state, &bmc_key, &section, &check, Vec::new())?;
     }
-    let is_consistent = check.power == PowerState::On && basis.is_node_responding;
-    if is_consistent && bmc.status.verified_at.is_none() {
+
+    // Only a verified BMC can fence its node, because a wrong URL reports another machine's `off`.
+    let is_verified = bmc.status.verified_at.is_some();
+    let agrees_with_node = check.power == PowerState::On && basis.is_node_responding;
+    if !is_verified && agrees_with_node {
         object::put_section(&mut txn, state, &bmc_key, VERIFIED_AT, &now, Vec::new())?;
     }
-    if bmc.status.verified_at.is_some()
-        && stored.is_some_and(|old| disproves(state, node, old, now))
-    {
+    if is_verified && same_result.is_some_and(|old| shows_wrong_machine(state, node, old, now)) {
         txn.deletes.push(Key::from(section_key(node, VERIFIED_AT)));
         require_unchanged_record(&mut txn, state, &key::section(&node_key(node), HEALTH));
     }
+
     if !txn.is_empty() {
         require_unchanged(&mut txn, None, &bmc);
     }
@@ -142,12 +147,12 @@ pub fn record(
 
 /// Whether the node has kept responding for long while the BMC has reported `off`. Then it runs on
 /// another machine, as after a move of its disk.
-fn disproves(state: &Snapshot, node: &str, check: &BmcCheck, now: Time) -> bool {
+fn shows_wrong_machine(state: &Snapshot, node: &str, check: &BmcCheck, now: Time) -> bool {
     let health = object::section::<Health>(state, &node_key(node), HEALTH).ok().flatten();
-    check.power == PowerState::Off
-        && now >= check.changed_at.plus(MISMATCH_TIME)
-        && is_responding(state, node)
-        && health.is_none_or(|health| health.since <= check.changed_at)
+    let has_long_been_off =
+        check.power == PowerState::Off && now >= check.changed_at.plus(MISMATCH_TIME);
+    let is_health_unchanged = health.is_none_or(|health| health.since <= check.changed_at);
+    has_long_been_off && is_responding(state, node) && is_health_unchanged
 }
 
 fn node_key(node: &str) -> String {
@@ -160,9 +165,11 @@ pub(super) fn summarize(state: &Snapshot, bmc: &mut Object<Bmc>) {
     let counts =
         |check: &BmcCheck| check.generation == generation && is_checker(state, check.node.as_str());
     bmc.status.checks.retain(counts);
+
     let successful = bmc.status.checks.iter().filter(|check| check.error.is_none());
     let latest = successful.max_by_key(|check| (check.request, check.changed_at));
     bmc.status.power = latest.map(|check| check.power).unwrap_or_default();
+
     bmc.status.reason = problem(state, bmc).map(|error| error.with_hint());
     bmc.status.state = match &bmc.status.reason {
         Some(_) => BmcState::Error,
@@ -171,31 +178,39 @@ pub(super) fn summarize(state: &Snapshot, bmc: &mut Object<Bmc>) {
     };
 }
 
+/// Why the BMC is not usable, if it is not.
 fn problem(state: &Snapshot, bmc: &Object<Bmc>) -> Option<Error> {
-    let failure = |check: &BmcCheck| {
-        let error = check.error.clone()?;
-        Some(Error { message: format!("from node \"{}\": {}", check.node, error.message), ..error })
-    };
-    let mismatch = || {
+    if let Err(error) = check_member(state, bmc) {
+        return Some(error);
+    }
+
+    for check in &bmc.status.checks {
+        if let Some(error) = &check.error {
+            let message = format!("from node \"{}\": {}", check.node, error.message);
+            return Some(Error { message, ..error.clone() });
+        }
+    }
+
+    let is_off_and_unverified =
+        bmc.status.power == PowerState::Off && bmc.status.verified_at.is_none();
+    if is_off_and_unverified && is_responding(state, bmc.name()) {
         let message = "it reports that the machine is off, but the node is responding";
-        let is_wrong = bmc.status.power == PowerState::Off
-            && bmc.status.verified_at.is_none()
-            && is_responding(state, bmc.name());
-        is_wrong.then(|| Error::conflict(message).hint("check that the URL is this machine's"))
-    };
-    let rejoined = check_member(state, bmc).err();
-    rejoined.or_else(|| bmc.status.checks.iter().find_map(failure)).or_else(mismatch)
+        return Some(Error::conflict(message).hint("check that the URL is this machine's"));
+    }
+    None
 }
 
 /// Asks every checking node to read the power state now.
 pub fn request_check(request: &mut Request<'_>, bmc: &Object<Bmc>) -> Result<Admitted> {
     let state = request.state;
     check_member(state, bmc)?;
+
     let bmc_key = key::object::<Bmc>(None, bmc.name());
     let mut txn = Txn::new().require(Precondition::Present(Key::new(&bmc_key)));
     require_unchanged_record(&mut txn, state, &section_key(bmc.name(), REQUESTED_CHECKS));
     let number = bmc.status.requested_checks + 1;
     object::put_section(&mut txn, state, &bmc_key, REQUESTED_CHECKS, &number, Vec::new())?;
+
     // The task stops waiting for a checking node that fails meanwhile.
     let checkers = checkers(state).into_iter().map(|name| node_key(&name));
     let spec = task::spec(Action::Check, bmc, number);
@@ -213,8 +228,11 @@ pub(super) fn evaluate(state: &Snapshot, bmc: &Object<Bmc>, task: &Object<Task>)
     if task.spec.cancel {
         return Verdict::Cancelled(None);
     }
+
     let mut bmc = bmc.clone();
     summarize(state, &mut bmc);
+
+    // No node contacts a BMC that fails `check_member`, so no answer would come.
     let has_answered = |name: &String| {
         let mut checks = bmc.status.checks.iter();
         checks.any(|check| check.node.as_str() == name && check.request >= task.spec.order)
@@ -222,5 +240,9 @@ pub(super) fn evaluate(state: &Snapshot, bmc: &Object<Bmc>, task: &Object<Task>)
     if check_member(state, &bmc).is_ok() && !checkers(state).iter().all(has_answered) {
         return Verdict::Wait;
     }
-    problem(state, &bmc).map_or(Verdict::Done, Verdict::Failed)
+
+    match problem(state, &bmc) {
+        Some(error) => Verdict::Failed(error),
+        None => Verdict::Done,
+    }
 }

@@ -33,6 +33,7 @@ pub(super) fn suspension(
     if bmc.status.verified_at.is_none() {
         return Some("the BMC has never reported \"on\" while the node was responding".to_owned());
     }
+
     let started_at = daemon_started_at(node);
     if bmc.status.power_on.is_some_and(|marker| marker.daemon_started_at == started_at) {
         return Some("the node was powered on, and has not come back yet".to_owned());
@@ -43,7 +44,8 @@ pub(super) fn suspension(
     if let Some(reason) = planned_outage(node) {
         return Some(reason.to_owned());
     }
-    node.status.is_lost().then(|| general_outage(state)).flatten()
+
+    if node.status.is_lost() { general_outage(state) } else { None }
 }
 
 fn planned_outage(node: &Object<Node>) -> Option<&'static str> {
@@ -51,13 +53,15 @@ fn planned_outage(node: &Object<Node>) -> Option<&'static str> {
         Some("the node's daemon was stopped or is restarting")
     } else if node.status.held().is_some() {
         Some("the node's guests were stopped for a reboot")
+    } else if node.status.is_in_maintenance() {
+        Some("the node is in maintenance")
     } else {
-        node.status.is_in_maintenance().then_some("the node is in maintenance")
+        None
     }
 }
 
-/// If many nodes are silent, the network has more likely failed than the hosts, whose guests may
-/// still serve their users.
+/// Describes an outage of many nodes, if there is one. Then the network has more likely failed than
+/// the hosts, whose guests may still serve their users.
 fn general_outage(state: &Snapshot) -> Option<String> {
     let members = object::list::<Member>(state, None);
     let has_failed = |member: &&Object<Member>| {
@@ -69,10 +73,13 @@ fn general_outage(state: &Snapshot) -> Option<String> {
     };
     let silent = members.iter().filter(|member| !is_responding(state, member.name()));
     let failed = silent.filter(has_failed).count();
+
     let total = members.len();
-    (failed > CONCURRENT_MAX || (failed > 1 && failed * 3 >= total)).then(|| {
-        format!("{failed} of {total} nodes are not responding, which suggests a network failure")
-    })
+    let is_large_share = failed > 1 && failed * 3 >= total;
+    if failed <= CONCURRENT_MAX && !is_large_share {
+        return None;
+    }
+    Some(format!("{failed} of {total} nodes are not responding, which suggests a network failure"))
 }
 
 /// One leader's record of how long each lost node has been eligible for fencing.
@@ -90,15 +97,17 @@ impl FencingTimers {
 
     /// Starts and stops the delays, and returns the nodes whose delay has passed.
     pub fn advance(&mut self, state: &Snapshot, now: Duration) -> Vec<String> {
+        // Only the timers of eligible nodes are carried over, so an interruption resets a delay.
         let previous = std::mem::take(&mut self.started);
         let mut due = Vec::new();
         for node in object::indexed::<Node>(state, index::LOST, OPEN) {
-            let Some((bmc, loss)) = eligible(state, &node).zip(current_loss(&node)) else {
-                continue;
-            };
+            let Some(bmc) = eligible_bmc(state, &node) else { continue };
+            let Some(loss) = current_loss(&node) else { continue };
+
             let timer = (bmc.meta.uid, loss);
             let started = previous.get(&timer).copied().unwrap_or(now);
             self.started.insert(timer, started);
+
             if now >= started + Duration::from_secs(bmc.spec.fencing_delay.0) {
                 due.push(node.meta.name);
             }
@@ -107,19 +116,25 @@ impl FencingTimers {
     }
 }
 
-fn eligible(state: &Snapshot, node: &Object<Node>) -> Option<Object<Bmc>> {
+/// The node's BMC, if only the fencing delay keeps the node from being powered off.
+fn eligible_bmc(state: &Snapshot, node: &Object<Node>) -> Option<Object<Bmc>> {
     let bmc = object::get::<Bmc>(state, None, node.name()).ok()??;
-    let is_wanted = bmc.spec.fencing && node.status.is_lost() && !node.status.is_off();
-    let is_free = is_wanted && bmc.status.pending().is_none();
-    (is_free && suspension(state, &bmc, node).is_none()).then_some(bmc)
+    let needs_fencing = bmc.spec.fencing && node.status.is_lost() && !node.status.is_off();
+    let is_busy = bmc.status.pending().is_some();
+    if !needs_fencing || is_busy || suspension(state, &bmc, node).is_some() {
+        return None;
+    }
+    Some(bmc)
 }
 
 /// Stores the operation that powers the node off. The leader must commit this itself.
 pub fn start(state: &Snapshot, node: &str, now: Time) -> Result<Txn> {
     let mut txn = Txn::new();
     let node = object::expect::<Node>(state, None, node)?;
-    let Some(bmc) = eligible(state, &node) else { return Ok(txn) };
+    let Some(bmc) = eligible_bmc(state, &node) else { return Ok(txn) };
     put_operation(&mut txn, state, &bmc, &node, PowerAction::Fence, now)?;
+
+    // Fencing is retried without end, so only the first attempt for a loss has an event.
     let is_retry = bmc.status.operation.is_some_and(|last| last.loss == current_loss(&node));
     if !is_retry {
         let name = node.name();

@@ -40,7 +40,7 @@ const EXPIRY: Seconds = Seconds(300);
 const DETECTION_TIME: Seconds = Seconds(15);
 
 pub fn power_on(request: &mut Request<'_>, bmc: &Object<Bmc>) -> Result<Admitted> {
-    admit(request, bmc, PowerAction::On, false)
+    admit(request, bmc, PowerAction::On, PowerOffRequest { force: false })
 }
 
 pub fn power_off(
@@ -48,7 +48,7 @@ pub fn power_off(
     bmc: &Object<Bmc>,
     body: PowerOffRequest,
 ) -> Result<Admitted> {
-    admit(request, bmc, PowerAction::Off, body.force)
+    admit(request, bmc, PowerAction::Off, body)
 }
 
 pub fn power_cycle(
@@ -56,14 +56,15 @@ pub fn power_cycle(
     bmc: &Object<Bmc>,
     body: PowerOffRequest,
 ) -> Result<Admitted> {
-    admit(request, bmc, PowerAction::Cycle, body.force)
+    admit(request, bmc, PowerAction::Cycle, body)
 }
 
+/// Stores a user's power operation for the leader to carry out, with a task that waits for it.
 fn admit(
     request: &mut Request<'_>,
     bmc: &Object<Bmc>,
     action: PowerAction,
-    force: bool,
+    options: PowerOffRequest,
 ) -> Result<Admitted> {
     let state = request.state;
     let name = bmc.name();
@@ -72,12 +73,17 @@ fn admit(
         let message = format!("node \"{name}\" is being powered on or off");
         return Err(Error::conflict(message).hint("try again when that has finished"));
     }
+
+    // The guests of a lost node cannot be shut down or migrated, so they do not block the request.
     let node = object::expect::<Node>(state, None, name)?;
-    if action != PowerAction::On && !force && !node.status.is_lost() {
+    let cuts_power = action != PowerAction::On;
+    if cuts_power && !options.force && !node.status.is_lost() {
         check_no_guests(state, name)?;
     }
+
     let mut txn = Txn::new();
     let number = put_operation(&mut txn, state, bmc, &node, action, request.now)?;
+
     let (task_action, verb) = match action {
         PowerAction::On => (Action::PowerOn, "powered on"),
         PowerAction::Off | PowerAction::Fence => (Action::PowerOff, "powered off"),
@@ -115,16 +121,20 @@ pub(super) fn put_operation(
         loss: current_loss(node),
         daemon_started_at: daemon_started_at(node),
     };
+
     require_unchanged(txn, None, bmc);
     require_unchanged_record(txn, state, &section_key(bmc.name(), OPERATION));
     fence::require_still_lost(txn, state, node.name());
+
     let bmc_key = key::object::<Bmc>(None, bmc.name());
     object::put_section(txn, state, &bmc_key, OPERATION, &operation, Vec::new())?;
     Ok(operation.number)
 }
 
+/// The number of the node's loss, while it is lost.
 pub(super) fn current_loss(node: &Object<Node>) -> Option<u64> {
-    node.status.health.as_ref().filter(|_| node.status.is_lost()).map(|health| health.losses)
+    let health = node.status.health.as_ref()?;
+    if node.status.is_lost() { Some(health.losses) } else { None }
 }
 
 pub(super) fn daemon_started_at(node: &Object<Node>) -> Option<Time> {
@@ -179,19 +189,27 @@ impl PendingOperation {
         let bmc = self.check_current(state)?;
         let node = object::expect::<Node>(state, None, bmc.name())?;
         let operation = &self.operation;
+
         let is_back = operation.loss.is_some() && operation.loss != current_loss(&node);
-        if is_back || operation.daemon_started_at != daemon_started_at(&node) {
+        let has_restarted = operation.daemon_started_at != daemon_started_at(&node);
+        if is_back || has_restarted {
             return Err(Error::conflict("the node has come back meanwhile, and was left on"));
         }
         if now > operation.requested_at.plus(EXPIRY) {
             return Err(Error::conflict("the request expired while the cluster had no leader"));
         }
+
         if operation.action != PowerAction::Fence {
             return check_quorum(state, voters, bmc.name(), now);
         }
-        let disabled = (!bmc.spec.fencing).then(|| "power fencing was turned off".to_owned());
-        let reason = disabled.or_else(|| fencing::suspension(state, &bmc, &node));
-        reason.map_or(Ok(()), |reason| Err(Error::conflict(reason)))
+
+        if !bmc.spec.fencing {
+            return Err(Error::conflict("power fencing was turned off"));
+        }
+        match fencing::suspension(state, &bmc, &node) {
+            Some(reason) => Err(Error::conflict(reason)),
+            None => Ok(()),
+        }
     }
 
     /// Records that the BMC has reported `off`. That fences a lost node, and ends the operation
@@ -199,7 +217,9 @@ impl PendingOperation {
     pub fn record_off(&self, state: &Snapshot, now: Time) -> Result<Txn> {
         let bmc = self.check_current(state)?;
         let node = object::expect::<Node>(state, None, bmc.name())?;
+
         let mut txn = if matches!(self.operation.action, PowerAction::On | PowerAction::Cycle) {
+            // The marker keeps a new leader, and fencing, from cutting the power during the boot.
             let mut txn = require_pending(state, &bmc);
             let operation = self.operation.number;
             let marker = PowerOn { operation, daemon_started_at: daemon_started_at(&node) };
@@ -209,10 +229,16 @@ impl PendingOperation {
         } else {
             self.finish(state, Ok(()), now)?
         };
-        let loss = self.operation.loss.filter(|loss| Some(*loss) == current_loss(&node));
+
+        // A node that has responded since the request may be running again, so the fence needs the
+        // same loss. An unverified BMC may belong to another machine.
         let is_trusted =
             bmc.status.verified_at.is_some() && self.operation.action != PowerAction::On;
-        if let Some(loss) = loss.filter(|_| is_trusted && !node.status.is_off()) {
+        if let Some(loss) = self.operation.loss
+            && current_loss(&node) == Some(loss)
+            && is_trusted
+            && !node.status.is_off()
+        {
             let confirmation = fence::Confirmation { actor: CONTROL, source: "its BMC", loss };
             fence::record(&mut txn, state, &node, &confirmation, now)?;
         }
@@ -224,11 +250,14 @@ impl PendingOperation {
         let Some(bmc) = self.current(state)? else { return Ok(Txn::new()) };
         let mut txn = require_pending(state, &bmc);
         let error = outcome.err();
-        // A user's operation has a task that reports its failure. Fencing is retried without end.
+
+        // A user's operation has a task that reports its failure. Fencing has only events, and is
+        // retried without end, so a repeated failure is reported once.
         let node = object::expect::<Node>(state, None, bmc.name())?;
         let is_fencing = self.operation.action == PowerAction::Fence;
-        if let Some(error) =
-            error.as_ref().filter(|error| is_fencing && !is_repeated(&bmc, &node, error))
+        if is_fencing
+            && let Some(error) = &error
+            && !is_repeated_failure(&bmc, &node, error)
         {
             let draft = EventDraft {
                 actor: CONTROL,
@@ -239,6 +268,7 @@ impl PendingOperation {
             };
             events::note(&mut txn, now, draft)?;
         }
+
         let result = PowerResult { operation: self.operation.number, finished_at: now, error };
         let bmc_key = key::object::<Bmc>(None, bmc.name());
         object::put_section(&mut txn, state, &bmc_key, RESULT, &result, Vec::new())?;
@@ -253,10 +283,12 @@ fn require_pending(state: &Snapshot, bmc: &Object<Bmc>) -> Txn {
     txn
 }
 
-/// Without a quorum, nothing could record the result or power the machine on again.
+/// Refuses to power off a voter that the quorum needs. Without a quorum, nothing could record the
+/// result or power the machine on again.
 fn check_quorum(state: &Snapshot, voters: &BTreeSet<u64>, node: &str, now: Time) -> Result<()> {
     let mut members = key_holders(state);
     members.retain(|member| voters.contains(&member.spec.number));
+
     let stays = |member: &&Object<Member>| {
         let name = member.name();
         name != node && is_responding(state, name) && !is_going_down(state, name, now)
@@ -273,6 +305,7 @@ fn check_quorum(state: &Snapshot, voters: &BTreeSet<u64>, node: &str, now: Time)
 /// Whether the node is being powered off, or was so recently that it still counts as responding.
 fn is_going_down(state: &Snapshot, node: &str, now: Time) -> bool {
     let Ok(Some(bmc)) = object::get::<Bmc>(state, None, node) else { return false };
+
     let is_recent = |result: &PowerResult| {
         result.error.is_none() && now < result.finished_at.plus(DETECTION_TIME)
     };
@@ -282,11 +315,10 @@ fn is_going_down(state: &Snapshot, node: &str, now: Time) -> bool {
 }
 
 /// Whether the previous operation has failed alike while the node was lost this time.
-fn is_repeated(bmc: &Object<Bmc>, node: &Object<Node>, error: &Error) -> bool {
-    let previous = bmc.status.result.as_ref().zip(node.status.health.as_ref());
-    previous.is_some_and(|(result, health)| {
-        result.error.as_ref() == Some(error) && result.finished_at >= health.since
-    })
+fn is_repeated_failure(bmc: &Object<Bmc>, node: &Object<Node>, error: &Error) -> bool {
+    let Some(previous) = &bmc.status.result else { return false };
+    let Some(health) = &node.status.health else { return false };
+    previous.error.as_ref() == Some(error) && previous.finished_at >= health.since
 }
 
 pub(super) fn evaluate(bmc: &Object<Bmc>, task: &Object<Task>) -> Verdict {
