@@ -36,6 +36,7 @@ const CHECKPOINT_INTERVAL: Duration = Duration::from_mins(1);
 /// the node ends the suspension when it returns.
 const RESTART_SUSPENSION: Seconds = Seconds(30 * 60);
 
+/// The suspensions of HA, and which nodes have extended their leases or have yet to.
 pub fn status(state: &Snapshot) -> Result<HaStatus> {
     let mut suspensions = Vec::new();
     for record in state.scan(PREFIX, PREFIX) {
@@ -47,6 +48,7 @@ pub fn status(state: &Snapshot) -> Result<HaStatus> {
         .filter(|node| !node.status.is_lost());
     let extended_nodes: Vec<String> = extended.map(|node| node.name().to_owned()).collect();
 
+    // A node's guests outlast an outage only once it has extended its lease for the suspension.
     let mut unprotected =
         if suspensions.is_empty() { BTreeSet::new() } else { nodes_with_leased_guests(state) };
     let remaining = suspensions.iter().map(|suspension| suspension.remaining_seconds).max();
@@ -88,6 +90,7 @@ pub fn nodes_with_leased_guests(state: &Snapshot) -> BTreeSet<String> {
         .filter(|vm| vm::is_live(vm) && vm.status.runtime.iter().any(|runtime| runtime.leased));
     let mut nodes: BTreeSet<String> =
         leased.filter_map(|vm| Some(vm::node(&vm)?.to_string())).collect();
+
     nodes.retain(|name| {
         let node = object::get::<Node>(state, None, name).ok().flatten();
         node.is_some_and(|node| !node.status.is_lost())
@@ -106,6 +109,7 @@ pub fn suspend(request: &Request<'_>, body: SuspendHaRequest) -> Result<Admitted
 
     let mut txn = put(REQUESTED, request.actor, duration, request.now)?;
     require_unchanged_record(&mut txn, request.state, REQUESTED);
+
     let end = request.now.plus(duration);
     let ends_earlier = |old: &HaSuspension| old.expires_at.plus(PROLONGATION_MIN) < end;
     if status(request.state)?.suspensions.iter().all(ends_earlier) {
@@ -204,34 +208,42 @@ impl Countdown {
     /// Deletes the suspensions that have run out, and records the time left of the others.
     pub fn checkpoint(&mut self, state: &Snapshot, now: Duration, time: Time) -> Result<Txn> {
         self.observe(state, now);
+
         let mut txn = Txn::new().freeing();
         for (key, observed) in &self.0 {
-            let remaining = observed.remaining(now);
-            if remaining == Seconds(0) {
+            let mut remaining = observed.remaining(now);
+            let has_run_out = remaining == Seconds(0);
+            if !has_run_out && now < observed.seen_at + CHECKPOINT_INTERVAL {
+                continue;
+            }
+
+            // A suspension that was prolonged or ended meanwhile must not be overwritten.
+            txn.preconditions.push(Precondition::At(key.clone(), observed.revision));
+            if has_run_out {
                 txn.deletes.push(key.clone());
                 let text = "a suspension of HA has run out".to_owned();
                 add_event(&mut txn, CONTROL, "cluster.ha_resumed", text, time)?;
-            } else if now >= observed.seen_at + CHECKPOINT_INTERVAL {
-                // This commit needs a quorum, so that no longer depends on a restarting node.
-                let remaining = if key.as_str() == REQUESTED {
-                    remaining
-                } else {
-                    remaining.min(RESTART_GRACE)
-                };
-                let requested_by = &observed.suspension.requested_by;
-                txn.puts.extend(put(key.as_str(), requested_by, remaining, time)?.puts);
-            } else {
                 continue;
             }
-            txn.preconditions.push(Precondition::At(key.clone(), observed.revision));
+
+            // If this commits, the cluster has a quorum again, and a voter's restart no longer
+            // needs its long suspension.
+            let is_for_restart = key.as_str() != REQUESTED;
+            if is_for_restart {
+                remaining = remaining.min(RESTART_GRACE);
+            }
+            let requested_by = &observed.suspension.requested_by;
+            txn.puts.extend(put(key.as_str(), requested_by, remaining, time)?.puts);
         }
         Ok(txn)
     }
 
+    /// Starts counting for the suspensions that are new or rewritten, and forgets the deleted ones.
     fn observe(&mut self, state: &Snapshot, now: Duration) {
         self.0.retain(|key, observed| {
             state.get(key.as_str()).is_some_and(|record| record.revision == observed.revision)
         });
+
         for record in state.scan(PREFIX, PREFIX) {
             if !self.0.contains_key(&record.key)
                 && let Ok(suspension) = serde_json::from_str(record.value.get())

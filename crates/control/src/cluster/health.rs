@@ -102,7 +102,7 @@ impl LeaseTable {
         let LeaseLengths { granted, longest } = self.lengths;
         !self.is_current(state)
             || granted != settings::read(state).ha_timeout_seconds
-            || longest > granted && self.has_waited(now)
+            || (longest > granted && self.has_waited(now))
     }
 
     /// Records when a loss of quorum ended.
@@ -115,6 +115,8 @@ impl LeaseTable {
     pub fn renew_lease(&mut self, state: &Snapshot, node: &str, now: Duration) -> Option<Grant> {
         let lease = self.nodes.entry(node.to_owned()).or_default();
         lease.last_renewal = Some(now);
+
+        // The VMs of a lost node may be starting elsewhere, so it must not resume their guests.
         let node_key = key::object::<Node>(None, node);
         state.get(&node_key)?;
         let health: Option<Health> = object::section(state, &node_key, HEALTH).ok()?;
@@ -141,20 +143,22 @@ impl LeaseTable {
     ) -> Vec<HealthChange> {
         let prefix = key::prefix::<Node>(None);
         let records: Vec<&Record> = state.scan(&prefix, &prefix).collect();
-        let nodes: Vec<Object<Node>> = records
-            .chunk_by(|one, next| one.key.object_key() == next.key.object_key())
-            .filter(|node_records| {
-                !self.is_healthy(
-                    state,
-                    &node_records[0].key.object_key()[prefix.len()..],
-                    node_records,
-                    now,
-                )
-            })
-            .filter_map(|node_records| object::assemble(node_records).ok()?)
-            .collect();
-        let reported = nodes.iter().filter(|node| node.status.report.is_some());
-        reported.filter_map(|node| self.health_change(state, node, leader, now, time)).collect()
+
+        let mut changes = Vec::new();
+        for node_records in
+            records.chunk_by(|one, next| one.key.object_key() == next.key.object_key())
+        {
+            let name = &node_records[0].key.object_key()[prefix.len()..];
+            if self.is_healthy(state, name, node_records, now) {
+                continue;
+            }
+
+            let Ok(Some(node)) = object::assemble::<Node>(node_records) else { continue };
+            if node.status.report.is_some() {
+                changes.extend(self.health_change(state, &node, leader, now, time));
+            }
+        }
+        changes
     }
 
     /// Fast path: whether a member is ready and has renewed recently. Nearly all nodes are, and
@@ -166,21 +170,22 @@ impl LeaseTable {
         node_records: &[&Record],
         now: Duration,
     ) -> bool {
-        let last_renewal = self
-            .nodes
-            .get(node)
-            .filter(|lease| !lease.declared_lost)
-            .and_then(|lease| lease.last_renewal);
+        let Some(lease) = self.nodes.get(node) else { return false };
+        let Some(last_renewal) = lease.last_renewal else { return false };
+        if lease.declared_lost || now.saturating_sub(last_renewal) >= SUSPECT_AFTER {
+            return false;
+        }
+
+        // An absence takes the slow path, which notes when it was first seen.
         let is_ready = |record: &&Record| match record.key.section() {
             Some(HEALTH) => serde_json::from_str::<Health>(record.value.get())
                 .is_ok_and(|health| health.state == NodeState::Ready),
             section => section != Some(ABSENCE),
         };
-        last_renewal.is_some_and(|last_renewal| now.saturating_sub(last_renewal) < SUSPECT_AFTER)
-            && node_records.iter().all(is_ready)
-            && state.get(&key::object::<Member>(None, node)).is_some()
+        node_records.iter().all(is_ready) && state.get(&key::object::<Member>(None, node)).is_some()
     }
 
+    /// Decides a node's state, and returns the change to commit, if any.
     fn health_change(
         &mut self,
         state: &Snapshot,
@@ -202,44 +207,62 @@ impl LeaseTable {
             // The node comes from a restored backup of another cluster; its state is unknown.
             NodeState::Unknown
         };
-        let lease = self.nodes.entry(node.name().to_owned()).or_default();
+
         // Write `ready` again if a transaction that declares the node lost may still be in flight.
-        if node_state == previous && !(lease.declared_lost && node_state == NodeState::Ready) {
+        let lease = self.nodes.entry(node.name().to_owned()).or_default();
+        let must_revoke_loss = lease.declared_lost && node_state == NodeState::Ready;
+        if node_state == previous && !must_revoke_loss {
             return None;
         }
-        lease.declared_lost |= node_state == NodeState::Lost;
-        let losses = before.map_or(0, |health| health.losses);
-        let losses = losses + u64::from(node_state == NodeState::Lost);
+
+        let mut losses = before.map_or(0, |health| health.losses);
+        if node_state == NodeState::Lost {
+            // Renewals are refused from now on, so that no lease is valid when the loss commits.
+            lease.declared_lost = true;
+            losses += 1;
+        }
+
         let health = Health { state: node_state, since: time, losses };
-        let txn = self.health_txn(state, node, &health, time).inspect_err(|error| {
-            tracing::warn!(%error, node = node.name(), "cannot update node health");
-        });
-        Some(HealthChange { node: node.name().to_owned(), state: node_state, txn: txn.ok()? })
+        match self.health_txn(state, node, &health, time) {
+            Ok(txn) => Some(HealthChange { node: node.name().to_owned(), state: node_state, txn }),
+            Err(error) => {
+                tracing::warn!(%error, node = node.name(), "cannot update node health");
+                None
+            }
+        }
     }
 
     /// The time at which the node is declared lost if it does not renew.
     fn deadline(&mut self, state: &Snapshot, node: &Object<Node>, now: Duration) -> Duration {
+        // Both this leader's last lease and any lease of an earlier leader must have run out.
         let LeaseLengths { granted, longest } = self.lengths;
         let lease = self.nodes.entry(node.name().to_owned()).or_default();
         let last_renewal = lease.last_renewal.unwrap_or(self.started);
         let mut deadline = expiry(last_renewal, granted).max(expiry(self.started, longest));
 
-        // A machine that is known to be off needs no more patience.
+        // A machine that is known to be off gets none of the extensions below.
         if node.status.is_fenced_in_advance() {
             return deadline;
         }
 
+        // The outage that took the quorum has probably cut this node off too.
         if let Some(returned) = self.quorum_returned
             && lease.last_renewal.is_none_or(|renewal| renewal < returned)
         {
             deadline = deadline.max(expiry(returned, Seconds(granted.0 * TIMEOUTS_TO_RETURN)));
         }
 
+        // An absence counts from when this leader first saw it, since wall clocks may be wrong.
         let record = state.get(&key::section(&key::object::<Node>(None, node.name()), ABSENCE));
-        if let Some((absence, record)) = node.status.absence.zip(record) {
-            let known = lease.absent.filter(|(revision, _)| *revision == record.revision);
-            let (_, since) = *lease.absent.insert(known.unwrap_or((record.revision, now)));
-            deadline = deadline.max(expiry(since, absence.seconds));
+        if let Some(absence) = node.status.absence
+            && let Some(record) = record
+        {
+            let first_seen = match lease.absent {
+                Some((revision, first_seen)) if revision == record.revision => first_seen,
+                _ => now,
+            };
+            lease.absent = Some((record.revision, first_seen));
+            deadline = deadline.max(expiry(first_seen, absence.seconds));
         }
 
         if ha_suspension::is_suspended(state) { Duration::MAX } else { deadline }
@@ -254,14 +277,19 @@ impl LeaseTable {
     ) -> NodeState {
         let last_renewal = self.nodes.get(node).and_then(|lease| lease.last_renewal);
         let silence = now.saturating_sub(last_renewal.unwrap_or(self.started));
-        match previous {
-            _ if last_renewal.is_some() && silence < SUSPECT_AFTER => NodeState::Ready,
-            _ if now >= deadline => NodeState::Lost,
-            NodeState::Ready if silence >= SUSPECT_AFTER => NodeState::Suspect,
-            previous => previous,
+
+        if last_renewal.is_some() && silence < SUSPECT_AFTER {
+            NodeState::Ready
+        } else if now >= deadline {
+            NodeState::Lost
+        } else if previous == NodeState::Ready && silence >= SUSPECT_AFTER {
+            NodeState::Suspect
+        } else {
+            previous
         }
     }
 
+    /// Stores a node's health with an event, unless another tenure has begun.
     fn health_txn(
         &self,
         state: &Snapshot,
@@ -270,17 +298,22 @@ impl LeaseTable {
         now: Time,
     ) -> Result<Txn> {
         let node_key = key::object::<Node>(None, node.name());
+
         // A node that is marked as lost gets no lease, so its return is allowed on a full disk.
         let mut txn = Txn::new()
             .freeing()
             .require(Precondition::At(Key::new(tenure::KEY), self.tenure))
             .require(Precondition::Present(Key::new(&node_key)));
+
+        // A node that records an absence meanwhile extends its lease, and must not become lost.
         for section in [HEALTH, ABSENCE] {
             require_unchanged_record(&mut txn, state, &key::section(&node_key, section));
         }
-        let lost = (health.state == NodeState::Lost).then(|| row(index::LOST, OPEN));
-        let rows = lost.into_iter().collect();
+
+        let rows =
+            if health.state == NodeState::Lost { vec![row(index::LOST, OPEN)] } else { Vec::new() };
         object::put_section(&mut txn, state, &node_key, HEALTH, health, rows)?;
+
         let name = node.name();
         let (level, kind, text) = match health.state {
             NodeState::Ready | NodeState::Fenced | NodeState::Maintenance => {
