@@ -19,7 +19,7 @@ use novacron_model::storage::encryption::VolumeKey;
 use xts_mode::{Xts128, get_tweak_default};
 
 use super::snapshot_size::{u32_at, u64_at};
-use super::{MAGIC as QCOW2_MAGIC, device, extension};
+use super::{MAGIC as QCOW2_MAGIC, device, extension, field};
 use crate::keys::random;
 
 const MAGIC: &[u8] = b"LUKS\xba\xbe\0\x01";
@@ -55,26 +55,32 @@ const fn material_offset(slot: usize) -> usize {
 
 /// Writes a header with a new master key at `offset`, where the file must read as zeros.
 pub(super) fn format(file: &File, offset: u64, key: &VolumeKey) -> Result<()> {
-    let (master, salt): (MasterKey, [u8; 32]) = (random()?, random()?);
-    let padded = |text: &str, length: usize| text.bytes().chain([0; 40]).take(length).collect();
+    let master: MasterKey = random()?;
+    let digest_salt: [u8; 32] = random()?;
     let uuid = uuid::Builder::from_random_bytes(random()?).into_uuid().to_string();
+    let master_digest: [u8; 20] = derive(&master, &digest_salt, ITERATIONS)?;
+    let payload_sector = material_offset(SLOTS) / SECTOR;
+
+    let padded = |text: &str, length: usize| text.bytes().chain([0; 40]).take(length).collect();
     let fields: [Vec<u8>; 10] = [
         MAGIC.into(),
         padded("aes", 32),
         padded("xts-plain64", 32),
         padded("sha256", 32),
-        number(material_offset(SLOTS) / SECTOR).into(),
-        number(KEY_BYTES).into(),
-        derive::<20>(&master, &salt, ITERATIONS)?.into(),
-        salt.into(),
+        encode_u32(payload_sector).into(),
+        encode_u32(KEY_BYTES).into(),
+        master_digest.into(),
+        digest_salt.into(),
         ITERATIONS.to_be_bytes().into(),
         padded(&uuid, 40),
     ];
-    let slots = (0..SLOTS).map(|slot| slot_entry(slot, None));
-    let bytes: Vec<u8> = fields.into_iter().chain(slots).flatten().collect();
+    let disabled_slots = (0..SLOTS).map(|slot| slot_entry(slot, None));
+    let bytes: Vec<u8> = fields.into_iter().chain(disabled_slots).flatten().collect();
     file.write_all_at(&bytes, offset)?;
+
     let header = Header { file, offset, bytes };
-    header.write_entry(0, Some(header.write_material(0, &master, key)?))
+    let slot_salt = header.write_material(0, &master, key)?;
+    header.write_entry(0, Some(slot_salt))
 }
 
 /// Fails with [`ErrorKind::InvalidData`] unless the key opens the disk.
@@ -84,39 +90,52 @@ pub fn check_key(path: &Path, key: &VolumeKey) -> Result<()> {
 
 /// Makes `new` open the disk too, durably. `current` keeps working whenever this is interrupted.
 pub fn add_key(path: &Path, current: &VolumeKey, new: &VolumeKey) -> Result<()> {
-    let file = open(path)?;
+    let file = open_for_writing(path)?;
     let header = Header::read(&file)?;
     if header.unlock(new).is_ok() {
+        // An earlier attempt may have stopped before its last sync.
         return file.sync_all();
     }
-    let (used, master) = header.unlock(current)?;
+
     // Two slots take turns. Their entries are in the first sector, which is written atomically.
-    let slot = usize::from(used == 0);
+    let (current_slot, master) = header.unlock(current)?;
+    let slot = usize::from(current_slot == 0);
+    tracing::debug!(path = %path.display(), slot, "writing a key slot");
+
+    // The key material must be durable before the entry enables it.
     let salt = header.write_material(slot, &master, new)?;
     file.sync_all()?;
     header.write_entry(slot, Some(salt))?;
     file.sync_all()?;
-    Header::read(&open(path)?)?.unlock(new).map(drop)
+
+    // Read it back, because the current key may be erased next.
+    Header::read(&open_for_writing(path)?)?.unlock(new).map(drop)
 }
 
 /// Erases the key `old`, durably. It changes nothing unless `current` opens the disk.
 pub fn erase_key(path: &Path, old: &VolumeKey, current: &VolumeKey) -> Result<()> {
-    let file = open(path)?;
+    let file = open_for_writing(path)?;
     let header = Header::read(&file)?;
-    let (kept, _) = header.unlock(current)?;
+    let (current_slot, _) = header.unlock(current)?;
+
     match header.unlock(old) {
-        Ok((slot, _)) if slot != kept => {
-            file.write_all_at(&vec![0; KEY_BYTES * STRIPES], header.material(slot))?;
+        Ok((slot, _)) if slot != current_slot => {
+            tracing::debug!(path = %path.display(), slot, "erasing a key slot");
+            // The material goes first: a retry would not find it once its slot is disabled.
+            file.write_all_at(&vec![0; KEY_BYTES * STRIPES], header.material_at(slot))?;
             file.sync_all()?;
             header.write_entry(slot, None)?;
         }
         Err(error) if error.kind() != ErrorKind::InvalidData => return Err(error),
+        // The old key is already erased, or is the current one.
         _ => {}
     }
+
     file.sync_all()
 }
 
-fn open(path: &Path) -> Result<File> {
+fn open_for_writing(path: &Path) -> Result<File> {
+    // This drops a device's cached pages, which may be stale.
     device::open(path)?;
     File::options().read(true).write(true).open(path)
 }
@@ -129,7 +148,9 @@ struct Header<'a> {
 
 impl<'a> Header<'a> {
     fn read(file: &'a File) -> Result<Self> {
-        let (offset, mut bytes) = (find(file)?, vec![0; HEADER_BYTES]);
+        let offset = find_header(file)?;
+
+        let mut bytes = vec![0; HEADER_BYTES];
         file.read_exact_at(&mut bytes, offset)?;
         if !bytes.starts_with(MAGIC) {
             return Err(invalid("its LUKS header is damaged"));
@@ -145,40 +166,52 @@ impl<'a> Header<'a> {
         (0..SLOTS).filter(|slot| u32_at(self.entry(*slot), 0) == ENABLED)
     }
 
-    fn material(&self, slot: usize) -> u64 {
+    fn material_at(&self, slot: usize) -> u64 {
         self.offset + material_offset(slot) as u64
     }
 
     /// The first slot that the key opens, and the master key.
     fn unlock(&self, key: &VolumeKey) -> Result<(usize, MasterKey)> {
         let digest_salt = &self.bytes[DIGEST_SALT..DIGEST_ITERATIONS];
+        let digest_iterations = u32_at(&self.bytes, DIGEST_ITERATIONS);
+
         for slot in self.enabled_slots() {
-            let (entry, mut stripes) = (self.entry(slot), vec![0; KEY_BYTES * STRIPES]);
-            self.file.read_exact_at(&mut stripes, self.material(slot))?;
-            let cipher = cipher(key, &entry[8..40], u32_at(entry, 4))?;
-            cipher.decrypt_area(&mut stripes, SECTOR, 0, get_tweak_default);
+            let entry = self.entry(slot);
+            let iterations = u32_at(entry, 4);
+            let salt = &entry[8..40];
+
+            let mut stripes = vec![0; KEY_BYTES * STRIPES];
+            self.file.read_exact_at(&mut stripes, self.material_at(slot))?;
+            cipher(key, salt, iterations)?.decrypt_area(&mut stripes, SECTOR, 0, get_tweak_default);
             let (others, last) = stripes.split_at(KEY_BYTES * (STRIPES - 1));
             let master = xor(mask(others), last);
-            let found: [u8; 20] =
-                derive(&master, digest_salt, u32_at(&self.bytes, DIGEST_ITERATIONS))?;
+
+            // Any key decrypts to some master key. Only the digest tells whether it is right.
+            let found: [u8; 20] = derive(&master, digest_salt, digest_iterations)?;
             if found[..] == self.bytes[DIGEST..DIGEST_SALT] {
                 return Ok((slot, master));
             }
         }
+
         Err(invalid("the stored key does not open it"))
     }
 
-    /// Returns the slot's salt. It and the stripes are derived from both keys, so two nodes that
-    /// repeat the same step on shared storage write the same bytes.
+    /// Stores the master key in a slot, encrypted with `key`, and returns the slot's salt. The salt
+    /// and the stripes are derived from both keys, so two nodes that repeat the same step on shared
+    /// storage write the same bytes.
     fn write_material(&self, slot: usize, master: &MasterKey, key: &VolumeKey) -> Result<[u8; 32]> {
         let mut stream = vec![0; 32 + KEY_BYTES * (STRIPES - 1)];
         let info = key.expose().as_bytes();
         pbkdf2::derive(PBKDF2_HMAC_SHA256, NonZeroU32::MIN, info, master, &mut stream);
         let mut stripes = stream.split_off(32);
         let salt: [u8; 32] = std::array::from_fn(|index| stream[index]);
-        stripes.extend(xor(mask(&stripes), master));
+
+        let last_stripe = xor(mask(&stripes), master);
+        stripes.extend(last_stripe);
         cipher(key, &salt, ITERATIONS)?.encrypt_area(&mut stripes, SECTOR, 0, get_tweak_default);
-        self.file.write_all_at(&stripes, self.material(slot)).map(|()| salt)
+
+        self.file.write_all_at(&stripes, self.material_at(slot))?;
+        Ok(salt)
     }
 
     fn write_entry(&self, slot: usize, salt: Option<[u8; 32]>) -> Result<()> {
@@ -188,37 +221,53 @@ impl<'a> Header<'a> {
 }
 
 /// The offset of the LUKS header, from the qcow2 header's extensions.
-fn find(file: &File) -> Result<u64> {
+fn find_header(file: &File) -> Result<u64> {
+    // The type and the length of the extension, then the offset and the length of the header.
+    const EXTENSION_BYTES: usize = 24;
+    let missing = || invalid("it has no LUKS header");
+
     let mut start = [0; 4096];
     file.read_exact_at(&mut start, 0)?;
-    let mut rest = start.get(u32_at(&start, 100) as usize..).unwrap_or_default();
-    while start.starts_with(&QCOW2_MAGIC) && rest.len() >= 24 && u32_at(rest, 0) != extension::END {
+    if !start.starts_with(&QCOW2_MAGIC) {
+        return Err(missing());
+    }
+
+    let extensions_at = u32_at(&start, field::HEADER_LENGTH) as usize;
+    let mut rest = start.get(extensions_at..).unwrap_or_default();
+    while rest.len() >= EXTENSION_BYTES && u32_at(rest, 0) != extension::END {
         if u32_at(rest, 0) == extension::ENCRYPTION {
-            let (offset, end) = (u64_at(rest, 8), u64_at(rest, 8).saturating_add(LENGTH));
-            if u64_at(rest, 16) == LENGTH && end <= device::length(file)? {
+            let offset = u64_at(rest, 8);
+            let length = u64_at(rest, 16);
+            // The slots' offsets are computed, not read, so the header must have our layout.
+            if length == LENGTH && offset.saturating_add(LENGTH) <= device::length(file)? {
                 return Ok(offset);
             }
         }
-        rest = rest.get(8 + (u32_at(rest, 4) as usize).next_multiple_of(8)..).unwrap_or_default();
+
+        let padded_length = (u32_at(rest, 4) as usize).next_multiple_of(8);
+        rest = rest.get(8 + padded_length..).unwrap_or_default();
     }
-    Err(invalid("it has no LUKS header"))
+
+    Err(missing())
 }
 
 /// A slot without a salt is disabled.
 fn slot_entry(slot: usize, salt: Option<[u8; 32]>) -> Vec<u8> {
     let (state, iterations) = if salt.is_some() { (ENABLED, ITERATIONS) } else { (DISABLED, 0) };
-    let (sector, stripes) = (number(material_offset(slot) / SECTOR), number(STRIPES));
+    let sector = encode_u32(material_offset(slot) / SECTOR);
+    let stripes = encode_u32(STRIPES);
     let salt = salt.unwrap_or_default();
     [&state.to_be_bytes()[..], &iterations.to_be_bytes(), &salt, &sector, &stripes].concat()
 }
 
-fn number(value: usize) -> [u8; 4] {
+fn encode_u32(value: usize) -> [u8; 4] {
     u32::try_from(value).unwrap_or(u32::MAX).to_be_bytes()
 }
 
 fn derive<const BYTES: usize>(secret: &[u8], salt: &[u8], iterations: u32) -> Result<[u8; BYTES]> {
     let iterations = NonZeroU32::new(iterations).filter(|count| count.get() <= ITERATIONS_MAX);
     let iterations = iterations.ok_or_else(|| invalid("its LUKS header is damaged"))?;
+
     let mut derived = [0; BYTES];
     pbkdf2::derive(PBKDF2_HMAC_SHA256, iterations, salt, secret, &mut derived);
     Ok(derived)
@@ -233,14 +282,17 @@ fn cipher(key: &VolumeKey, salt: &[u8], iterations: u32) -> Result<Xts128<Aes256
 
 /// The anti-forensic splitter: the master key is this value XOR the last stripe.
 fn mask(stripes: &[u8]) -> MasterKey {
-    stripes.chunks(KEY_BYTES).fold([0; KEY_BYTES], |mask, stripe| {
-        let mut mixed = xor(mask, stripe);
+    let mut mixed = [0; KEY_BYTES];
+    for stripe in stripes.chunks(KEY_BYTES) {
+        mixed = xor(mixed, stripe);
+
+        // Diffusion: each block is replaced by the hash of its number and its content.
         for (index, block) in (0_u32..).zip(mixed.chunks_mut(32)) {
             let hash = digest(&SHA256, &[&index.to_be_bytes()[..], block].concat());
             block.copy_from_slice(hash.as_ref());
         }
-        mixed
-    })
+    }
+    mixed
 }
 
 fn xor(left: MasterKey, right: &[u8]) -> MasterKey {
@@ -310,7 +362,7 @@ mod tests {
         const WRONG_KEY: i32 = 2;
 
         let mut header = vec![0; material_offset(SLOTS)];
-        disk.read_exact_at(&mut header, find(disk).unwrap()).unwrap();
+        disk.read_exact_at(&mut header, find_header(disk).unwrap()).unwrap();
         let directory = tempfile::tempdir().unwrap();
         let copy = directory.path().join("header");
         let key_file = directory.path().join("key");
@@ -383,7 +435,7 @@ mod tests {
             Some(&key),
         )
         .unwrap();
-        let start = find(file).unwrap();
+        let start = find_header(file).unwrap();
         let fields = [0, DIGEST_ITERATIONS, FIRST_SLOT + 4].map(|field| start + field as u64);
         for offset in [100, 104, 112, 116, 124].into_iter().chain(fields) {
             let mut saved = [0; 4];
