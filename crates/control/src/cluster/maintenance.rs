@@ -56,15 +56,20 @@ pub fn drain(
         let message = "force applies only to guest shutdown, so it requires stop";
         return Err(Error::invalid("force", message));
     }
+
+    // A repeated request keeps the task of the drain that is running.
     let mut txn = Txn::new();
     let before = node.status.maintenance.as_ref().filter(|before| !before.returning);
     let task = match before.filter(|before| is_task_open(request, before.task)) {
         Some(before) => before.task,
         None => task::start(request, &mut txn, Action::Drain, node, 0)?,
     };
+
+    // The likely target nodes fetch the images while the VMs wait for their turn.
     let targets = crate::compute::scheduler::dry_run_evacuation(request.state, node)?.vms;
     let moves = targets.iter().filter_map(|entry| Some((&entry.vm, entry.node.as_ref()?)));
     crate::storage::image_prefetch::request(request, &mut txn, task, moves)?;
+
     let since = before.map_or(request.now, |before| before.since);
     let stop = body.stop.then(|| StopOptions { force: body.force, ..StopOptions::default() });
     let desired = Maintenance { task, since, at_once, stop, returning: false };
@@ -74,23 +79,19 @@ pub fn drain(
 /// Makes the node schedulable again and moves the drained VMs back.
 pub fn restore(request: &mut Request<'_>, node: &Object<Node>) -> Result<Admitted> {
     let before = node.status.maintenance.as_ref();
-    if let Some(before) =
-        before.filter(|before| before.returning && is_task_open(request, before.task))
+    if let Some(before) = before
+        && before.returning
+        && is_task_open(request, before.task)
     {
         return Ok(Admitted::task(Txn::new(), before.task));
     }
+
     let mut txn = Txn::new();
     let task = task::start(request, &mut txn, Action::Restore, node, 0)?;
     let at_once = before.map_or(DEFAULT_CONCURRENCY, |before| before.at_once);
     let desired = Maintenance { task, since: request.now, at_once, stop: None, returning: true };
-    put_maintenance(
-        request,
-        txn,
-        node,
-        &desired,
-        "node.restore",
-        "leaves maintenance; its VMs move back",
-    )
+    let description = "leaves maintenance; its VMs move back";
+    put_maintenance(request, txn, node, &desired, "node.restore", description)
 }
 
 fn put_maintenance(
@@ -106,6 +107,7 @@ fn put_maintenance(
     require_unchanged_record(&mut txn, request.state, &key::section(&node_key, MAINTENANCE));
     let rows = vec![row(index::MAINTENANCE, OPEN)];
     object::put_section(&mut txn, request.state, &node_key, MAINTENANCE, desired, rows)?;
+
     let text = format!("node \"{}\" {description}", node.name());
     request.record_event(&mut txn, kind, &node.reference(), text)?;
     Ok(Admitted::task(txn, desired.task))
@@ -127,7 +129,7 @@ pub(crate) fn cancel_maintenance(
     let Some(node) = object::get::<Node>(request.state, None, &task.spec.target.name)? else {
         return Ok(());
     };
-    if node.status.maintenance.is_some_and(|it| it.task == task.meta.uid) {
+    if node.status.maintenance.is_some_and(|maintenance| maintenance.task == task.meta.uid) {
         end_maintenance(txn, request.state, &key::object::<Node>(None, &task.spec.target.name));
     }
     Ok(())
@@ -143,15 +145,18 @@ fn end_maintenance(txn: &mut Txn, state: &Snapshot, node_key: &str) {
 pub(crate) fn plan(state: &Snapshot, node_key: &str, now: Time) -> Result<Plan> {
     let Some(node) = object::by_key::<Node>(state, node_key)? else { return Ok(Plan::default()) };
     let Some(desired) = &node.status.maintenance else { return Ok(Plan::default()) };
+
     // No VM can move or start while the cluster shuts down.
     if node.status.held().is_some_and(Hold::is_cluster_wide) {
         return Ok(Plan::default());
     }
+
     let mut plan = if desired.returning {
         move_back::plan(state, node_key, &node, desired, now)?
     } else {
         evacuate::plan(state, &node, desired, now)?
     };
+
     // Do not take the step if the drain or restore has changed meanwhile.
     if let Some(txn) = &mut plan.txn {
         require_unchanged_record(txn, state, &key::section(node_key, MAINTENANCE));

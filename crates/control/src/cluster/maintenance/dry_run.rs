@@ -14,24 +14,29 @@ use crate::compute::scheduler;
 
 /// Where each VM of a node would go, in order, if the node were drained now.
 pub fn dry_run_drain(state: &Snapshot, node: &Object<Node>, now: Time) -> Result<PlacementDryRun> {
-    let reasons = Reasons::of(state, node)?;
+    let reasons = Reasons::for_node(state, node)?;
+
+    // Each move is applied to the simulated state, so that later VMs see the capacity that is left.
     let mut simulated = with_node_unschedulable(state, node, now)?;
     let mut vms = Vec::new();
     for vm in evacuate::vms_to_drain(state, node.name()) {
-        let target = vm.status.migration.as_ref().map(|migration| migration.to.clone());
-        let (node, reason) = match target {
-            Some(to) => (Some(to), None),
-            None => match requests::dry_run_move(&simulated, &vm, None, now) {
-                Ok((to, next)) => {
-                    simulated = next;
-                    (Some(to), None)
+        let mut entry = DryRunVm { vm: vm.reference(), node: None, reason: None };
+        if let Some(migration) = &vm.status.migration {
+            entry.node = Some(migration.to.clone());
+        } else {
+            match requests::dry_run_move(&simulated, &vm, None, now) {
+                Ok((target, after_move)) => {
+                    entry.node = Some(target);
+                    simulated = after_move;
                 }
-                Err(error) => (None, Some(reasons.describe(vm.meta.uid, &error))),
-            },
-        };
-        vms.push(DryRunVm { vm: vm.reference(), node, reason });
+                Err(error) => entry.reason = Some(reasons.describe(vm.meta.uid, &error)),
+            }
+        }
+        vms.push(entry);
     }
-    let (total, blocked) = (vms.len(), vms.iter().filter(|entry| entry.node.is_none()).count());
+
+    let total = vms.len();
+    let blocked = vms.iter().filter(|entry| entry.node.is_none()).count();
     let summary = match (total, blocked) {
         (0, _) => format!("no VM is on node \"{}\"", node.name()),
         (_, 0) => format!("all VMs of node \"{}\" can leave it", node.name()),
@@ -45,9 +50,11 @@ fn with_node_unschedulable(state: &Snapshot, node: &Object<Node>, now: Time) -> 
     if node.status.is_in_maintenance() {
         return Ok(state.clone());
     }
+
     let desired =
         Maintenance { task: Uuid::nil(), since: now, at_once: 1, stop: None, returning: false };
-    let (mut txn, node_key) = (Txn::new(), key::object::<Node>(None, node.name()));
+    let node_key = key::object::<Node>(None, node.name());
+    let mut txn = Txn::new();
     object::put_section(&mut txn, state, &node_key, MAINTENANCE, &desired, Vec::new())?;
     state.after(&txn).map_err(|error| commit_error(&error))
 }
@@ -57,7 +64,7 @@ fn with_node_unschedulable(state: &Snapshot, node: &Object<Node>, now: Time) -> 
 pub(super) struct Reasons(BTreeMap<Uuid, String>);
 
 impl Reasons {
-    pub fn of(state: &Snapshot, node: &Object<Node>) -> Result<Self> {
+    pub fn for_node(state: &Snapshot, node: &Object<Node>) -> Result<Self> {
         let vms = scheduler::dry_run_evacuation(state, node)?.vms.into_iter();
         Ok(Self(vms.filter_map(|entry| Some((entry.vm.uid, entry.reason?))).collect()))
     }

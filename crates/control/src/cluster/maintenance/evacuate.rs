@@ -24,6 +24,7 @@ const DELAYS_MIGRATION: &[Activity] = &[
     Activity::TemplateCopy,
 ];
 
+/// Migrates the next VM off the node, or shuts it down if it cannot move and the drain allows that.
 pub(super) fn plan(
     state: &Snapshot,
     node: &Object<Node>,
@@ -35,12 +36,15 @@ pub(super) fn plan(
     if u64::try_from(in_progress).unwrap_or(u64::MAX) >= u64::from(desired.at_once) {
         return Ok(Plan::default());
     }
+
     let home_node = Name::new(node.name())?;
     for vm in vms.iter().filter(|vm| vm.status.migration.is_none()) {
-        if requests::failed_move(state, vm).is_some_and(|failure| failure.retry_time(now).is_some())
+        if let Some(failure) = requests::failed_move(state, vm)
+            && failure.retry_time(now).is_some()
         {
             continue;
         }
+
         let away = original_node(state, vm, &home_node);
         let refused = match requests::migrate_and_record(state, vm, None, away.clone(), now) {
             Ok(txn) => return Ok(Plan::commit(txn)),
@@ -49,16 +53,19 @@ pub(super) fn plan(
         tracing::debug!(vm = vm.name(), %refused, "cannot leave its node");
 
         // A VM that can migrate later must not be stopped.
-        if let Some(stop_order) = desired.stop.as_ref().filter(|_| is_up(vm))
+        if let Some(stop_order) = &desired.stop
+            && is_up(vm)
             && !can_migrate_later(state, vm)?
         {
             return requests::stop(state, vm, stop_order, away, now).map(Plan::commit);
         }
     }
+
     if vms.is_empty() {
         return Ok(Plan::default());
     }
-    Ok(Plan::wake(Time((now.0 / RETRY_MS + 1).saturating_mul(RETRY_MS))))
+    let next_retry = Time((now.0 / RETRY_MS + 1).saturating_mul(RETRY_MS));
+    Ok(Plan::wake(next_retry))
 }
 
 fn can_migrate_later(state: &Snapshot, vm: &Object<Vm>) -> Result<bool> {
@@ -81,18 +88,15 @@ pub(super) fn is_on_node(vm: &Object<Vm>, node: &str) -> bool {
 /// The VM's original node. A VM that was drained here from another node, which is still in
 /// maintenance, keeps that node.
 fn original_node(state: &Snapshot, vm: &Object<Vm>, current_node: &Name) -> DrainRecord {
-    let before = vm.status.away.clone().filter(|away| {
-        let home_node = object::get::<Node>(state, None, away.home.as_str()).ok().flatten();
-        let in_maintenance =
-            home_node.is_some_and(|home_node| home_node.status.maintenance.is_some());
-        in_maintenance && away.epoch >= requests::epoch(vm)
-    });
-    before.unwrap_or_else(|| DrainRecord {
-        home: current_node.clone(),
-        epoch: 0,
-        task: None,
-        stopped: false,
-    })
+    if let Some(away) = &vm.status.away
+        && away.epoch >= requests::epoch(vm)
+        && let Ok(Some(home_node)) = object::get::<Node>(state, None, away.home.as_str())
+        && home_node.status.maintenance.is_some()
+    {
+        return away.clone();
+    }
+
+    DrainRecord { home: current_node.clone(), epoch: 0, task: None, stopped: false }
 }
 
 /// Whether the VM should be up and is in a stable state: running, paused or failed.

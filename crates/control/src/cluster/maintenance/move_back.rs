@@ -12,6 +12,7 @@ use crate::events::{self, EventDraft, display_ref};
 use crate::index;
 use crate::plan::Plan;
 
+/// Takes the next step for one drained VM, or ends the maintenance when none is left.
 pub(super) fn plan(
     state: &Snapshot,
     node_key: &str,
@@ -22,15 +23,19 @@ pub(super) fn plan(
     if node.status.state != NodeState::Ready {
         return Ok(Plan::default());
     }
+
     let mut vms = drained_vms(state, node.name());
     if vms.is_empty() {
         let mut txn = Txn::new();
         super::end_maintenance(&mut txn, state, node_key);
         return Ok(Plan::commit(txn));
     }
+
     let in_progress = vms.iter().filter(|vm| vm.status.migration.is_some()).count();
     let at_limit = u64::try_from(in_progress).unwrap_or(u64::MAX) >= u64::from(desired.at_once);
     vms.retain(|vm| vm.status.migration.is_none() && vm.meta.deleting.is_none());
+
+    // The first VM that can take a step gets it. If none can, wake up for the earliest retry.
     let mut wake: Option<Time> = None;
     for vm in &vms {
         let Some(away) = &vm.status.away else { continue };
@@ -71,24 +76,28 @@ enum NextStep {
 }
 
 fn next_step(snapshot: &Snapshot, vm: &Object<Vm>, away: &DrainRecord, now: Time) -> NextStep {
-    let state = vm.status.runtime.as_ref().map(|runtime| runtime.state);
-    let stable_states = [VmState::Running, VmState::Paused, VmState::Stopped, VmState::Failed];
-    if is_on_node(vm, away.home.as_str()) || requests::epoch(vm) > away.epoch {
+    let was_moved_again = requests::epoch(vm) > away.epoch;
+    if is_on_node(vm, away.home.as_str()) || was_moved_again {
         return NextStep::Stay(None);
     }
-    match requests::failed_move(snapshot, vm) {
-        Some(failure) if failure.cancelled => return NextStep::Stay(Some(failure.why)),
-        Some(failure) => {
-            if let Some(retry_at) = failure.retry_time(now) {
-                return NextStep::RetryAt(retry_at);
-            }
+
+    if let Some(failure) = requests::failed_move(snapshot, vm) {
+        if failure.cancelled {
+            return NextStep::Stay(Some(failure.error));
         }
-        None => {}
+        if let Some(retry_at) = failure.retry_time(now) {
+            return NextStep::RetryAt(retry_at);
+        }
     }
+
     // The original node may still be cleaning up after this VM.
-    let cleaned = vm.status.left.iter().all(|left| left.node != away.home);
-    let is_stable = state.is_some_and(|state| stable_states.contains(&state));
-    if cleaned && is_stable { NextStep::Return } else { NextStep::Wait }
+    let is_cleaned_up = vm.status.left.iter().all(|left| left.node != away.home);
+    let state = vm.status.runtime.as_ref().map(|runtime| runtime.state);
+    let is_stable = matches!(
+        state,
+        Some(VmState::Running | VmState::Paused | VmState::Stopped | VmState::Failed)
+    );
+    if is_cleaned_up && is_stable { NextStep::Return } else { NextStep::Wait }
 }
 
 /// Ends maintenance for a VM on its current node, and starts it if the drain shut it down.
@@ -96,22 +105,31 @@ fn keep_on_node(
     state: &Snapshot,
     vm: &Object<Vm>,
     away: &DrainRecord,
-    reason: Option<Error>,
+    mut reason: Option<Error>,
     now: Time,
 ) -> Result<Txn> {
-    let start = away.stopped && vm.spec.run == Run::Stopped;
-    let started = if start { requests::start(state, vm, now) } else { Ok(Txn::new()) };
-    let (mut txn, reason) = match started {
-        Ok(txn) => (txn, reason),
-        Err(error) => (Txn::new(), Some(error)),
-    };
+    // A refused start is only reported, so that one VM cannot keep the maintenance from ending.
+    let mut txn = Txn::new();
+    if away.stopped && vm.spec.run == Run::Stopped {
+        match requests::start(state, vm, now) {
+            Ok(start) => txn = start,
+            Err(error) => reason = Some(error),
+        }
+    }
     requests::clear_away(&mut txn, state, vm)?;
+
     if let Some(reason) = reason {
         let vm_ref = vm.reference();
         let text =
             format!("{} was not moved back to \"{}\": {reason}", display_ref(&vm_ref), away.home);
-        let (level, kind, object) = (Level::Warning, "vm.stays", Some(vm_ref));
-        events::note(&mut txn, now, EventDraft { actor: ACTOR, level, kind, object, text })?;
+        let event = EventDraft {
+            actor: ACTOR,
+            level: Level::Warning,
+            kind: "vm.stays",
+            object: Some(vm_ref),
+            text,
+        };
+        events::note(&mut txn, now, event)?;
     }
     Ok(txn)
 }

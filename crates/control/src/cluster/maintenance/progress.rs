@@ -13,15 +13,15 @@ use crate::events::display_ref;
 use crate::index;
 use crate::task::Verdict;
 
+/// Decides whether a drain or restore task is done, still waits, or has been superseded.
 pub(crate) fn evaluate(state: &Snapshot, task: &Object<Task>, now: Time) -> Result<Verdict> {
     let target = &task.spec.target;
     let node = object::get::<Node>(state, None, &target.name)?;
     let Some(node) = node.filter(|node| node.meta.uid == target.uid) else {
-        return Ok(Verdict::Cancelled(Some(Error::conflict(format!(
-            "{} no longer exists",
-            display_ref(target)
-        )))));
+        let message = format!("{} no longer exists", display_ref(target));
+        return Ok(Verdict::Cancelled(Some(Error::conflict(message))));
     };
+
     let desired = node.status.maintenance.as_ref();
     let is_current = desired.is_some_and(|desired| desired.task == task.meta.uid);
     Ok(match task.spec.action {
@@ -30,8 +30,8 @@ pub(crate) fn evaluate(state: &Snapshot, task: &Object<Task>, now: Time) -> Resu
         _ if is_current => Verdict::Wait,
         Action::Restore if desired.is_none() => Verdict::Done,
         _ => {
-            let now = if node.status.is_in_maintenance() { "drained" } else { "restored" };
-            let message = format!("{} was {now} meanwhile", display_ref(target));
+            let verb = if node.status.is_in_maintenance() { "drained" } else { "restored" };
+            let message = format!("{} was {verb} meanwhile", display_ref(target));
             Verdict::Cancelled(Some(Error::conflict(message)))
         }
     })
@@ -57,17 +57,21 @@ pub fn live(state: &Snapshot, task: &TaskSpec, now: Time) -> Option<Live> {
     if task.target.kind != Node::KIND {
         return None;
     }
+
     let name = task.target.name.as_str();
     let is_drain = task.action == Action::Drain;
     let statuses = if is_drain { drain_statuses(state, name, now) } else { Vec::new() };
+
     let (away, returned): (Vec<_>, Vec<_>) = move_back::drained_vms(state, name)
         .into_iter()
         .partition(|vm| !evacuate::is_on_node(vm, name));
     let remaining = evacuate::vms_to_drain(state, name).len();
-    let (done, left) =
-        if is_drain { (away.len(), remaining) } else { (returned.len(), away.len()) };
+    let done = if is_drain { away.len() } else { returned.len() };
+    let left = if is_drain { remaining } else { away.len() };
+
+    let step = current_step(&statuses, is_drain, left);
+    let log = log_lines(&statuses, now);
     let count = |vms: usize| u64::try_from(vms).unwrap_or(u64::MAX);
-    let (step, log) = (current_step(&statuses, is_drain, left), log_lines(&statuses, now));
     Some(Live { log, ..Live::at(&step, count(done), count(done + left)) })
 }
 
@@ -78,12 +82,14 @@ fn current_step(statuses: &[(Object<Vm>, DrainStatus)], is_drain: bool, left: us
     let is_blocked = |(vm, status): &&(Object<Vm>, DrainStatus)| {
         matches!(status, DrainStatus::Blocked(_)) && vm.spec.run != Run::Stopped
     };
+
     // If only blocked VMs are left, show the first one.
-    if let Some((vm, status)) =
-        statuses.iter().find(is_blocked).filter(|_| !statuses.iter().any(is_moving))
+    if !statuses.iter().any(is_moving)
+        && let Some((vm, status)) = statuses.iter().find(is_blocked)
     {
         return status.describe(vm);
     }
+
     let verb = if is_drain { "leave" } else { "come back" };
     match left {
         0 => "cleaning up".to_owned(),
@@ -118,27 +124,29 @@ impl DrainStatus {
 /// The status of the VMs that have left the node, followed by those still on it.
 fn drain_statuses(state: &Snapshot, name: &str, now: Time) -> Vec<(Object<Vm>, DrainStatus)> {
     let node = object::get::<Node>(state, None, name).ok().flatten();
-    let reasons = node.and_then(|node| Reasons::of(state, &node).ok()).unwrap_or_default();
-    let moved = move_back::drained_vms(state, name)
-        .into_iter()
-        .filter(|vm| !evacuate::is_on_node(vm, name));
-    let moved = moved.map(|vm| {
-        let to = node_of(&vm).map(ToString::to_string).unwrap_or_default();
-        (vm, DrainStatus::Moved(to))
-    });
-    let remaining = evacuate::vms_to_drain(state, name).into_iter().map(|vm| {
+    let reasons = node.and_then(|node| Reasons::for_node(state, &node).ok()).unwrap_or_default();
+
+    let mut statuses = Vec::new();
+    for vm in move_back::drained_vms(state, name) {
+        if !evacuate::is_on_node(&vm, name) {
+            let to = node_of(&vm).map(ToString::to_string).unwrap_or_default();
+            statuses.push((vm, DrainStatus::Moved(to)));
+        }
+    }
+
+    for vm in evacuate::vms_to_drain(state, name) {
         let status = match (&vm.status.migration, requests::failed_move(state, &vm)) {
             (Some(migration), _) => DrainStatus::Migrating(migration.to.to_string()),
-            (None, Some(failure)) => DrainStatus::Retrying(failure.why),
+            (None, Some(failure)) => DrainStatus::Retrying(failure.error),
             (None, None) => match requests::dry_run_move(state, &vm, None, now) {
                 Ok(_) => DrainStatus::Queued,
                 Err(error) if !vm.spec.driver.is_qemu() => DrainStatus::Blocked(error.message),
                 Err(error) => DrainStatus::Blocked(reasons.describe(vm.meta.uid, &error)),
             },
         };
-        (vm, status)
-    });
-    moved.chain(remaining).collect()
+        statuses.push((vm, status));
+    }
+    statuses
 }
 
 fn log_lines(statuses: &[(Object<Vm>, DrainStatus)], now: Time) -> Vec<LogLine> {

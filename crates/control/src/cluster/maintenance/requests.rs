@@ -30,6 +30,7 @@ fn admit_for_vm(
 ) -> Result<Admitted> {
     let project = ProjectRef::of(state, vm)?.name;
     let project = object::expect::<Project>(state, None, project.as_str())?;
+
     let mut count = 0;
     let mut fresh_uid = || {
         count += 1;
@@ -45,6 +46,7 @@ fn derive_uid(vm: &Object<Vm>, now: Time, count: u8) -> Uuid {
     // Every request increments the generation.
     tail[1] = vm.meta.generation.to_be_bytes()[7];
     tail[2..].copy_from_slice(&vm.meta.uid.as_bytes()[8..]);
+
     let millis = u64::try_from(now.0).unwrap_or(0);
     uuid::Builder::from_unix_timestamp_millis(millis, &tail).into_uuid()
 }
@@ -85,23 +87,26 @@ pub(crate) fn dry_run_move(
 ) -> Result<(Name, Snapshot)> {
     let project = ProjectRef::of(state, vm)?;
     let vm_key = key::object::<Vm>(Some(project.uid), vm.name());
-    let after = |txn: &Txn| state.after(txn).map_err(|error| commit_error(&error));
-    let migrating = after(&migrate(state, vm, to, now)?.txn)?;
-    let migrating = object::by_key::<Vm>(&migrating, &vm_key)?;
+    let apply = |txn: &Txn| state.after(txn).map_err(|error| commit_error(&error));
     let no_target = || Error::internal(format!("VM \"{}\" has no migration target", vm.name()));
-    let migrating = migrating.ok_or_else(no_target)?;
-    let reserved =
-        migrating.status.migration.as_ref().map(|it| (&it.to, VmAllocation::reserved(it)));
-    let placed = migrating.status.placement.as_ref();
-    let placed =
-        placed.and_then(|placement| Some((placement.node.as_ref()?, VmAllocation::of(placement))));
-    let (to, share) = reserved.or(placed).ok_or_else(no_target)?;
+
+    // Admission chooses the target. It either reserves it for a migration, or places the VM there.
+    let admitted = apply(&migrate(state, vm, to, now)?.txn)?;
+    let moving_vm = object::by_key::<Vm>(&admitted, &vm_key)?.ok_or_else(no_target)?;
+    let (to, share) = if let Some(migration) = &moving_vm.status.migration {
+        (&migration.to, VmAllocation::reserved(migration))
+    } else {
+        let placement = moving_vm.status.placement.as_ref().ok_or_else(no_target)?;
+        (placement.node.as_ref().ok_or_else(no_target)?, VmAllocation::of(placement))
+    };
+
+    // Placing the VM on the target, in the original state, stands for the finished migration.
     let assignment = Assignment { node: object::expect::<Node>(state, None, to.as_str())?, share };
     let mut constraints = scheduler::migration_constraints(state, &project, vm, None)?;
-    // The target may not have its copies yet.
+    // The target may not have its copies of replicated volumes yet.
     constraints.replicated.clear();
     let txn = scheduler::place(state, &vm_key, &project, vm, &assignment, &constraints, now)?;
-    Ok((to.clone(), after(&txn)?))
+    Ok((to.clone(), apply(&txn)?))
 }
 
 /// Shuts a guest down until its node leaves maintenance.
@@ -142,7 +147,7 @@ pub(super) fn epoch(vm: &Object<Vm>) -> u64 {
 
 /// The failure of the last migration that maintenance requested for a VM.
 pub(super) struct FailedMove {
-    pub why: Error,
+    pub error: Error,
     finished: Time,
     /// A user cancelled the migration.
     pub cancelled: bool,
@@ -158,11 +163,15 @@ impl FailedMove {
 }
 
 pub(super) fn failed_move(state: &Snapshot, vm: &Object<Vm>) -> Option<FailedMove> {
+    // The record has the epoch that the migration leads to, so a VM behind it has not moved.
     let away = vm.status.away.as_ref().filter(|away| away.epoch > epoch(vm))?;
     let scope = ProjectRef::of(state, vm).ok()?.uid;
     let task = object::get::<Task>(state, Some(scope), &away.task?.to_string()).ok()??;
     let outcome = task.status.outcome?;
-    let reason = outcome.error.unwrap_or_else(|| Error::conflict("its migration was cancelled"));
-    let cancelled = outcome.state == TaskState::Cancelled;
-    Some(FailedMove { why: reason, finished: outcome.finished, cancelled })
+
+    Some(FailedMove {
+        error: outcome.error.unwrap_or_else(|| Error::conflict("its migration was cancelled")),
+        finished: outcome.finished,
+        cancelled: outcome.state == TaskState::Cancelled,
+    })
 }
