@@ -32,9 +32,11 @@ pub fn issue(
     let expires = check_expiry(request.now, draft.spec.expires)?;
     check_description(&draft.spec.description)?;
     check_uses(request.state, draft.spec.uses)?;
+
     let mut txn = Txn::new();
     let hash = (JOIN_HASH_INDEX.to_owned(), secret_hash.to_owned());
     txn.preconditions.push(Precondition::NoIndex(hash.0.clone(), hash.1.clone()));
+
     let meta = request.new_meta::<JoinToken>(&mut txn, draft.meta)?;
     let spec = JoinTokenSpec { expires: Some(expires), ..draft.spec };
     let token = Object::<JoinToken> { meta, spec, status: JoinTokenStatus::default() };
@@ -54,6 +56,7 @@ pub(crate) fn plan(state: &Snapshot, token: &Object<JoinToken>, now: Time) -> Pl
     if let Some(expires) = token.spec.expires.filter(|expires| *expires > now) {
         return Plan::wake(expires);
     }
+
     let mut txn = Txn::new().freeing();
     object::remove(&mut txn, state, None, token);
     Plan::commit(txn)

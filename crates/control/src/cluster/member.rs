@@ -51,24 +51,26 @@ pub fn register(
     if !address.is_empty() {
         check_address("address", address)?;
     }
+
     // Avoid listing all members for a known one: a thousand may reconnect when a voter fails.
-    let known = object::get::<Member>(state, None, name.as_str())?;
-    let known = known.filter(|member| member.spec.number == number);
-    let members = known.map_or_else(|| object::list(state, None), |known| vec![known]);
+    let members = match object::get::<Member>(state, None, name.as_str())? {
+        Some(member) if member.spec.number == number => vec![member],
+        _ => object::list::<Member>(state, None),
+    };
     if members.is_empty() {
         return create_first_member(state, now, uid, name, number, address);
     }
+
     let Some(this_member) = members.iter().find(|member| member.spec.number == number) else {
         return Err(Error::conflict(format!("node \"{name}\" does not belong to the cluster"))
             .hint("it was removed; join it again with an empty data directory"));
     };
-    if this_member.name() != name.as_str() {
-        return Err(Error::conflict(format!("this node is member \"{}\"", this_member.name()))
-            .hint(format!(
-                "a member keeps its name: start it with --name {}",
-                this_member.name()
-            )));
+    let member_name = this_member.name();
+    if member_name != name.as_str() {
+        return Err(Error::conflict(format!("this node is member \"{member_name}\""))
+            .hint(format!("a member keeps its name: start it with --name {member_name}")));
     }
+
     let mut txn = Txn::new();
     if !address.is_empty() && this_member.spec.address != address {
         let mut updated = this_member.clone();
@@ -85,14 +87,16 @@ pub fn start_over(state: &Snapshot, now: Time, uid: Uuid, name: &Name, number: u
     let mut txn = become_only_member(state, now, uid, name, number)?;
     recover::start_eras(&mut txn, state, now)?;
     super::bmc::unbind_all(&mut txn, state);
+
     // The search for volumes needs this version, and the only member supports it.
-    if version::require(state, VOLUME_SEARCH, "").is_err() {
+    if !version::is_active(state, VOLUME_SEARCH) {
         version::raise(&mut txn, state, VOLUME_SEARCH, CONTROL, now)?;
     }
     unfinished::stop_all(&mut txn, state, now)?;
     Ok(txn)
 }
 
+/// Creates or takes over the member with this node's name, and removes all others.
 fn become_only_member(
     state: &Snapshot,
     now: Time,
@@ -101,36 +105,30 @@ fn become_only_member(
     number: u64,
 ) -> Result<Txn> {
     let members = object::list::<Member>(state, None);
-    let is_self =
-        |member: &Object<Member>| member.name() == name.as_str() && member.spec.number == number;
-    if members.iter().all(is_self) && members.len() == 1 {
-        let mut txn = Txn::new();
+    let mut txn = Txn::new();
+    if let Some(existing) = members.iter().find(|member| member.name() == name.as_str()) {
+        // Members that joined after the backup may still be running with the next numbers.
         numbers::skip_ahead(&mut txn, state)?;
-        return Ok(txn);
-    }
-    let same_name = members.iter().find(|member| member.name() == name.as_str());
-    let mut txn = match same_name {
-        Some(same_name) => {
-            let mut txn = Txn::new();
-            numbers::skip_ahead(&mut txn, state)?;
-            let mut this_member = same_name.clone();
-            this_member.spec = MemberSpec {
-                number,
-                address: String::new(),
-                role: MemberRole::Auto,
-                replica: true,
-            };
-            rewrite(&mut txn, state, None, same_name, &this_member, None)?;
-            txn
+        let is_only_member = members.len() == 1 && existing.spec.number == number;
+        if is_only_member {
+            return Ok(txn);
         }
-        None => create_first_member(state, now, uid, name, number, "")?,
-    };
+
+        let mut this_member = existing.clone();
+        this_member.spec =
+            MemberSpec { number, address: String::new(), role: MemberRole::Auto, replica: true };
+        rewrite(&mut txn, state, None, existing, &this_member, None)?;
+    } else {
+        txn = create_first_member(state, now, uid, name, number, "")?;
+    }
+
     for member in members.iter().filter(|member| member.name() != name.as_str()) {
         object::remove(&mut txn, state, None, member);
     }
     Ok(txn)
 }
 
+/// Creates the member that forms a cluster, from a state without members or from a restored one.
 fn create_first_member(
     state: &Snapshot,
     now: Time,
@@ -145,13 +143,17 @@ fn create_first_member(
         version::set_active(&mut txn, KNOWN)?;
         super::settings::initialize(&mut txn, state)?;
     } else {
+        // A restored state keeps its version and settings. Members that joined after the backup may
+        // still be running with the next numbers.
         numbers::skip_ahead(&mut txn, state)?;
     }
+
     let meta = node::self_registered_meta(name, uid, now);
     let role = MemberRole::Auto;
     let spec = MemberSpec { number, address: address.to_owned(), role, replica: true };
     let member = Object::<Member> { meta, spec, status: MemberStatus::default() };
     object::create(&mut txn, None, &member, Vec::new())?;
+
     let formed = EventDraft {
         actor: &member.meta.owner,
         level: Level::Info,
@@ -194,6 +196,7 @@ impl Resource for Member {
         new: Object<Self>,
     ) -> Result<Admitted> {
         check_immutable(old, &new)?;
+
         let mut txn = Txn::new();
         if old.spec.role != new.spec.role {
             check_role(request, &mut txn, old, new.spec.role)?;
@@ -232,6 +235,8 @@ fn check_role(
     } else if !member.spec.replica {
         version::require(request.state, WORKER_PROMOTION, "promoting a worker")?;
     }
+
+    // A witness runs no VMs and holds no volumes.
     if role == MemberRole::Witness {
         remove::check_empty(request.state, txn, member.name())?;
     }
@@ -245,6 +250,7 @@ fn check_other_voters(state: &Snapshot, member: &Object<Member>, field: &str) ->
     if others.any(|other| other.spec.replica && other.spec.role.may_vote()) {
         return Ok(());
     }
+
     let message = format!("\"{}\" is the only member that can vote", member.name());
     Err(Error::conflict(message)
         .at(field)

@@ -47,12 +47,15 @@ pub fn join(request: &mut Request<'_>, token_hash: &str, joining: &Joining) -> R
     if let Some(earlier) = token.status.uses().find(|used| is_same_node(used, joining)) {
         return repeat_response(request.state, earlier);
     }
+
     check_uses_left(&token)?;
     check_join_request(request.state, joining)?;
+
     let mut txn = Txn::new();
     require_free_name(&mut txn, &joining.name);
     let number = numbers::next(request.state)?;
     numbers::mark_assigned(&mut txn, request.state, number)?;
+
     let role = token.spec.role;
     let replica = gets_replica(request.state, role, joining)?;
     let spec = MemberSpec { number, address: joining.address.clone(), role, replica };
@@ -70,6 +73,7 @@ pub fn rejoin(
     number: u64,
 ) -> Result<Joined> {
     let token = find_token(request, token_hash)?;
+
     let name = joining.name.as_str();
     let member = object::get::<Member>(request.state, None, name)?;
     let Some(member) = member.filter(|member| member.spec.number == number) else {
@@ -130,14 +134,17 @@ fn is_same_node(used: &JoinUse, joining: &Joining) -> bool {
     used.key == joining.key && used.member == joining.name
 }
 
-/// If there are enough replicas, a node gets none until its vote is needed.
+/// Whether a joining node gets a replica. If there are enough, it gets none until its vote is
+/// needed.
 fn gets_replica(state: &Snapshot, role: MemberRole, joining: &Joining) -> Result<bool> {
-    let enough = || {
+    let has_enough_replicas = || {
         let members = object::list::<Member>(state, None);
         // A replica that may not vote cannot replace a lost voter.
-        let eligible = members.iter().filter(|it| it.spec.replica && it.spec.role.may_vote());
+        let eligible =
+            members.iter().filter(|member| member.spec.replica && member.spec.role.may_vote());
         eligible.count() >= DEFAULT_REPLICAS
     };
+
     match role {
         // A replica includes the cluster's keys, so the joining node must not be able to demand
         // one.
@@ -147,7 +154,7 @@ fn gets_replica(state: &Snapshot, role: MemberRole, joining: &Joining) -> Result
             Err(Error::conflict(message).hint("install the cluster's version there"))
         }
         MemberRole::Worker => Ok(false),
-        MemberRole::Auto if joining.remote && enough() => Ok(false),
+        MemberRole::Auto if joining.remote && has_enough_replicas() => Ok(false),
         _ => Ok(true),
     }
 }
@@ -162,6 +169,7 @@ fn check_uses_left(token: &Object<JoinToken>) -> Result<()> {
     if count < token.spec.uses.unwrap_or(1) as usize {
         return Ok(());
     }
+
     let joined = match &token.status.used {
         Some(first) if count == 1 => format!("\"{}\"", first.member),
         _ => format!("{count} nodes"),
@@ -179,13 +187,26 @@ fn repeat_response(state: &Snapshot, earlier: &JoinUse) -> Result<Joined> {
     Ok(Joined { txn: Txn::new(), number, role, replica })
 }
 
+/// Validates the request, and refuses a name or an address that is in use.
 fn check_join_request(state: &Snapshot, joining: &Joining) -> Result<()> {
     check_address("address", &joining.address)?;
     let key = joining.key.as_str();
     if key.len() != 64 || !key.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return Err(Error::invalid("key", "the public key's SHA-256 is 64 hex digits"));
     }
-    let name = joining.name.as_str();
+
+    check_name_unused(state, joining.name.as_str())?;
+
+    let members = object::list::<Member>(state, None);
+    if let Some(other) = members.iter().find(|other| other.spec.address == joining.address) {
+        let message =
+            format!("\"{}\" is the address of member \"{}\"", joining.address, other.name());
+        return Err(Error::conflict(message).at("address"));
+    }
+    Ok(())
+}
+
+fn check_name_unused(state: &Snapshot, name: &str) -> Result<()> {
     let name_taken = |message: String| {
         Err(Error::conflict(message).at("name").hint("pass --name to give this one another name"))
     };
@@ -194,19 +215,13 @@ fn check_join_request(state: &Snapshot, joining: &Joining) -> Result<()> {
     {
         return name_taken(format!("a node named \"{name}\" is already a member"));
     }
-    // A new machine of that name would be taken for the one that held them.
+
+    // Objects stay listed on a node that was removed by force. A new machine of that name would be
+    // taken for the one that held them.
     let leftovers = state.indexed(index::NODE, name, "");
     if !leftovers.is_empty() {
-        return name_taken(format!(
-            "a former node named \"{name}\" held {}",
-            display_keys(&leftovers)
-        ));
-    }
-    let members = object::list::<Member>(state, None);
-    if let Some(other) = members.iter().find(|other| other.spec.address == joining.address) {
-        let message =
-            format!("\"{}\" is the address of member \"{}\"", joining.address, other.name());
-        return Err(Error::conflict(message).at("address"));
+        let list = display_keys(&leftovers);
+        return name_taken(format!("a former node named \"{name}\" held {list}"));
     }
     Ok(())
 }
@@ -229,10 +244,12 @@ fn add_member(
     let meta = request.new_meta::<Member>(txn, DraftMeta { name, ..DraftMeta::default() })?;
     let member = Object::<Member> { meta, spec, status: MemberStatus::default() };
     object::create(txn, None, &member, Vec::new())?;
+
     let text = format!("node \"{}\" joined the cluster from {}", joining.name, joining.address);
     request.record_event(txn, "member.joined", &member.reference(), text)
 }
 
+/// Records a use of the token. The preconditions keep concurrent joins from exceeding its uses.
 fn record_token_use(
     request: &Request<'_>,
     txn: &mut Txn,
@@ -241,12 +258,13 @@ fn record_token_use(
 ) -> Result<()> {
     let token_key = key::object::<JoinToken>(None, token.name());
     require_unchanged(txn, None, token);
-    let (member, key) = (joining.name.clone(), joining.key.clone());
-    let used = JoinUse { member, key, at: request.now };
+
+    let used = JoinUse { member: joining.name.clone(), key: joining.key.clone(), at: request.now };
     if token.status.used.is_none() {
         require_unchanged_record(txn, request.state, &key::section(&token_key, USED));
         return object::put_section(txn, request.state, &token_key, USED, &used, Vec::new());
     }
+
     require_unchanged_record(txn, request.state, &key::section(&token_key, REUSED));
     let reused = [token.status.reused.as_slice(), &[used]].concat();
     object::put_section(txn, request.state, &token_key, REUSED, &reused, Vec::new())

@@ -4,13 +4,13 @@
 //! Marking the member as a replica lets it fetch the cluster's keys and makes Raft send it the log.
 //! Like any new member, it votes once it has caught up.
 
-use novacron_model::cluster::node::NodeState;
 use novacron_model::{Level, Member, Name, Node, Object, Result, Time};
 use novacron_store::version::{WORKER_PROMOTION, active};
 use novacron_store::{Snapshot, Txn, object};
 
 use super::{Candidate, numbers, voters};
 use crate::admission::rewrite;
+use crate::cluster::host_operation::is_responding;
 use crate::events::{self, EventDraft};
 
 /// Marks one member that should vote but has no replica; the transaction is empty if there is none.
@@ -19,10 +19,12 @@ use crate::events::{self, EventDraft};
 pub fn add_learner(state: &Snapshot, now: Time, members: &[Object<Member>]) -> Result<Txn> {
     let mut txn = Txn::new();
     let Some(member) = next_learner(state, members) else { return Ok(txn) };
+
     let mut learner = member.clone();
     learner.spec.replica = true;
     rewrite(&mut txn, state, None, member, &learner, None)?;
     numbers::touch(&mut txn, state)?;
+
     let note = EventDraft {
         actor: events::CONTROL,
         level: Level::Info,
@@ -34,36 +36,41 @@ pub fn add_learner(state: &Snapshot, now: Time, members: &[Object<Member>]) -> R
     Ok(txn)
 }
 
+/// The first member without a replica that voter selection would choose.
 fn next_learner<'a>(state: &Snapshot, members: &'a [Object<Member>]) -> Option<&'a Object<Member>> {
     let eligible = members.iter().filter(|member| member.spec.role.may_vote());
     let without_replica: Vec<_> = eligible.clone().filter(|member| !member.spec.replica).collect();
     if without_replica.is_empty() || active(state.state()) < WORKER_PROMOTION {
         return None;
     }
-    let node = |member: &Object<Member>| object::get::<Node>(state, None, member.name()).ok()?;
-    let nodes: Vec<_> = eligible.clone().map(node).collect();
-    let is_responding = |node: &Object<Node>| {
-        matches!(node.status.state, NodeState::Ready | NodeState::Maintenance)
-    };
-    let all = eligible.clone().zip(nodes.iter().map(Option::as_ref));
+
+    let mut member_nodes = Vec::new();
+    for member in eligible.clone() {
+        let node = object::get::<Node>(state, None, member.name()).ok().flatten();
+        member_nodes.push((member, node));
+    }
+
     // Ignore zones until every replica has one; until then, any zone could seem to lack a voter.
-    let mut replica_nodes =
-        all.clone().filter_map(|(member, node)| node.filter(|_| member.spec.replica));
-    let zones_known = replica_nodes.all(|node| node.spec.zone.is_some());
-    let candidates = all.map(|(member, node)| Candidate {
-        number: member.spec.number,
-        role: member.spec.role,
-        zone: node
-            .filter(|_| zones_known)
-            .and_then(|node| node.spec.zone.as_ref())
-            .map(Name::as_str),
-        // A member that became a replica after the recovered state is silent until it is marked
-        // again.
-        reachable: member.spec.replica
-            || member.spec.role.must_vote()
-            || node.is_some_and(is_responding),
+    let ignores_zones = member_nodes.iter().any(|(member, node)| {
+        member.spec.replica && node.as_ref().is_some_and(|node| node.spec.zone.is_none())
     });
-    let replicas = eligible.filter(|it| it.spec.replica).map(|it| it.spec.number).collect();
-    let wanted = voters(&candidates.collect::<Vec<_>>(), &replicas);
+
+    let mut candidates = Vec::new();
+    for (member, node) in &member_nodes {
+        let zone = match node {
+            Some(node) if !ignores_zones => node.spec.zone.as_ref().map(Name::as_str),
+            _ => None,
+        };
+        // A mandatory voter counts even if it is silent: a member that got its replica after a
+        // recovered state was saved does not respond until it is marked as a replica again.
+        let role = member.spec.role;
+        let reachable =
+            member.spec.replica || role.must_vote() || node.as_ref().is_some_and(is_responding);
+        candidates.push(Candidate { number: member.spec.number, role, zone, reachable });
+    }
+
+    let replicas = eligible.filter(|member| member.spec.replica);
+    let replica_numbers = replicas.map(|member| member.spec.number).collect();
+    let wanted = voters(&candidates, &replica_numbers);
     without_replica.into_iter().find(|member| wanted.contains(&member.spec.number))
 }

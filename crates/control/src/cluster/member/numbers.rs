@@ -52,15 +52,14 @@ pub(crate) fn require_unchanged_membership(txn: &mut Txn, state: &Snapshot) {
 }
 
 fn read(state: &Snapshot) -> Result<MemberNumbers> {
-    let decode_error = |error: serde_json::Error| Error::internal(format!("record {KEY}: {error}"));
-    let stored =
-        state.get(KEY).map(|record| serde_json::from_str(record.value.get()).map_err(decode_error));
-    stored.unwrap_or_else(|| {
-        let members = object::list::<Member>(state, None);
-        Ok(MemberNumbers {
-            last: members.iter().map(|member| member.spec.number).max().unwrap_or(0),
-        })
-    })
+    if let Some(record) = state.get(KEY) {
+        return serde_json::from_str(record.value.get())
+            .map_err(|error| Error::internal(format!("record {KEY}: {error}")));
+    }
+
+    let members = object::list::<Member>(state, None);
+    let last = members.iter().map(|member| member.spec.number).max().unwrap_or(0);
+    Ok(MemberNumbers { last })
 }
 
 fn write(txn: &mut Txn, state: &Snapshot, numbers: &MemberNumbers) -> Result<()> {

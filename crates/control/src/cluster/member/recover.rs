@@ -24,6 +24,8 @@ pub fn recover(state: &Snapshot, now: Time, survivor: &str) -> Result<Txn> {
     let mut txn = Txn::new();
     // The lost members may have admitted new members, so skip member numbers.
     numbers::skip_ahead(&mut txn, state)?;
+
+    // The others may still run guests, so no VM starts until each is back, fenced or removed.
     for member in object::list::<Member>(state, None) {
         // A witness runs no VMs.
         if member.name() != survivor && member.spec.role != MemberRole::Witness {
@@ -32,14 +34,21 @@ pub fn recover(state: &Snapshot, now: Time, survivor: &str) -> Result<Txn> {
             object::put_section(&mut txn, state, &member_key, AWAITED, &awaited, Vec::new())?;
         }
     }
+
     start_eras(&mut txn, state, now)?;
-    // A member with an older binary may return.
+    // The version cannot be raised for this, because a member with an older binary may return.
     if version::active(state.state()) >= version::VOLUME_SEARCH {
         unfinished::stop_all(&mut txn, state, now)?;
     }
-    let text = format!("the cluster was recovered from the replica on node \"{survivor}\"");
-    let (actor, level, kind) = (events::CONTROL, Level::Warning, "cluster.recovered");
-    events::note(&mut txn, now, EventDraft { actor, level, kind, object: None, text })?;
+
+    let event = EventDraft {
+        actor: events::CONTROL,
+        level: Level::Warning,
+        kind: "cluster.recovered",
+        object: None,
+        text: format!("the cluster was recovered from the replica on node \"{survivor}\""),
+    };
+    events::note(&mut txn, now, event)?;
     Ok(txn)
 }
 
@@ -53,14 +62,17 @@ pub(crate) fn stop_awaiting(txn: &mut Txn, state: &Snapshot, member: &str) {
 /// recorded in it.
 pub(super) fn start_eras(txn: &mut Txn, state: &Snapshot, now: Time) -> Result<()> {
     clear_unused_markers(txn, state);
+
     let prefix = format!("{}/", Vm::KIND);
     for record in state.scan(&prefix, &prefix) {
         if record.key.section() != Some(PLACEMENT) {
             continue;
         }
+
         let object_key = record.key.object_key();
         let Some(vm) = object::by_key::<Vm>(state, object_key)? else { continue };
         migration::abort_after_recovery(txn, state, object_key, &vm, now);
+
         let placement = vm.status.placement.unwrap_or_default();
         let raised = Placement { epoch: start_era(placement.epoch, now), ..placement };
         object::put_section(txn, state, object_key, PLACEMENT, &raised, record.index.to_vec())?;

@@ -18,16 +18,19 @@ use crate::events::display_ref;
 use crate::index::{self, row};
 use crate::storage::san;
 
+/// Removes a member with its node, its BMC and its reports on other objects.
 pub(super) fn remove(
     request: &mut Request<'_>,
     member: &Object<Member>,
     options: DeleteOptions,
 ) -> Result<Admitted> {
-    let (state, name) = (request.state, member.name());
+    let state = request.state;
+    let name = member.name();
     check_other_voters(state, member, "name")?;
+
     let mut txn = Txn::new().freeing();
     if options.force {
-        check_harmless(state, &mut txn, member)?;
+        check_no_shared_writes(state, &mut txn, member)?;
     } else {
         check_empty(state, &mut txn, name)?;
     }
@@ -39,6 +42,7 @@ pub(super) fn remove(
     }
     bmc::remove_with_node(&mut txn, state, name)?;
     delete_node_reports(&mut txn, state, name);
+
     let member_ref = member.reference();
     let text = format!("{} was removed with its node", display_ref(&member_ref));
     request.record_event(&mut txn, "member.removed", &member_ref, text)?;
@@ -47,7 +51,7 @@ pub(super) fn remove(
 
 /// Requires that the node is fenced if it may still write to storage that other nodes use. It
 /// could not be fenced after its removal.
-fn check_harmless(state: &Snapshot, txn: &mut Txn, member: &Object<Member>) -> Result<()> {
+fn check_no_shared_writes(state: &Snapshot, txn: &mut Txn, member: &Object<Member>) -> Result<()> {
     let name = member.name();
     let Some(node) = object::get::<Node>(state, None, name)? else { return Ok(()) };
     if node.status.is_off() {
@@ -58,11 +62,14 @@ fn check_harmless(state: &Snapshot, txn: &mut Txn, member: &Object<Member>) -> R
     let hint = format!(
         "drain the node; or power it off, and confirm that with `novacron node fence {name}`"
     );
+
     // The changes that a recovery has discarded may have started any VM there.
     if member.status.awaited.is_some() && san::has_pool(state) {
         let message = format!("node \"{name}\" may still be writing to a SAN pool");
         return Err(Error::conflict(message).hint(hint));
     }
+
+    // After the removal, such a VM could start elsewhere, and two guests would write to one disk.
     for vm in vms_on(state, name).iter().filter(|vm| is_live(vm)) {
         if let Some(pool) = surviving_pool(state, vm)? {
             let vm = display_ref(&vm.reference());
@@ -101,6 +108,7 @@ pub(super) fn check_empty(state: &Snapshot, txn: &mut Txn, node: &str) -> Result
         }
         return Ok(());
     }
+
     let message = match vms_on(state, node).len() {
         0 => format!("node \"{node}\" holds {}", display_keys(&objects)),
         1 => format!("node \"{node}\" runs 1 VM"),

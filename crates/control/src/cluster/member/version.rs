@@ -19,6 +19,7 @@ pub fn of(state: &Snapshot, members: &[Object<Member>]) -> ClusterVersion {
     let version_of = |member: &Object<Member>| member.status.version.unwrap_or(FIRST);
     let active = active(state.state());
     let newest = members.iter().map(version_of).fold(active, u32::max);
+
     // A new member has not reported yet, but could join only if it supports the active version.
     let behind = members.iter().filter(|member| version_of(member).max(active) < newest);
     ClusterVersion::of(active, newest, behind.map(|member| member.name().to_owned()).collect())
@@ -30,6 +31,7 @@ pub fn check(state: &Snapshot, node: &Name, supported: u32) -> Result<()> {
     if supported >= active {
         return Ok(());
     }
+
     let message = format!(
         "cluster version {active} is active, but node \"{node}\" supports only version {supported}"
     );
@@ -57,6 +59,7 @@ pub fn report_version(state: &Snapshot, node: &Name, supported: u32) -> Result<T
     if object::expect::<Member>(state, None, node.as_str())?.status.version == Some(supported) {
         return Ok(Txn::new());
     }
+
     let member_key = key::object::<Member>(None, node.as_str());
     // Allow this on a full disk: the node must start before anything can be deleted.
     let mut txn = Txn::new().require(Precondition::Present(Key::new(&member_key))).freeing();
@@ -77,14 +80,20 @@ pub(super) fn raise(
     if version >= novacron_store::version::PROFILES {
         crate::compute::profile::create_built_in(txn, state, now)?;
     }
-    let text = format!("cluster version {version} was activated");
-    let (level, kind) = (Level::Info, "cluster.activated");
-    events::note(txn, now, EventDraft { actor, level, kind, object: None, text })
+
+    let event = EventDraft {
+        actor,
+        level: Level::Info,
+        kind: "cluster.activated",
+        object: None,
+        text: format!("cluster version {version} was activated"),
+    };
+    events::note(txn, now, event)
 }
 
 /// Activates the newest version if every member supports it, and returns the new version status.
 pub fn activate(request: &Request<'_>) -> Result<(Admitted, ClusterVersion)> {
-    let (state, mut txn) = (request.state, Txn::new());
+    let state = request.state;
     let members = object::list::<Member>(state, None);
     let ClusterVersion { active, newest, behind, summary } = of(state, &members);
     if !behind.is_empty() {
@@ -92,7 +101,10 @@ pub fn activate(request: &Request<'_>) -> Result<(Admitted, ClusterVersion)> {
             Error::conflict(summary).hint("upgrade every node, or remove those that are gone")
         );
     }
+
+    let mut txn = Txn::new();
     if newest > active {
+        // No member may be downgraded, and none may join, between the check and the commit.
         for member in &members {
             let member_key = key::object::<Member>(None, member.name());
             require_unchanged_record(&mut txn, state, &key::section(&member_key, VERSION));

@@ -31,12 +31,14 @@ pub fn voters(members: &[Candidate<'_>], current: &BTreeSet<u64>) -> BTreeSet<u6
     let eligible = members.iter().filter(|member| member.role.may_vote());
     let eligible = eligible.filter(|member| member.reachable || votes(member));
     let (mandatory, optional): (Vec<_>, Vec<_>) =
-        eligible.copied().partition(|it| it.role.must_vote());
+        eligible.copied().partition(|member| member.role.must_vote());
+
     let target = voter_count(mandatory.len() + optional.len());
     let mut chosen = VoterSet::default();
     chosen.fill(mandatory, VOTERS_MAX, current);
     chosen.fill(optional.clone(), target.max(chosen.minimum_count()), current);
     chosen.spread_over_zones(&optional, current);
+
     if chosen.members.is_empty() {
         return current.clone();
     }
@@ -46,7 +48,7 @@ pub fn voters(members: &[Candidate<'_>], current: &BTreeSet<u64>) -> BTreeSet<u6
 /// The largest valid voter count for this many candidates.
 fn voter_count(candidates: usize) -> usize {
     let count = candidates.min(VOTERS_MAX);
-    count - usize::from(count.is_multiple_of(2) && count > 0)
+    if count > 0 && count.is_multiple_of(2) { count - 1 } else { count }
 }
 
 #[derive(Default)]
@@ -59,9 +61,11 @@ impl<'a> VoterSet<'a> {
     /// whole voter set if another member may vote. A single mandatory voter gets a second one:
     /// replacing the existing voter would tolerate no more failures.
     fn minimum_count(&self) -> usize {
-        let witnesses = self.members.iter().all(|member| member.role == MemberRole::Witness);
-        let more = self.members.len() == 1 || (witnesses && !self.members.is_empty());
-        (self.members.len() + usize::from(more)).min(VOTERS_MAX)
+        let count = self.members.len();
+        let has_only_witnesses =
+            count > 0 && self.members.iter().all(|member| member.role == MemberRole::Witness);
+        let needs_another = count == 1 || has_only_witnesses;
+        (count + usize::from(needs_another)).min(VOTERS_MAX)
     }
 
     /// Adds the best candidates from `from` until there are `target` voters.
@@ -84,13 +88,19 @@ impl<'a> VoterSet<'a> {
             let zoned = optional.iter().filter(|member| member.zone.is_some());
             let (voting, idle): (Vec<_>, Vec<_>) =
                 zoned.copied().partition(|member| self.members.contains(member));
-            let from =
-                voting.iter().max_by_key(|it| (self.voters_in_zone(it), !it.reachable, it.number));
-            let idle = idle.iter().filter(|member| member.reachable);
-            let to = idle.min_by_key(|it| {
-                (self.voters_in_zone(it), !current.contains(&it.number), it.number)
+
+            let from = voting.iter().max_by_key(|member| {
+                (self.voters_in_zone(member), !member.reachable, member.number)
             });
-            let (Some(from), Some(to)) = (from, to) else { return };
+            let Some(from) = from else { return };
+
+            let reachable = idle.iter().filter(|member| member.reachable);
+            let to = reachable.min_by_key(|member| {
+                (self.voters_in_zone(member), !current.contains(&member.number), member.number)
+            });
+            let Some(to) = to else { return };
+
+            // With a difference of one, the vote would move back and forth for ever.
             if self.voters_in_zone(from) < self.voters_in_zone(to) + 2 {
                 return;
             }
@@ -101,6 +111,6 @@ impl<'a> VoterSet<'a> {
 
     /// The number of voters in a member's zone.
     fn voters_in_zone(&self, member: &Candidate<'_>) -> usize {
-        self.members.iter().filter(|it| it.zone == member.zone).count()
+        self.members.iter().filter(|voter| voter.zone == member.zone).count()
     }
 }
