@@ -67,12 +67,10 @@ impl HostOperation {
         let project = ProjectRef::of(state, &self.task)?;
         let outcome = Outcome { state: ended, finished: now, error };
         let mut txn = task::finish(state, &project, &self.task_key(), &self.task, &outcome)?;
+
         for node in hosts(state) {
-            if node
-                .status
-                .host_command
-                .as_ref()
-                .is_some_and(|command| command.task == self.task.meta.uid)
+            if let Some(command) = &node.status.host_command
+                && command.task == self.task.meta.uid
             {
                 txn.deletes.push(command_key(&node));
             }
@@ -84,9 +82,12 @@ impl HostOperation {
 /// Creates the task, and makes it the open one.
 pub(super) fn start(request: &mut Request<'_>, txn: &mut Txn, action: Action) -> Result<Uuid> {
     version::require(request.state, HOST_OPERATIONS, "an update or a shutdown of the cluster")?;
+
     let target = ObjectRef::cluster();
     let spec = TaskSpec { action, target, generation: 0, order: 0, cancel: false };
     let uid = task::create(request, txn, spec, std::iter::empty())?;
+
+    // Of two operations that start at once, only one commits.
     require_unchanged_record(txn, request.state, KEY);
     txn.puts.push(Put::json(Key::new(KEY), &uid)?);
     Ok(uid)
@@ -107,6 +108,7 @@ pub fn plan(
     if txn.is_empty() {
         return Ok(None);
     }
+
     admission::finalize(state, &mut txn, now)?;
     Ok(Some(txn))
 }
@@ -125,9 +127,13 @@ pub fn live(state: &Snapshot, task: &TaskSpec) -> Option<Live> {
     if !matches!(task.action, Action::Update | Action::Shutdown) {
         return None;
     }
+
     let status = HostOperation::current(state).ok()??.task.status;
-    let update = status.update.map(|update| update.summary);
-    Some(Live::at(&update.or(status.shutdown.map(|shutdown| shutdown.summary))?, 0, 0))
+    let summary = match status.update {
+        Some(update) => update.summary,
+        None => status.shutdown?.summary,
+    };
+    Some(Live::at(&summary, 0, 0))
 }
 
 /// The nodes that run NovaCron, sorted by name.
@@ -144,9 +150,12 @@ pub(crate) fn is_responding(node: &Object<Node>) -> bool {
 /// Says that a node's settings lack the command for an action, if they do.
 pub(super) fn missing_command(node: &Object<Node>, action: HostAction) -> Option<String> {
     let system = node.status.report.as_ref().and_then(|report| report.system.as_ref());
-    system.is_none_or(|system| !system.actions.contains(&action)).then(|| {
-        format!("node \"{}\" has no {} under [host] in its settings", node.name(), action.setting())
-    })
+    if system.is_some_and(|system| system.actions.contains(&action)) {
+        return None;
+    }
+
+    let setting = action.setting();
+    Some(format!("node \"{}\" has no {setting} under [host] in its settings", node.name()))
 }
 
 fn command_key(node: &Object<Node>) -> Key {

@@ -43,11 +43,10 @@ pub fn start(request: &mut Request<'_>, body: ClusterShutdownRequest) -> Result<
     let stop = stop.map_err(|error| error.at("guest_timeout_seconds"))?;
     let order_timeout = body.order_timeout_seconds.unwrap_or(DEFAULT_ORDER_TIMEOUT);
     if order_timeout > ORDER_TIMEOUT_MAX {
-        return Err(Error::invalid(
-            "order_timeout_seconds",
-            "the order timeout must be at most one hour",
-        ));
+        let message = "the order timeout must be at most one hour";
+        return Err(Error::invalid("order_timeout_seconds", message));
     }
+
     let mut txn = match HostOperation::current(state)? {
         Some(running) if running.task.spec.action == Action::Shutdown => {
             return Ok(Admitted::task(Txn::new(), running.task.meta.uid));
@@ -56,24 +55,8 @@ pub fn start(request: &mut Request<'_>, body: ClusterShutdownRequest) -> Result<
         None => Txn::new(),
     };
     let task = host_operation::start(request, &mut txn, Action::Shutdown)?;
-    let nodes = host_operation::hosts(state);
-    let waiting = waiting_guests(&guests_on(state, &nodes));
-    for node in &nodes {
-        let Some(report) = &node.status.report else { continue };
-        // A guest that has been told to stop is not given more time.
-        let is_running = |vm: &Uuid| node.status.held().is_none_or(|hold| !hold.covers(*vm));
-        let own = guests_of(state, node).into_iter().map(|vm| vm.meta.uid);
-        let hold = Hold {
-            number: node.status.hold.as_ref().map_or(0, |hold| hold.number) + 1,
-            boot_id: report.boot_id.clone(),
-            since: request.now,
-            stop,
-            released: false,
-            deferred_vms: Some(own.filter(|vm| waiting.contains(vm)).filter(is_running).collect()),
-            use_vm_timeouts: false,
-        };
-        put_hold_section(&mut txn, state, node.name(), &hold)?;
-    }
+    put_holds(&mut txn, state, stop, request.now)?;
+
     let shutdown = ClusterShutdown {
         guest_timeout_seconds: stop.timeout,
         order_ends_at: request.now.plus(order_timeout),
@@ -85,10 +68,42 @@ pub fn start(request: &mut Request<'_>, body: ClusterShutdownRequest) -> Result<
     Ok(Admitted::task(txn, task))
 }
 
+/// Puts a hold on every host, which stops its guests except those that wait for their turn.
+fn put_holds(txn: &mut Txn, state: &Snapshot, stop: StopOptions, now: Time) -> Result<()> {
+    let nodes = host_operation::hosts(state);
+    let waiting = waiting_guests(&guests_on(state, &nodes));
+    for node in &nodes {
+        let Some(report) = &node.status.report else { continue };
+
+        let mut deferred = Vec::new();
+        for guest in guests_of(state, node) {
+            // A guest that has been told to stop is not given more time.
+            let uid = guest.meta.uid;
+            let is_stopping = node.status.held().is_some_and(|hold| hold.covers(uid));
+            if waiting.contains(&uid) && !is_stopping {
+                deferred.push(uid);
+            }
+        }
+
+        let hold = Hold {
+            number: node.status.hold.as_ref().map_or(0, |hold| hold.number) + 1,
+            boot_id: report.boot_id.clone(),
+            since: now,
+            stop,
+            released: false,
+            deferred_vms: Some(deferred),
+            use_vm_timeouts: false,
+        };
+        put_hold_section(txn, state, node.name(), &hold)?;
+    }
+    Ok(())
+}
+
 /// Ends an update and its drain, which would otherwise keep VMs stopped after the power returns.
 fn end_update(request: &mut Request<'_>, update: &HostOperation) -> Result<Txn> {
     let error = Error::conflict("the cluster was shut down");
     let mut txn = update.finish(request.state, TaskState::Cancelled, Some(error), request.now)?;
+
     let entries = update.task.status.update.iter().flat_map(|update| &update.nodes);
     for entry in entries.filter(|entry| entry.is_drained) {
         if let Some(node) = object::get::<Node>(request.state, None, entry.node.as_str())? {
@@ -98,15 +113,21 @@ fn end_update(request: &mut Request<'_>, update: &HostOperation) -> Result<Txn> 
     Ok(txn)
 }
 
+/// Takes the next step: stops the guests whose turn has come, powers the hosts off, or gives up
+/// because the power is back.
 pub(super) fn plan(state: &Snapshot, operation: HostOperation, now: Time) -> Result<Txn> {
     let Some(before) = operation.task.status.shutdown.clone() else { return Ok(Txn::new()) };
     let mut nodes = host_operation::hosts(state);
     let deadline = before.order_ends_at.plus(before.guest_timeout_seconds).plus(STOP_MARGIN);
     let is_power_back = now > deadline.plus(EXPIRY) || most_have_booted(&nodes);
+
+    // A host without a hold has booted or was released, and takes no further part.
     nodes.retain(|node| node.status.held().is_some());
     let guests = guests_on(state, &nodes);
     let waiting =
         if now < before.order_ends_at { waiting_guests(&guests) } else { BTreeSet::new() };
+
+    // A node stops a guest as soon as its hold no longer defers it.
     let mut txn = Txn::new();
     for node in &nodes {
         let Some(old) = node.status.held() else { continue };
@@ -118,18 +139,23 @@ pub(super) fn plan(state: &Snapshot, operation: HostOperation, now: Time) -> Res
             put_hold_section(&mut txn, state, node.name(), &hold)?;
         }
     }
+
     let mut shutdown = before.clone();
     if is_power_back {
         "the shutdown was interrupted, and the power is back".clone_into(&mut shutdown.summary);
         let error = Error::conflict(&shutdown.summary);
         return finish(txn, state, operation, shutdown, Some(error), now);
     }
-    if txn.is_empty() && (guests.is_empty() || now >= deadline) {
+
+    // Changed holds are committed first, so that every guest is told to stop before its host is.
+    let are_holds_current = txn.is_empty();
+    if are_holds_current && (guests.is_empty() || now >= deadline) {
         let error =
             power_off(&mut txn, state, operation.task.meta.uid, &guests, &mut shutdown, now)?;
         let hint = "`novacron node start-guests NODE` starts the guests of a node again";
         return finish(txn, state, operation, shutdown, error.map(|error| error.hint(hint)), now);
     }
+
     shutdown.summary = match guests.as_slice() {
         [only] => format!("{} has yet to shut down", display_ref(&only.reference())),
         all => format!("{} guests have yet to shut down", all.len()),
@@ -148,9 +174,11 @@ fn finish(
     error: Option<Error>,
     now: Time,
 ) -> Result<Txn> {
-    let ended = if error.is_some() { TaskState::Failed } else { TaskState::Succeeded };
     operation.put(&mut txn, state, SECTION, &shutdown)?;
+
+    // The history keeps the task as it is now.
     operation.task.status.shutdown = Some(shutdown);
+    let ended = if error.is_some() { TaskState::Failed } else { TaskState::Succeeded };
     txn.merge(operation.finish(state, ended, error, now)?);
     txn.deletes.push(Key::new(host_operation::KEY));
     Ok(txn)
@@ -159,8 +187,8 @@ fn finish(
 /// Whether most hosts have booted since the shutdown began.
 fn most_have_booted(nodes: &[Object<Node>]) -> bool {
     let has_booted = |node: &&Object<Node>| {
-        let boots = node.status.hold.as_ref().zip(node.status.report.as_ref());
-        boots.is_some_and(|(hold, report)| hold.boot_id != report.boot_id)
+        let Some(hold) = &node.status.hold else { return false };
+        node.status.report.as_ref().is_some_and(|report| report.boot_id != hold.boot_id)
     };
     nodes.iter().filter(has_booted).count() > nodes.len() / 2
 }
@@ -173,6 +201,7 @@ fn waiting_guests(guests: &[Object<Vm>]) -> BTreeSet<Uuid> {
         let order = highest.entry(&vm.meta.project).or_insert(i32::MIN);
         *order = vm.spec.restart_order.max(*order);
     }
+
     let waits = |vm: &&Object<Vm>| highest.get(&vm.meta.project) > Some(&vm.spec.restart_order);
     guests.iter().filter(waits).map(|vm| vm.meta.uid).collect()
 }
@@ -195,7 +224,7 @@ fn guests_of(state: &Snapshot, node: &Object<Node>) -> Vec<Object<Vm>> {
 }
 
 /// Powers all hosts off at once, because nothing can be committed after the first voters are gone.
-/// Returns an error if a host stays on.
+/// Returns the task's error if a responding host stays on; a silent one is only a warning.
 fn power_off(
     txn: &mut Txn,
     state: &Snapshot,
@@ -213,25 +242,30 @@ fn power_off(
             silent.push(format!("node \"{name}\" is not responding"));
             continue;
         }
-        match (node.status.held(), host_operation::missing_command(node, HostAction::PowerOff)) {
-            (None, _) => staying.push(format!("node \"{name}\" has started its guests again")),
-            (_, Some(problem)) => staying.push(problem),
-            (Some(hold), None) => {
-                let boot_id = hold.boot_id.clone();
-                let command = HostCommandRequest {
-                    task,
-                    action: HostAction::PowerOff,
-                    boot_id,
-                    created_at: now,
-                };
-                host_operation::put_command(txn, state, node, &command)?;
-            }
+        let Some(hold) = node.status.held() else {
+            staying.push(format!("node \"{name}\" has started its guests again"));
+            continue;
+        };
+        if let Some(problem) = host_operation::missing_command(node, HostAction::PowerOff) {
+            staying.push(problem);
+            continue;
         }
+
+        // The boot ID keeps the host from running the command again after its next boot.
+        let command = HostCommandRequest {
+            task,
+            action: HostAction::PowerOff,
+            boot_id: hold.boot_id.clone(),
+            created_at: now,
+        };
+        host_operation::put_command(txn, state, node, &command)?;
     }
+
     let requested = hosts.len() - staying.len() - silent.len();
     shutdown.summary = format!("{requested} of {} hosts are powering off", hosts.len());
     let error =
         staying.first().map(|problem| Error::conflict(format!("{}: {problem}", shutdown.summary)));
+
     let running =
         guests.iter().map(|vm| format!("{} did not shut down", display_ref(&vm.reference())));
     shutdown.warnings =

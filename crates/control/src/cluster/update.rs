@@ -36,15 +36,16 @@ pub fn dry_run(
         let message = "the node timeout must be between 10 seconds and one day";
         return Err(Error::invalid("node_timeout_seconds", message));
     }
-    let reboots = body.reboot != RebootPolicy::Never;
+
     let mut plan =
         ClusterUpdatePlan { nodes: Vec::new(), problems: Vec::new(), warnings: Vec::new() };
     if let Some(HostOperation { task, .. }) = HostOperation::current(state)? {
         plan.problems
             .push(format!("task {} is updating or shutting down the cluster", task.name()));
     }
+
     let finished = finished_earlier(state, body, now)?;
-    for node in &selected(state, view, &body.nodes)? {
+    for node in &selected_nodes(state, view, &body.nodes)? {
         if finished.iter().any(|entry| entry.node.as_str() == node.name()) {
             let name = node.name();
             plan.warnings.push(format!("node \"{name}\" is skipped: the last run has updated it"));
@@ -52,15 +53,21 @@ pub fn dry_run(
         }
 
         plan.problems.extend(checks::before_update(node, body));
-        let (migrations, blocked_vms) =
-            if reboots { checks::drain_forecast(state, node, now)? } else { (0, Vec::new()) };
-        if reboots {
+        let mut forecast = checks::DrainForecast::default();
+        if body.reboot != RebootPolicy::Never {
+            forecast = checks::drain_forecast(state, node, now)?;
             plan.problems.extend(checks::before_reboot(state, view, node, body));
-            plan.problems.extend(checks::capacity(node, &blocked_vms, body));
+            plan.problems.extend(checks::drain_problem(node, &forecast.blocked_vms, body));
             plan.warnings.extend(checks::interruptions(state, node));
         }
-        plan.nodes.push(NodeUpdatePlan { node: Name::new(node.name())?, migrations, blocked_vms });
+
+        plan.nodes.push(NodeUpdatePlan {
+            node: Name::new(node.name())?,
+            migrations: forecast.migrations,
+            blocked_vms: forecast.blocked_vms,
+        });
     }
+
     if body.nodes.is_empty() {
         plan.warnings.extend(checks::witnesses(view));
     }
@@ -84,18 +91,25 @@ fn finished_earlier(
         && now < outcome.finished.plus(CONTINUATION_WINDOW)
         && last.request.reboot == body.reboot
         && body.nodes.is_empty();
-    let done = last.nodes.into_iter().filter(|entry| entry.step == UpdateStep::Done);
-    Ok(if continues { done.collect() } else { Vec::new() })
+    if !continues {
+        return Ok(Vec::new());
+    }
+    Ok(last.nodes.into_iter().filter(|entry| entry.step == UpdateStep::Done).collect())
 }
 
 /// The nodes with these names, or all, with the leader last.
-fn selected(state: &Snapshot, view: &ClusterView, names: &[Name]) -> Result<Vec<Object<Node>>> {
+fn selected_nodes(
+    state: &Snapshot,
+    view: &ClusterView,
+    names: &[Name],
+) -> Result<Vec<Object<Node>>> {
     let mut nodes = host_operation::hosts(state);
     let is_unknown = |name: &&Name| nodes.iter().all(|node| node.name() != name.as_str());
     if let Some(name) = names.iter().find(is_unknown) {
         let message = format!("\"{name}\" is not a node that runs NovaCron");
         return Err(Error::invalid("nodes", message).hint("see `novacron node list`"));
     }
+
     nodes.retain(|node| names.is_empty() || names.iter().any(|name| name.as_str() == node.name()));
     nodes.sort_by_key(|node| view.leader.as_deref() == Some(node.name()));
     Ok(nodes)
@@ -113,6 +127,7 @@ pub fn start(
     if let Some(problem) = plan.problems.first() {
         return Err(Error::conflict(problem).hint("add --dry-run to list all problems"));
     }
+
     let waiting = |planned: NodeUpdatePlan| NodeUpdate {
         node: planned.node,
         step: UpdateStep::Waiting,
@@ -148,17 +163,19 @@ pub fn current(state: &Snapshot) -> Result<CurrentUpdate> {
 
 /// Pauses the running update after its current node, or resumes it.
 pub fn set_paused(request: &mut Request<'_>, is_paused: bool) -> Result<Admitted> {
-    let operation = HostOperation::current(request.state)?;
-    let running =
-        operation.and_then(|operation| Some((operation.task.status.update.clone()?, operation)));
-    let (mut update, operation) = running.ok_or_else(|| Error::conflict("no update is running"))?;
+    let not_running = || Error::conflict("no update is running");
+    let operation = HostOperation::current(request.state)?.ok_or_else(not_running)?;
+    let mut update = operation.task.status.update.clone().ok_or_else(not_running)?;
+
     let mut txn = Txn::new();
     if update.is_paused != is_paused {
         update.is_paused = is_paused;
-        if steps::active(&update).is_none() {
+        if steps::active_position(&update).is_none() {
+            // The pause must not count against the next node's timeout.
             update.step_started_at = request.now;
         }
         operation.put(&mut txn, request.state, SECTION, &update)?;
+
         let word = if is_paused { "paused" } else { "resumed" };
         let text = format!("the update of the cluster was {word}");
         let kind = format!("cluster.update_{word}");

@@ -19,36 +19,48 @@ use crate::cluster::maintenance;
 use crate::events::display_ref;
 use crate::index;
 
+/// Why the node cannot run the commands that the update needs, if it cannot.
 pub(super) fn before_update(node: &Object<Node>, request: &ClusterUpdateRequest) -> Option<String> {
     if !is_responding(node) {
         return Some(format!("node \"{}\" is not responding", node.name()));
     }
-    let reboots = request.reboot != RebootPolicy::Never;
-    missing_command(node, HostAction::Update)
-        .or_else(|| missing_command(node, HostAction::Reboot).filter(|_| reboots))
+    if let Some(problem) = missing_command(node, HostAction::Update) {
+        return Some(problem);
+    }
+
+    if request.reboot == RebootPolicy::Never {
+        return None;
+    }
+    missing_command(node, HostAction::Reboot)
 }
 
-/// Whether the cluster and the replicated volumes can do without the node.
+/// Why the cluster or a replicated volume cannot do without the node, if so.
 pub(super) fn before_reboot(
     state: &Snapshot,
     view: &ClusterView,
     node: &Object<Node>,
     request: &ClusterUpdateRequest,
 ) -> Option<String> {
-    let quorum = quorum(view, node.name()).filter(|_| !request.allow_quorum_loss);
-    quorum.or_else(|| last_copy(state, node.name()))
+    if !request.allow_quorum_loss && is_needed_for_quorum(view, node.name()) {
+        return Some(format!("the cluster has no quorum without node \"{}\"", node.name()));
+    }
+    last_copy(state, node.name())
 }
 
-/// A cluster of one member has no guest that a lost quorum could harm.
-fn quorum(view: &ClusterView, node: &str) -> Option<String> {
+/// Whether the node is a voter without which the reachable voters are no majority.
+fn is_needed_for_quorum(view: &ClusterView, node: &str) -> bool {
+    // A cluster of one member has no guest that a lost quorum could harm.
+    if view.members.len() == 1 {
+        return false;
+    }
+
     let voters: Vec<&MemberView> = view.members.iter().filter(|member| member.voter).collect();
-    let remains = |voter: &&&MemberView| voter.name != node && voter.reachable == Some(true);
-    let is_safe = view.members.len() == 1
-        || voters.iter().all(|voter| voter.name != node)
-        || voters.iter().filter(remains).count() > voters.len() / 2;
-    (!is_safe).then(|| format!("the cluster has no quorum without node \"{node}\""))
+    let is_voter = voters.iter().any(|voter| voter.name == node);
+    let others = voters.iter().filter(|voter| voter.name != node && voter.reachable == Some(true));
+    is_voter && others.count() <= voters.len() / 2
 }
 
+/// Names a replicated volume that has no current copy on another responding node.
 fn last_copy(state: &Snapshot, node: &str) -> Option<String> {
     let is_available_elsewhere = |replica: &Replica| {
         let peer = object::get::<Node>(state, None, replica.node.as_str()).ok().flatten();
@@ -56,6 +68,7 @@ fn last_copy(state: &Snapshot, node: &str) -> Option<String> {
             && replica.state == ReplicaState::Current
             && peer.as_ref().is_some_and(is_responding)
     };
+
     let volumes = object::indexed::<Volume>(state, index::REPLICA, node);
     let volume = volumes.iter().filter(|volume| volume.meta.deleting.is_none()).find(|volume| {
         let replicas = &volume.status.replicas;
@@ -67,28 +80,43 @@ fn last_copy(state: &Snapshot, node: &str) -> Option<String> {
     ))
 }
 
-/// The number of VMs that a drain would migrate, and the running ones that it could not.
+/// What a drain of a node would do now.
+#[derive(Default)]
+pub(super) struct DrainForecast {
+    /// The number of VMs that would migrate.
+    pub migrations: u64,
+    /// The running VMs that could not.
+    pub blocked_vms: Vec<DryRunVm>,
+}
+
+/// Dry-runs a drain of the node.
 pub(super) fn drain_forecast(
     state: &Snapshot,
     node: &Object<Node>,
     now: Time,
-) -> Result<(u64, Vec<DryRunVm>)> {
+) -> Result<DrainForecast> {
     let mut vms = maintenance::dry_run_drain(state, node, now)?.vms;
     let migrations = vms.iter().filter(|entry| entry.node.is_some()).count() as u64;
+
     let mut running = object::indexed::<Vm>(state, index::NODE, node.name());
     running.retain(|vm| vm.spec.run != Run::Stopped);
     vms.retain(|entry| {
         entry.node.is_none() && running.iter().any(|vm| vm.meta.uid == entry.vm.uid)
     });
-    Ok((migrations, vms))
+    Ok(DrainForecast { migrations, blocked_vms: vms })
 }
 
-pub(super) fn capacity(
+/// Names the first VM that cannot leave the node, unless the request allows stopping it.
+pub(super) fn drain_problem(
     node: &Object<Node>,
     blocked: &[DryRunVm],
     request: &ClusterUpdateRequest,
 ) -> Option<String> {
-    let first = blocked.first().filter(|_| !request.stop)?;
+    if request.stop {
+        return None;
+    }
+
+    let first = blocked.first()?;
     let reason = first.reason.as_deref().unwrap_or("it fits nowhere else");
     Some(format!("{} cannot leave node \"{}\": {reason}", display_ref(&first.vm), node.name()))
 }
@@ -98,6 +126,7 @@ pub(super) fn interruptions(state: &Snapshot, node: &Object<Node>) -> Vec<String
     let mut balancers = object::indexed::<LoadBalancer>(state, index::NODE, node.name());
     balancers
         .retain(|balancer| balancer.spec.floating_ip.is_none() || balancer.spec.node.is_some());
+
     let describe = |balancer: &Object<LoadBalancer>| {
         let name = display_ref(&balancer.reference());
         format!("{name} cannot leave node \"{}\", and is down during its reboot", node.name())
@@ -126,6 +155,7 @@ pub(super) fn unmet_requirements(state: &Snapshot, node: &Object<Node>) -> Vec<S
             None => unmet.push(format!("the {} driver is missing", vm.spec.driver)),
         }
     }
+
     unmet.sort();
     unmet.dedup();
     unmet
@@ -140,6 +170,8 @@ pub(super) fn faults(state: &Snapshot, node: &Object<Node>) -> Vec<String> {
             faults.push(format!("pool \"{}\" is unusable", pool.name()));
         }
     }
+
+    // A link that is down has both faults, so an improvement to degraded is not a new fault.
     for uplink in object::list::<Uplink>(state, None) {
         let link = uplink.status.on(node).map(|here| here.link);
         if matches!(link, Some(UplinkLink::Down | UplinkLink::Degraded)) {

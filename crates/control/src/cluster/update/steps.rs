@@ -63,6 +63,7 @@ pub(in crate::cluster) fn plan(
     let Some(update) = operation.task.status.update.clone() else { return Ok(Txn::new()) };
     let mut updater = Updater { state, view, now, fresh_uid, operation, update, txn: Txn::new() };
     updater.advance()?;
+
     let Updater { operation, update, mut txn, .. } = updater;
     if !txn.is_empty() || operation.task.status.update.as_ref() != Some(&update) {
         operation.put(&mut txn, state, SECTION, &update)?;
@@ -71,7 +72,7 @@ pub(in crate::cluster) fn plan(
 }
 
 /// The position of the node that is being updated.
-pub(super) fn active(update: &ClusterUpdate) -> Option<usize> {
+pub(super) fn active_position(update: &ClusterUpdate) -> Option<usize> {
     let is_active =
         |node: &NodeUpdate| !matches!(node.step, UpdateStep::Waiting | UpdateStep::Done);
     update.nodes.iter().position(is_active)
@@ -88,11 +89,14 @@ impl Updater<'_> {
         self.operation.task.spec.cancel
     }
 
+    /// Takes one step for the active node or the next one, or ends the update.
     fn advance(&mut self) -> Result<()> {
         let is_cancelled = self.is_cancelled();
         let done = self.update.nodes.iter().filter(|node| node.step == UpdateStep::Done).count();
         let tally = format!("{done} of {} nodes are updated", self.update.nodes.len());
-        let position = match (active(&self.update), self.next_node()) {
+
+        // A cancellation or a pause ends the work only between nodes, so that none stays drained.
+        let position = match (active_position(&self.update), self.next_node()) {
             (None, None) => return self.finish(TaskState::Succeeded, tally, None),
             (None, Some(_)) if is_cancelled => {
                 return self.finish(TaskState::Cancelled, tally, None);
@@ -103,6 +107,7 @@ impl Updater<'_> {
             }
             (Some(position), _) | (None, Some(position)) => position,
         };
+
         let mut entry = self.update.nodes[position].clone();
         let progress = match object::get::<Node>(self.state, None, entry.node.as_str())? {
             Some(node) => self.step(&mut entry, &node)?,
@@ -112,6 +117,7 @@ impl Updater<'_> {
         let is_drained = entry.is_drained;
         let name = entry.node.clone();
         self.update.nodes[position] = entry;
+
         let Some(failure) = failure else { return Ok(()) };
         let mut error = Error::unavailable(&failure);
         if is_drained {
@@ -145,6 +151,7 @@ impl Updater<'_> {
             Progress::Blocked(reason)
                 if self.is_cancelled() && entry.step == UpdateStep::Verifying =>
             {
+                // VMs must not return to a node that fails its checks, so it is left as it is.
                 return self.record(entry, Progress::Failed(format!("cancelled while {reason}")));
             }
             Progress::Blocked(reason) => {
@@ -154,6 +161,7 @@ impl Updater<'_> {
                     self.update.summary = reason;
                     return Ok(None);
                 }
+
                 let failure = format!("gave up after {} s: {reason}", timeout.0);
                 return self.record(entry, Progress::Failed(failure));
             }
@@ -162,7 +170,7 @@ impl Updater<'_> {
                 entry.is_step_requested = false;
                 if step == UpdateStep::Done {
                     let text = format!("node \"{}\" is updated", entry.node);
-                    self.note("cluster.node_updated", text)?;
+                    self.record_event("cluster.node_updated", text)?;
                 }
             }
             Progress::Failed(reason) => {
@@ -170,6 +178,8 @@ impl Updater<'_> {
                 return Ok(Some(reason));
             }
         }
+
+        // A new request or step gets the full node timeout.
         self.update.step_started_at = self.now;
         Ok(None)
     }
@@ -191,45 +201,59 @@ impl Updater<'_> {
         if let Some(problem) = checks::before_update(node, &self.update.request) {
             return Progress::Blocked(problem);
         }
+
+        // If an earlier update has left the node drained, it may have caused the node's faults.
         entry.is_drained = self.was_drained_by_update(node);
         if !entry.is_drained {
             entry.preexisting_faults = checks::faults(self.state, node);
         }
+
         let drains_first = self.update.request.reboot == RebootPolicy::Always;
         Progress::Next(if drains_first { UpdateStep::Draining } else { UpdateStep::Updating })
     }
 
+    /// Requests the node's drain, and then waits for it to end.
     fn drain(&mut self, entry: &mut NodeUpdate, node: &Object<Node>) -> Result<Progress> {
         if self.is_cancelled() {
             return Ok(give_up(entry));
         }
-        let request = &self.update.request;
         if !entry.is_step_requested {
-            let (_, blocked) = checks::drain_forecast(self.state, node, self.now)?;
-            let problem = checks::before_reboot(self.state, self.view, node, request);
-            if let Some(problem) = problem.or_else(|| checks::capacity(node, &blocked, request)) {
-                return Ok(Progress::Blocked(problem));
-            }
-            let body = DrainRequest { stop: request.stop, ..DrainRequest::default() };
-            // Maintenance that an operator has started is the operator's to end.
-            entry.is_drained |= !node.status.is_in_maintenance();
-            if entry.is_drained || self.has_guests(node) {
-                self.submit(|request| maintenance::drain(request, node, &body))?;
-            }
-            return Ok(Progress::Requested);
+            return self.request_drain(entry, node);
         }
+
         if !node.status.is_in_maintenance() {
             entry.is_drained = false;
             return Ok(Progress::Failed(format!("the drain of node \"{}\" was ended", entry.node)));
         }
+
         let is_open = self.maintenance_task(node).is_some_and(|task| task.status.outcome.is_none());
-        Ok(match (is_open, entry.is_updated) {
-            (true, _) => self.migrations(node, Action::Drain),
-            (false, true) => Progress::Next(UpdateStep::Rebooting),
-            (false, false) => Progress::Next(UpdateStep::Updating),
-        })
+        if is_open {
+            return Ok(self.migration_progress(node, Action::Drain));
+        }
+        let next = if entry.is_updated { UpdateStep::Rebooting } else { UpdateStep::Updating };
+        Ok(Progress::Next(next))
     }
 
+    /// Starts the drain, provided that it can finish and that the node could then be rebooted.
+    fn request_drain(&mut self, entry: &mut NodeUpdate, node: &Object<Node>) -> Result<Progress> {
+        let request = &self.update.request;
+        let forecast = checks::drain_forecast(self.state, node, self.now)?;
+        let problem = checks::before_reboot(self.state, self.view, node, request)
+            .or_else(|| checks::drain_problem(node, &forecast.blocked_vms, request));
+        if let Some(problem) = problem {
+            return Ok(Progress::Blocked(problem));
+        }
+
+        // Maintenance that an operator has started is the operator's to end.
+        entry.is_drained |= !node.status.is_in_maintenance();
+        if entry.is_drained || self.has_guests(node) {
+            let body = DrainRequest { stop: request.stop, ..DrainRequest::default() };
+            self.submit(|request| maintenance::drain(request, node, &body))?;
+        }
+        Ok(Progress::Requested)
+    }
+
+    /// Asks the node to run its update command, waits for the result, and chooses the next step.
     fn run_update(&mut self, entry: &mut NodeUpdate, node: &Object<Node>) -> Result<Progress> {
         let name = node.name();
         if !entry.is_step_requested {
@@ -239,29 +263,17 @@ impl Updater<'_> {
                 self.request_command(node, HostAction::Update)
             };
         }
-        let result = match self.result(node, HostAction::Update) {
-            Some(result) if result.is_finished => result,
-            Some(_) if is_responding(node) => {
-                // Only the node limits its command, so a cancellation must not depend on it.
-                let progress =
-                    if self.is_cancelled() { Progress::Blocked } else { Progress::Working };
-                return Ok(progress(format!("updating node \"{name}\"")));
-            }
-            Some(_) => {
-                // The time limit starts when the node stops responding.
-                let since = node.status.health.as_ref().map_or(self.now, |health| health.since);
-                self.update.step_started_at = self.update.step_started_at.max(since);
-                return Ok(Progress::Blocked(format!("node \"{name}\" is not responding")));
-            }
-            None => {
-                return Ok(Progress::Blocked(format!(
-                    "node \"{name}\" has yet to start its update"
-                )));
-            }
+
+        let Some(result) = self.command_result(node, HostAction::Update) else {
+            return Ok(Progress::Blocked(format!("node \"{name}\" has yet to start its update")));
         };
+        if !result.is_finished {
+            return Ok(self.running_command_progress(node));
+        }
         if let Some(error) = &result.error {
             return Ok(Progress::Failed(format!("node \"{name}\": {error}")));
         }
+
         entry.is_updated = true;
         Ok(Progress::Next(match self.update.request.reboot {
             RebootPolicy::Always => UpdateStep::Rebooting,
@@ -270,12 +282,31 @@ impl Updater<'_> {
         }))
     }
 
+    /// The progress of an update command that has started and has not finished.
+    fn running_command_progress(&mut self, node: &Object<Node>) -> Progress {
+        let name = node.name();
+        if !is_responding(node) {
+            // The time limit starts when the node stops responding.
+            let since = node.status.health.as_ref().map_or(self.now, |health| health.since);
+            self.update.step_started_at = self.update.step_started_at.max(since);
+            return Progress::Blocked(format!("node \"{name}\" is not responding"));
+        }
+
+        // Normally only the node limits its command's time. A cancellation must not depend on the
+        // node, so the node timeout applies then.
+        let summary = format!("updating node \"{name}\"");
+        if self.is_cancelled() { Progress::Blocked(summary) } else { Progress::Working(summary) }
+    }
+
+    /// Asks the node to reboot, and waits until it reports another boot.
     fn reboot(&mut self, entry: &mut NodeUpdate, node: &Object<Node>) -> Result<Progress> {
         let name = node.name();
         if !entry.is_step_requested {
             if self.is_cancelled() {
                 return Ok(give_up(entry));
             }
+
+            // The checks are repeated, because the cluster may have changed since the drain.
             if !node.status.is_in_maintenance() || self.has_guests(node) {
                 return Ok(Progress::Failed(format!("node \"{name}\" is no longer drained")));
             }
@@ -284,11 +315,15 @@ impl Updater<'_> {
                 None => self.request_command(node, HostAction::Reboot),
             };
         }
-        let requested_in = node.status.host_command.as_ref().map(|command| &command.boot_id);
-        if requested_in != node.status.report.as_ref().map(|report| &report.boot_id) {
+
+        let boot_at_request = node.status.host_command.as_ref().map(|command| &command.boot_id);
+        let current_boot = node.status.report.as_ref().map(|report| &report.boot_id);
+        if current_boot != boot_at_request {
             return Ok(Progress::Next(UpdateStep::Verifying));
         }
-        Ok(match self.result(node, HostAction::Reboot).and_then(|result| result.error.as_ref()) {
+
+        let result = self.command_result(node, HostAction::Reboot);
+        Ok(match result.and_then(|result| result.error.as_ref()) {
             Some(error) => Progress::Failed(format!("node \"{name}\": {error}")),
             None => Progress::Blocked(format!("node \"{name}\" has yet to return from its reboot")),
         })
@@ -319,16 +354,19 @@ impl Updater<'_> {
             self.submit(|request| maintenance::restore(request, node))?;
             return Ok(Progress::Requested);
         }
+
         let is_returning = node.status.maintenance.as_ref().is_some_and(|state| state.returning);
         if entry.is_drained && is_returning {
-            return Ok(self.migrations(node, Action::Restore));
+            return Ok(self.migration_progress(node, Action::Restore));
         }
+
         entry.is_drained = false;
         Ok(Progress::Next(if entry.is_updated { UpdateStep::Done } else { UpdateStep::Waiting }))
     }
 
-    /// The time limit starts again with every VM that has moved, and spares a running migration.
-    fn migrations(&mut self, node: &Object<Node>, action: Action) -> Progress {
+    /// The progress of a drain or restore. The time limit starts again with every VM that has
+    /// moved, and does not apply while a migration is running.
+    fn migration_progress(&mut self, node: &Object<Node>, action: Action) -> Progress {
         let live = maintenance::live(self.state, &task::spec(action, node, 0), self.now);
         let verb = if action == Action::Drain { "draining" } else { "restoring" };
         let step = live.map(|live| live.step).unwrap_or_default();
@@ -336,6 +374,7 @@ impl Updater<'_> {
         if summary != self.update.summary {
             self.update.step_started_at = self.now;
         }
+
         let vms = object::indexed::<Vm>(self.state, index::NODE, node.name());
         if vms.iter().any(|vm| vm.status.migration.is_some()) {
             return Progress::Working(summary);
@@ -364,9 +403,16 @@ impl Updater<'_> {
     }
 
     fn request_command(&mut self, node: &Object<Node>, action: HostAction) -> Result<Progress> {
-        let Some(report) = node.status.report.as_ref().filter(|_| is_responding(node)) else {
-            return Ok(Progress::Blocked(format!("node \"{}\" is not responding", node.name())));
+        let report = match &node.status.report {
+            Some(report) if is_responding(node) => report,
+            _ => {
+                return Ok(Progress::Blocked(format!(
+                    "node \"{}\" is not responding",
+                    node.name()
+                )));
+            }
         };
+
         let task = self.operation.task.meta.uid;
         let command = HostCommandRequest {
             task,
@@ -375,12 +421,13 @@ impl Updater<'_> {
             created_at: self.now,
         };
         host_operation::put_command(&mut self.txn, self.state, node, &command)?;
+
         let text = format!("node \"{}\" is asked to run its {}", node.name(), action.setting());
-        self.note("cluster.host_command", text)?;
+        self.record_event("cluster.host_command", text)?;
         Ok(Progress::Requested)
     }
 
-    fn result<'a>(
+    fn command_result<'a>(
         &self,
         node: &'a Object<Node>,
         action: HostAction,
@@ -400,7 +447,7 @@ impl Updater<'_> {
         Ok(())
     }
 
-    fn note(&mut self, kind: &str, text: String) -> Result<()> {
+    fn record_event(&mut self, kind: &str, text: String) -> Result<()> {
         let object = Some(self.operation.task.spec.target.clone());
         let event = EventDraft { actor: ACTOR, level: Level::Info, kind, object, text };
         events::note(&mut self.txn, self.now, event)
