@@ -47,7 +47,7 @@ impl WorkerPolicy {
 
 impl ViewPolicy for WorkerPolicy {
     fn rebuild(&self, state: &Snapshot) {
-        *self.lock() = Arc::new(GlobalObjects::of(state));
+        *self.lock() = Arc::new(GlobalObjects::collect(state));
     }
 
     fn apply_changes(&self, state: &Snapshot, changes: &[Change]) -> bool {
@@ -55,7 +55,8 @@ impl ViewPolicy for WorkerPolicy {
         if !changes.iter().any(|change| before.may_change(change)) {
             return false;
         }
-        let after = GlobalObjects::of(state);
+
+        let after = GlobalObjects::collect(state);
         let differs = after != *before;
         *self.lock() = Arc::new(after);
         differs

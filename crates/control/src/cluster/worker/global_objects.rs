@@ -28,9 +28,10 @@ pub(super) struct GlobalObjects {
 pub(super) type HardwareClass = String;
 
 impl GlobalObjects {
-    pub fn of(state: &Snapshot) -> Self {
+    pub fn collect(state: &Snapshot) -> Self {
         let managed_network = managed_networks(state).into_iter().next();
         let mut globals = Self { managed_network, ..Self::default() };
+
         for kind in KindId::all() {
             let rules = hooks(kind).worker.as_ref();
             let Some(is_global) = rules.and_then(|rules| rules.global) else { continue };
@@ -39,6 +40,7 @@ impl GlobalObjects {
             let selected = objects.into_iter().filter(|(_, records)| is_global(records));
             globals.objects.extend(selected.map(|(object_key, _)| object_key));
         }
+
         for (object_key, records) in records_by_object(state, &key::prefix::<Node>(None)) {
             let name = object_key.as_str().rsplit('/').next().unwrap_or_default();
             if let Some(class) = hardware_class(&records)
@@ -59,31 +61,46 @@ impl GlobalObjects {
             Change::Removed { key: object_key, .. } => (object_key, Vec::new()),
             Change::Entry { .. } => return false,
         };
-        if let Some(is_global) = rules_of(object_key.as_str()).and_then(|rules| rules.global)
-            && (!records.is_empty() && is_global(&records)) != self.objects.contains(object_key)
+
+        if let Some(is_global) = rules_of(object_key.as_str()).and_then(|rules| rules.global) {
+            let is_global_now = !records.is_empty() && is_global(&records);
+            if is_global_now != self.objects.contains(object_key) {
+                return true;
+            }
+        }
+
+        match KindId::of_key(object_key.as_str()) {
+            Some(KindId::Network) => self.may_change_managed_network(object_key, &records),
+            Some(KindId::Node) => self.may_change_class_nodes(object_key, &records),
+            _ => false,
+        }
+    }
+
+    /// Whether the network becomes the first managed one, or ceases to be.
+    fn may_change_managed_network(&self, network_key: &Key, records: &[&Record]) -> bool {
+        let first = self.managed_network.as_ref();
+        let is_managed = records.iter().any(|record| record.key.section() == Some(SEGMENT));
+        if is_managed {
+            first.is_none_or(|first| network_key < first)
+        } else {
+            first == Some(network_key)
+        }
+    }
+
+    /// Whether the node begins or ceases to represent a hardware class.
+    fn may_change_class_nodes(&self, node_key: &Key, records: &[&Record]) -> bool {
+        // The first node by name represents its class, so all replicas choose the same one.
+        let class = hardware_class(records);
+        if let Some(class) = &class
+            && self.nodes.get(class).is_none_or(|first| node_key < first)
         {
             return true;
         }
-        if KindId::of_key(object_key.as_str()) == Some(KindId::Network) {
-            let first = self.managed_network.as_ref();
-            let is_managed = records.iter().any(|record| record.key.section() == Some(SEGMENT));
-            return if is_managed {
-                first.is_none_or(|first| object_key < first)
-            } else {
-                first == Some(object_key)
-            };
-        }
-        if KindId::of_key(object_key.as_str()) != Some(KindId::Node) {
-            return false;
-        }
-        let class = hardware_class(&records);
-        let left_class = |(known, node): (&HardwareClass, &Key)| {
-            node == object_key && class.as_ref() != Some(known)
+
+        let has_left_class = |(old_class, representative): (&HardwareClass, &Key)| {
+            representative == node_key && class.as_ref() != Some(old_class)
         };
-        // The first node by name represents its class, so all replicas choose the same one.
-        let is_first =
-            |class: &HardwareClass| self.nodes.get(class).is_none_or(|first| object_key < first);
-        class.as_ref().is_some_and(is_first) || self.nodes.iter().any(left_class)
+        self.nodes.iter().any(has_left_class)
     }
 }
 
@@ -107,6 +124,7 @@ fn hardware_class(records: &[&Record]) -> Option<HardwareClass> {
         #[serde(borrow)]
         hypervisors: &'a RawValue,
     }
+
     let report = records.iter().find(|record| record.key.section() == Some("report"))?;
     let report: Report<'_> = serde_json::from_str(report.value.get()).ok()?;
     Some(report.hypervisors.get().to_owned())

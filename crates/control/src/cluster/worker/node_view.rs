@@ -33,60 +33,42 @@ struct CachedReferences {
 
 impl NodeViewBuilder {
     pub fn new(policy: WorkerPolicy, node: &str, guests: Vec<String>) -> Self {
-        let (node, foreign_vms, cache) = (node.to_owned(), Vec::new(), BTreeMap::new());
-        Self { policy, node, guests, foreign_vms, cache }
+        Self {
+            policy,
+            node: node.to_owned(),
+            guests,
+            foreign_vms: Vec::new(),
+            cache: BTreeMap::new(),
+        }
     }
 }
 
 impl ViewBuilder for NodeViewBuilder {
+    /// Collects everything that the worker may read in this state.
     fn build(&mut self, state: &Snapshot) -> NodeView {
         let mut view = NodeView::default();
         let node = self.node.as_str();
         view.add_object(state, &key::object::<Node>(None, node));
         view.add_object(state, &key::object::<Member>(None, node));
         self.add_global_objects(state, &mut view);
-        let mut pending = Vec::new();
+
+        let mut workload = Vec::new();
         for name in [index::NODE, index::COPY, index::REPLICA] {
             view.watch_index(name, node);
-            pending.extend(state.indexed(name, node, ""));
+            workload.extend(state.indexed(name, node, ""));
         }
+
+        // The worker must see that a guest's VM was given to another node, so that it kills the
+        // guest. The search may scan all VMs, so it is done once.
         if !self.guests.is_empty() {
-            self.foreign_vms = find_foreign_vms(state, &pending, std::mem::take(&mut self.guests));
+            self.foreign_vms = find_foreign_vms(state, &workload, std::mem::take(&mut self.guests));
         }
-        pending.extend(self.foreign_vms.iter().cloned());
-        for object_key in &pending {
+        workload.extend(self.foreign_vms.iter().cloned());
+
+        for object_key in &workload {
             self.add_object(state, &mut view, object_key.as_str());
         }
-        let mut cache = BTreeMap::new();
-        // Most VMs of a node refer to the same project, network and image.
-        let mut added = BTreeSet::new();
-        while let Some(object_key) = pending.pop() {
-            if cache.contains_key(&object_key) {
-                continue;
-            }
-            let cached = self
-                .cache
-                .remove(&object_key)
-                .filter(|cached| cached.version == version(state, &object_key));
-            let cached = cached.unwrap_or_else(|| CachedReferences::collect(state, &object_key));
-            for (name, value) in &cached.references.rows {
-                view.watch_index(name, value);
-                for referenced in state.indexed(name, value, "") {
-                    self.add_object(state, &mut view, referenced.as_str());
-                    if rules_of(referenced.as_str()).is_some_and(|rules| rules.follow_from_index) {
-                        pending.push(referenced);
-                    }
-                }
-            }
-            for referenced in &cached.references.objects {
-                if added.insert(referenced.clone()) {
-                    self.add_object(state, &mut view, referenced.as_str());
-                }
-            }
-            pending.extend(cached.references.followed.iter().cloned());
-            cache.insert(object_key, cached);
-        }
-        self.cache = cache;
+        self.add_references(state, &mut view, workload);
         view
     }
 }
@@ -95,6 +77,7 @@ impl NodeViewBuilder {
     fn add_global_objects(&self, state: &Snapshot, view: &mut NodeView) {
         view.add_record(state, ACTIVE);
         view.add_record(state, crate::cluster::settings::KEY);
+
         let globals = self.policy.global_objects();
         for object_key in &globals.objects {
             self.add_object(state, view, object_key.as_str());
@@ -106,6 +89,44 @@ impl NodeViewBuilder {
         if let Some(network_key) = &globals.managed_network {
             view.add_record(state, &key::section(network_key.as_str(), SEGMENT));
         }
+    }
+
+    /// Adds the objects that those in `pending` refer to, and follows further references where the
+    /// kinds' rules say so.
+    fn add_references(&mut self, state: &Snapshot, view: &mut NodeView, mut pending: Vec<Key>) {
+        let mut visited = BTreeMap::new();
+        // Most VMs of a node refer to the same project, network and image.
+        let mut added = BTreeSet::new();
+        while let Some(object_key) = pending.pop() {
+            if visited.contains_key(&object_key) {
+                continue;
+            }
+            let cached = match self.cache.remove(&object_key) {
+                Some(cached) if cached.version == version(state, &object_key) => cached,
+                _ => CachedReferences::collect(state, &object_key),
+            };
+
+            for (name, value) in &cached.references.rows {
+                view.watch_index(name, value);
+                for referenced in state.indexed(name, value, "") {
+                    self.add_object(state, view, referenced.as_str());
+                    if rules_of(referenced.as_str()).is_some_and(|rules| rules.follow_from_index) {
+                        pending.push(referenced);
+                    }
+                }
+            }
+
+            for referenced in &cached.references.objects {
+                if added.insert(referenced.clone()) {
+                    self.add_object(state, view, referenced.as_str());
+                }
+            }
+            pending.extend(cached.references.followed.iter().cloned());
+            visited.insert(object_key, cached);
+        }
+
+        // Replacing the cache drops the objects that have left the view.
+        self.cache = visited;
     }
 
     /// Adds an object to the view. For per-node status sections, a worker receives only its own.
@@ -152,10 +173,12 @@ fn find_foreign_vms(state: &Snapshot, own: &[Key], mut guests: Vec<String>) -> V
     struct Uid {
         uid: Uuid,
     }
+
     let uid = |record: &Record| {
         let head = serde_json::from_str::<Head>(record.value.get()).ok()?;
         Some(head.meta.uid.to_string())
     };
+
     let own: BTreeSet<String> =
         own.iter().filter_map(|object_key| uid(state.get(object_key.as_str())?)).collect();
     guests.retain(|guest| !own.contains(guest));
@@ -163,6 +186,7 @@ fn find_foreign_vms(state: &Snapshot, own: &[Key], mut guests: Vec<String>) -> V
         // The common case: avoid scanning all VMs in the cluster.
         return Vec::new();
     }
+
     let prefix = key::prefix::<Vm>(None);
     let specs = state.scan(&prefix, &prefix).filter(|record| record.key.section().is_none());
     let foreign = specs.filter(|record| uid(record).is_some_and(|uid| guests.contains(&uid)));

@@ -35,9 +35,12 @@ use crate::index::{self, row};
 use crate::storage::encryption;
 use crate::storage::san;
 
-/// Returns the preconditions that the node's permission depends on, or the reason for denial.
+/// Authorizes a worker's transaction. Returns the preconditions that the node's permission depends
+/// on, or the reason for denial.
 pub(super) fn check(state: &Snapshot, node: &str, txn: &Txn) -> Result<Vec<Precondition>, String> {
     let mut guards = Txn::new();
+
+    // A migration's switch transaction was prepared by the leader, and is exempt from the rules.
     if let Some(prepared) = prepared_switch(state, node, txn) {
         require_unchanged_record(&mut guards, state, &prepared);
         return Ok(guards.preconditions);
@@ -45,10 +48,12 @@ pub(super) fn check(state: &Snapshot, node: &str, txn: &Txn) -> Result<Vec<Preco
     if let Some(counter) = txn.counters.first() {
         return Err(format!("node \"{node}\" may not change {}: it is a worker", counter.name));
     }
+
     let writer = Writer { state, node };
     let mut touched = BTreeSet::from([key::object::<Node>(None, node)]);
-    let written = txn.puts.iter().map(|put| (&put.key, Some(put)));
-    for (key, put) in written.chain(txn.deletes.iter().map(|key| (key, None))) {
+    let puts = txn.puts.iter().map(|put| (&put.key, Some(put)));
+    let deletes = txn.deletes.iter().map(|key| (key, None));
+    for (key, put) in puts.chain(deletes) {
         let permission = writer.permission(key, put).ok_or_else(|| {
             format!(
                 "node \"{node}\" may not write {key}: a worker writes only its own status and \
@@ -59,14 +64,22 @@ pub(super) fn check(state: &Snapshot, node: &str, txn: &Txn) -> Result<Vec<Preco
             require_unchanged_record(&mut guards, state, &record);
         }
         if put.is_some() {
+            // A worker must not create records for an object that does not exist.
             guards.preconditions.push(Precondition::Present(Key::new(key.object_key())));
         }
         touched.insert(key.object_key().to_owned());
     }
-    txn.appends.iter().try_for_each(|append| writer.check_event(append, &touched))?;
-    // The rotation of a volume's key must not overlap a migration of its VM.
+
+    for append in &txn.appends {
+        writer.check_event(append, &touched)?;
+    }
+
+    // The rotation of a volume's key must not overlap a migration of its VM, so a precondition may
+    // refer to that VM too.
     let vms: Vec<_> = touched.iter().filter_map(|key| encryption::vm_key(state, key)).collect();
     touched.extend(vms);
+
+    // The outcome of any other precondition could reveal objects that the worker may not read.
     let is_allowed = |precondition: &Precondition| {
         object_of(precondition).is_some_and(|key| touched.contains(key) || writer.is_on_node(key))
     };
@@ -85,6 +98,7 @@ fn prepared_switch(state: &Snapshot, node: &str, txn: &Txn) -> Option<String> {
     let object_key = txn.puts.iter().find(is_placement)?.key.object_key().to_owned();
     let switch = key::section(&object_key, SWITCH);
     let prepared: serde_json::Value = serde_json::from_str(state.get(&switch)?.value.get()).ok()?;
+
     let is_same = serde_json::to_value(txn).is_ok_and(|requested| requested == prepared);
     let is_target = migration(state, &object_key)?.to.as_str() == node;
     (is_same && is_target).then_some(switch)
@@ -109,42 +123,79 @@ struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    /// `put` is the write, or `None` for a deletion.
+    /// The node's permission to change a record, or `None` if it has none. `put` is the write, or
+    /// `None` for a deletion.
     fn permission(&self, key: &Key, put: Option<&Put>) -> Option<WritePermission> {
         if put.is_some_and(|put| san::is_own_change(self.state, self.node, put)) {
             return Some(WritePermission::WhileUnchanged(key.to_string()));
         }
-        let (object_key, section) = (key.object_key(), key.section()?);
-        let (name, section_node) =
-            section.split_once('/').map_or((section, None), |(list, node)| (list, Some(node)));
-        let (_, rule) = *rules_of(object_key)?.writes.iter().find(|(listed, _)| *listed == name)?;
-        let rows = put.map_or(&[][..], |put| &put.index);
-        let is_own_section = section_node == Some(self.node);
-        let is_own_object = object_key.rsplit('/').next() == Some(self.node);
+
+        // Only the status sections that the kind lists are writable, and never a spec.
+        let section = key.section()?;
+        let (name, section_node) = match section.split_once('/') {
+            Some((list, node)) => (list, Some(node)),
+            None => (section, None),
+        };
+        let writable = rules_of(key.object_key())?.writes;
+        let (_, rule) = *writable.iter().find(|(listed, _)| *listed == name)?;
+
+        // Index rows decide what a worker can read, so it may write only the one that a rule names.
+        let allowed_row = match rule {
+            Write::PerNode { index: Some(index) } => Some(row(index, self.node)),
+            _ => None,
+        };
+        if let Some(put) = put
+            && put.index.iter().any(|row| Some(row) != allowed_row.as_ref())
+        {
+            return None;
+        }
+
+        match section_node {
+            None => self.section_permission(rule, key, put),
+            Some(node) if node == self.node => self.own_entry_permission(rule, key, put),
+            Some(_) => None,
+        }
+    }
+
+    /// Applies a rule to the node's own `LIST/NODE` section.
+    fn own_entry_permission(
+        &self,
+        rule: Write,
+        key: &Key,
+        put: Option<&Put>,
+    ) -> Option<WritePermission> {
         match rule {
-            Write::PerNode { index } => {
-                let allowed = index.map(|index| row(index, self.node));
-                let rows_allowed = rows.iter().all(|row| Some(row) == allowed.as_ref());
-                (is_own_section && rows_allowed).then_some(WritePermission::Unconditional)
-            }
-            Write::OwnReplica => {
-                let placement = key::section(object_key, replication::PLACEMENT);
-                let has_copy =
-                    self.state.get(&placement)?.index.contains(&row(index::REPLICA, self.node));
-                let names_itself = serde_json::from_str::<ReplicaReport>(put?.value.get())
-                    .is_ok_and(|report| report.node.as_str() == self.node);
-                (is_own_section && has_copy && names_itself && rows.is_empty())
-                    .then_some(WritePermission::WhileUnchanged(placement))
-            }
+            Write::PerNode { .. } => Some(WritePermission::Unconditional),
+            Write::DeletePerNode => put.is_none().then_some(WritePermission::Unconditional),
             Write::OwnReport(reporter) => {
                 let names_itself = reporter(put?.value.get())?.as_str() == self.node;
-                (is_own_section && names_itself && rows.is_empty())
-                    .then_some(WritePermission::Unconditional)
+                names_itself.then_some(WritePermission::Unconditional)
             }
-            Write::DeletePerNode => {
-                (is_own_section && put.is_none()).then_some(WritePermission::Unconditional)
+            Write::OwnReplica => {
+                let placement = key::section(key.object_key(), replication::PLACEMENT);
+                let has_copy =
+                    self.state.get(&placement)?.index.contains(&row(index::REPLICA, self.node));
+
+                let report: ReplicaReport = serde_json::from_str(put?.value.get()).ok()?;
+                let names_itself = report.node.as_str() == self.node;
+                (has_copy && names_itself).then_some(WritePermission::WhileUnchanged(placement))
             }
-            _ if section_node.is_some() || !rows.is_empty() => None,
+            // The other rules are for sections without a node's name.
+            _ => None,
+        }
+    }
+
+    /// Applies a rule to a section without a node's name.
+    fn section_permission(
+        &self,
+        rule: Write,
+        key: &Key,
+        put: Option<&Put>,
+    ) -> Option<WritePermission> {
+        let object_key = key.object_key();
+        let is_own_object = object_key.rsplit('/').next() == Some(self.node);
+
+        match rule {
             Write::OwnObject => is_own_object.then_some(WritePermission::Unconditional),
             Write::ValidOnOwnObject(is_valid) => {
                 let is_valid = put.is_none_or(|put| is_valid(put.value.get()));
@@ -161,8 +212,10 @@ impl Writer<'_> {
             Write::MigrationSource | Write::MigrationTarget => {
                 let Migration { from, to, .. } = migration(self.state, object_key)?;
                 let side = if matches!(rule, Write::MigrationSource) { from } else { to };
-                (side.as_str() == self.node)
-                    .then(|| WritePermission::WhileUnchanged(key::section(object_key, "migration")))
+                if side.as_str() != self.node {
+                    return None;
+                }
+                Some(WritePermission::WhileUnchanged(key::section(object_key, "migration")))
             }
             Write::Assigned => {
                 self.assignment_record(object_key).map(WritePermission::WhileUnchanged)
@@ -170,6 +223,11 @@ impl Writer<'_> {
             Write::TaskTargetAssigned => {
                 self.open_task_record(object_key).map(WritePermission::WhileUnchanged)
             }
+            // These rules are for `LIST/NODE` sections.
+            Write::PerNode { .. }
+            | Write::DeletePerNode
+            | Write::OwnReport(_)
+            | Write::OwnReplica => None,
         }
     }
 
@@ -199,12 +257,15 @@ impl Writer<'_> {
     }
 
     fn check_event(&self, append: &Append, touched: &BTreeSet<String>) -> Result<(), String> {
-        let (node, event) = (self.node, serde_json::from_str::<Event>(append.value.get()));
-        let own = event.is_ok_and(|event| {
+        let node = self.node;
+        let event = serde_json::from_str::<Event>(append.value.get());
+        let is_own = event.is_ok_and(|event| {
             event.actor == format!("node {node}")
-                && event.object.is_none_or(|it| self.may_report_on(&it, touched))
+                && event.object.is_none_or(|subject| self.may_report_on(&subject, touched))
         });
-        if append.stream == event::STREAM && append.keep == event::KEEP && own {
+
+        // A smaller `keep` would erase the cluster's older events.
+        if append.stream == event::STREAM && append.keep == event::KEEP && is_own {
             return Ok(());
         }
         Err(format!("node \"{node}\" may append only its own events to {}", append.stream))
@@ -217,8 +278,8 @@ impl Writer<'_> {
         let project = project
             .and_then(|name| object::get::<Project>(self.state, None, name.as_str()).ok()?);
         let scope = if subject.project.is_some() { Scope::Project } else { Scope::Cluster };
-        let object_key =
-            key::prefix_of(&subject.kind, scope, project.map(|it| it.meta.uid)) + &subject.name;
+        let project_uid = project.map(|project| project.meta.uid);
+        let object_key = key::prefix_of(&subject.kind, scope, project_uid) + &subject.name;
         touched.contains(&object_key) || self.is_on_node(&object_key)
     }
 
