@@ -40,51 +40,63 @@ pub(crate) struct CandidateNode {
 /// A version stamp of a node's records. If the stamp is unchanged, so are the records.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct RecordVersion {
-    node: Records,
-    member: Records,
+    node: ObjectStamp,
+    member: ObjectStamp,
 }
 
 /// An object's record count and highest revision. A write raises the revision; a deletion without a
 /// write lowers the count.
-type Records = (usize, Revision);
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+struct ObjectStamp {
+    records: usize,
+    newest: Revision,
+}
 
 /// The version stamp of each node, sorted by name.
 pub(super) fn record_versions(state: &Snapshot) -> Vec<(&str, RecordVersion)> {
-    let members: BTreeMap<&str, Records> = record_stamps::<Member>(state).into_iter().collect();
+    let members: BTreeMap<&str, ObjectStamp> = record_stamps::<Member>(state).into_iter().collect();
     let nodes = record_stamps::<Node>(state).into_iter();
     let member = |name: &str| members.get(name).copied().unwrap_or_default();
     nodes.map(|(name, node)| (name, RecordVersion { node, member: member(name) })).collect()
 }
 
 /// The version stamps of all objects of a cluster-scoped kind, sorted by name.
-fn record_stamps<K: Kind>(state: &Snapshot) -> Vec<(&str, Records)> {
-    let mut found: Vec<(&str, Records)> = Vec::new();
+fn record_stamps<K: Kind>(state: &Snapshot) -> Vec<(&str, ObjectStamp)> {
+    let mut stamps: Vec<(&str, ObjectStamp)> = Vec::new();
     let prefix = key::prefix::<K>(None);
+    // In key order, an object's sections directly follow its spec record.
     for record in state.scan(&prefix, &prefix) {
         let name = &record.key.object_key()[prefix.len()..];
+
         // The hosts of remote hypervisors are no candidates.
         if record.key.section() == Some(crate::compute::hypervisor::REMOTE) {
-            found.pop_if(|(last, _)| *last == name);
+            stamps.pop_if(|(last, _)| *last == name);
             continue;
         }
-        match found.last_mut().filter(|(last, _)| *last == name) {
-            Some((_, (count, newest))) => {
-                (*count, *newest) = (*count + 1, record.revision.max(*newest));
+
+        match stamps.last_mut().filter(|(last, _)| *last == name) {
+            Some((_, stamp)) => {
+                stamp.records += 1;
+                stamp.newest = stamp.newest.max(record.revision);
             }
-            None if record.key.section().is_none() => found.push((name, (1, record.revision))),
+            None if record.key.section().is_none() => {
+                stamps.push((name, ObjectStamp { records: 1, newest: record.revision }));
+            }
             // An orphaned section of a deleted object.
             None => {}
         }
     }
-    found
+    stamps
 }
 
 impl CandidateNode {
+    /// Reads a node; `None` if its record is missing or cannot be decoded.
     pub fn of(state: &Snapshot, name: &str, version: RecordVersion) -> Option<Self> {
         let node = object::get::<Node>(state, None, name).unwrap_or_else(|error| {
             tracing::warn!(%error, "record skipped");
             None
         })?;
+
         let capacity = capacity::of(&node);
         let unschedulable = unschedulable_reason(state, &node);
         let cells = cells::free_capacities(state, &node);
@@ -109,16 +121,22 @@ impl CandidateNode {
             *self = candidate;
             return true;
         }
+
         // Scores do not depend on devices, so this does not count as a change.
         if !capacity::devices::of(&self.node).is_empty() {
             self.reserved_devices = capacity::devices::reserved(state, self.name.as_str());
         }
+
         let allocated = capacity::allocated(state, self.name.as_str());
-        let changed = std::mem::replace(&mut self.allocated, allocated) != allocated;
+        let totals_changed = self.allocated != allocated;
+        self.allocated = allocated;
+
         // The totals can be equal if one VM replaced another in a different cell.
-        let check_cells = changed || self.cells.len() > 1;
-        (check_cells && cells::read_allocation(state, self.name.as_str(), &mut self.cells))
-            || changed
+        if !totals_changed && self.cells.len() < 2 {
+            return false;
+        }
+        let cells_changed = cells::read_allocation(state, self.name.as_str(), &mut self.cells);
+        totals_changed || cells_changed
     }
 
     /// Tentatively reserves a VM's resources.
@@ -128,11 +146,16 @@ impl CandidateNode {
         if self.grants_huge_pages(request) {
             self.allocated.huge_pages.0 += size.memory.0;
         }
-        let held = self.held_for_failover(request);
+
+        // A VM that moves to its standby node uses up the reservation that it holds there.
+        let held = self.reserved_for_failover(request);
         self.allocated.cpu.0 = (self.allocated.cpu.0 + size.cpu.0).saturating_sub(held.cpu.0);
         self.allocated.memory.0 =
             (self.allocated.memory.0 + size.memory.0).saturating_sub(held.memory.0);
         self.allocated.vms += 1;
+
+        // The devices and the cells are chosen with regard to each other, so neither is reserved
+        // before both are known.
         let devices = devices::assigned(self, request).unwrap_or_default();
         if let Ok(shares) = numa::shares(self, request) {
             cells::reserve_cells(&mut self.cells, &shares);
@@ -152,6 +175,7 @@ impl CandidateNode {
     /// Marks the node as unschedulable.
     pub fn mark_unschedulable(&mut self, reason: Rejection<'static>) {
         self.unschedulable = Some(reason);
+        // Makes the next refresh read the node again.
         self.version = RecordVersion::default();
     }
 
@@ -179,22 +203,36 @@ impl CandidateNode {
         huge_pages::granted(&self.node, &self.without_own_huge_pages(request), &request.size)
     }
 
+    /// Whether the VM is placed on this node now.
+    pub fn is_current_node(&self, request: &PlacementRequest<'_>) -> bool {
+        request.current.as_ref().is_some_and(|(name, _)| **name == self.name)
+    }
+
     fn without_own_huge_pages(&self, request: &PlacementRequest<'_>) -> Allocation {
-        let here = request.current.as_ref().is_some_and(|(name, _)| **name == self.name);
-        let placement = request.placement.filter(|_| here);
-        placement.map_or(self.allocated, |placement| huge_pages::without(self.allocated, placement))
+        match request.placement {
+            Some(placement) if self.is_current_node(request) => {
+                huge_pages::without(self.allocated, placement)
+            }
+            _ => self.allocated,
+        }
     }
 
     /// What the VM has reserved here in order to restart here.
-    fn held_for_failover(&self, request: &PlacementRequest<'_>) -> Capacity {
-        let held = request.failover.filter(|reservation| reservation.node == self.name);
-        held.map(|held| Capacity { cpu: held.cpu, memory: held.memory }).unwrap_or_default()
+    fn reserved_for_failover(&self, request: &PlacementRequest<'_>) -> Capacity {
+        match request.failover {
+            Some(reservation) if reservation.node == self.name => {
+                Capacity { cpu: reservation.cpu, memory: reservation.memory }
+            }
+            _ => Capacity::default(),
+        }
     }
 
     /// The capacity allocated to other VMs.
     fn allocated_to_others(&self, request: &PlacementRequest<'_>) -> Capacity {
-        let current = request.current.as_ref().filter(|(name, _)| **name == self.name);
-        let own = current.map_or_else(|| self.held_for_failover(request), |(_, current)| *current);
+        let own = match request.current {
+            Some((node, allocated)) if *node == self.name => allocated,
+            _ => self.reserved_for_failover(request),
+        };
         Capacity {
             cpu: MilliCpu(self.allocated.cpu.0.saturating_sub(own.cpu.0)),
             memory: Bytes(self.allocated.memory.0.saturating_sub(own.memory.0)),
@@ -203,17 +241,18 @@ impl CandidateNode {
 
     /// How many other VMs are here.
     pub fn other_vm_count(&self, request: &PlacementRequest<'_>) -> u64 {
-        let current = request.current.as_ref().is_some_and(|(name, _)| **name == self.name);
-        self.allocated.vms.saturating_sub(u64::from(current))
+        self.allocated.vms.saturating_sub(u64::from(self.is_current_node(request)))
     }
 
     /// The capacity available to the VM.
     pub fn available(&self, request: &PlacementRequest<'_>) -> Capacity {
         let mut others = self.allocated_to_others(request);
+        // Free huge pages are of no use to a guest on ordinary pages.
         if !self.grants_huge_pages(request) {
             let allocated = self.without_own_huge_pages(request);
             others.memory.0 += huge_pages::unused(&self.node, &allocated).0;
         }
+
         Capacity {
             cpu: MilliCpu(self.capacity.cpu.0.saturating_sub(others.cpu.0)),
             memory: Bytes(self.capacity.memory.0.saturating_sub(others.memory.0)),
@@ -234,28 +273,34 @@ impl CandidateNode {
 
     /// The allocated fractions of the node's CPU and memory with the VM added, in thousandths.
     pub fn utilization(&self, request: &PlacementRequest<'_>) -> (u32, u32) {
-        let size = self.size(request);
-        let fraction = |used: u64, capacity: u64| {
-            let fraction = used.saturating_mul(1000) / capacity.max(1);
-            u32::try_from(fraction).unwrap_or(u32::MAX).min(1000)
-        };
-        let mut others = self.allocated_to_others(request);
         if request.constraints.released {
-            // Stopped VMs start one day. Their sizes are not counted, so assume this one's.
-            let vms = self.other_vm_count(request);
-            others.cpu.0 = others.cpu.0.max(vms.saturating_mul(size.cpu.0));
-            others.memory.0 = others.memory.0.max(vms.saturating_mul(size.memory.0));
-            // They may far exceed the capacity, so use a measure that keeps rising beyond it.
-            let load = |used: u64, capacity: u64| fraction(used, used.saturating_add(capacity));
-            let cpu = load(others.cpu.0.saturating_add(size.cpu.0), self.capacity.cpu.0);
-            let memory =
-                load(others.memory.0.saturating_add(size.memory.0), self.capacity.memory.0);
-            return (cpu.max(memory), cpu.max(memory));
+            let load = self.load_with_stopped_vms(request);
+            return (load, load);
         }
-        (
-            fraction(others.cpu.0 + size.cpu.0, self.capacity.cpu.0),
-            fraction(others.memory.0 + size.memory.0, self.capacity.memory.0),
-        )
+
+        let size = self.size(request);
+        let others = self.allocated_to_others(request);
+        let cpu = thousandths(others.cpu.0 + size.cpu.0, self.capacity.cpu.0);
+        let memory = thousandths(others.memory.0 + size.memory.0, self.capacity.memory.0);
+        (cpu, memory)
+    }
+
+    /// Estimates the load on the node's scarcer resource if all its VMs ran, from 0 to 1000.
+    fn load_with_stopped_vms(&self, request: &PlacementRequest<'_>) -> u32 {
+        let other_vms = self.other_vm_count(request);
+        let load = |allocated: u64, requested: u64, capacity: u64| {
+            // The sizes of stopped VMs are not counted, so assume this one's.
+            let others = allocated.max(other_vms.saturating_mul(requested));
+            let used = others.saturating_add(requested);
+            // They may far exceed the capacity, so use a measure that keeps rising beyond it.
+            thousandths(used, used.saturating_add(capacity))
+        };
+
+        let size = self.size(request);
+        let others = self.allocated_to_others(request);
+        let cpu = load(others.cpu.0, size.cpu.0, self.capacity.cpu.0);
+        let memory = load(others.memory.0, size.memory.0, self.capacity.memory.0);
+        cpu.max(memory)
     }
 }
 
@@ -273,5 +318,14 @@ fn unschedulable_reason(state: &Snapshot, node: &Object<Node>) -> Option<Rejecti
     if storage_placement::is_awaited(state, node.name()) {
         return Some(Rejection::Awaited);
     }
-    report.hypervisors.is_empty().then_some(Rejection::NoHypervisor)
+    if report.hypervisors.is_empty() {
+        return Some(Rejection::NoHypervisor);
+    }
+    None
+}
+
+/// The fraction `used / capacity` in thousandths, at most 1000.
+fn thousandths(used: u64, capacity: u64) -> u32 {
+    let fraction = used.saturating_mul(1000) / capacity.max(1);
+    u32::try_from(fraction).unwrap_or(u32::MAX).min(1000)
 }
