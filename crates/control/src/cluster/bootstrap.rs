@@ -26,6 +26,7 @@ pub fn bootstrap(state: &Snapshot, now: Time, fresh_uid: &mut dyn FnMut() -> Uui
     if object::get::<Organization>(state, None, organization::DEFAULT)?.is_none() {
         create_default::<Organization>(&mut txn, now, fresh_uid, organization::DEFAULT, None)?;
     }
+
     for (name, description) in role::BUILT_IN {
         if object::get::<Role>(state, None, name)?.is_none() {
             let spec = RoleSpec { description: description.to_owned(), permissions: Vec::new() };
@@ -34,6 +35,7 @@ pub fn bootstrap(state: &Snapshot, now: Time, fresh_uid: &mut dyn FnMut() -> Uui
             object::create(&mut txn, None, &role, Vec::new())?;
         }
     }
+
     if object::get::<Pool>(state, None, pool::DEFAULT)?.is_none() {
         create_default::<Pool>(&mut txn, now, fresh_uid, pool::DEFAULT, None)?;
     }
@@ -41,9 +43,12 @@ pub fn bootstrap(state: &Snapshot, now: Time, fresh_uid: &mut dyn FnMut() -> Uui
         let project = Some((project_uid, ProjectName::new(project::DEFAULT)?));
         create_default::<Network>(&mut txn, now, fresh_uid, network::DEFAULT, project)?;
     }
+
+    // In an older cluster, the profiles are created when their version is activated.
     if profile::require_version(state).is_ok() {
         profile::create_built_in(&mut txn, state, now)?;
     }
+
     quota::charge(state, &mut txn, now)?;
     Ok(txn)
 }

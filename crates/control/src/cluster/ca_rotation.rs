@@ -62,8 +62,9 @@ pub fn begin(request: &Request<'_>, seen: u64) -> Result<(Admitted, Rotation)> {
     check_version(request.state)?;
     let old = read(request.state)?;
     let serial = old.serial.max(seen).saturating_add(1);
-    let mut txn = Txn::new();
+
     // A concurrent join is planned again, and then refused.
+    let mut txn = Txn::new();
     numbers::touch(&mut txn, request.state)?;
     write(&mut txn, request.state, &RotationRecord { serial, rotating: true, ..old })?;
     Ok((Admitted::done(txn), Rotation { serial, members: object::list(request.state, None) }))
@@ -74,12 +75,14 @@ pub fn finish(request: &Request<'_>, serial: u64, fingerprint: &str) -> Result<A
     if read(request.state)?.serial != serial {
         return Err(Error::conflict("another rotation of the cluster CA has started meanwhile"));
     }
+
     let mut txn = Txn::new();
     let record = RotationRecord { serial, rotating: false, rotated_at: Some(request.now) };
     write(&mut txn, request.state, &record)?;
     for token in object::list::<JoinToken>(request.state, None) {
         object::remove(&mut txn, request.state, None, &token);
     }
+
     let draft = EventDraft {
         actor: request.actor,
         level: Level::Info,

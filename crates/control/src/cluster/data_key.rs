@@ -60,8 +60,11 @@ pub fn switch(
     key: &DataKey,
     recipients: &[Object<Member>],
 ) -> Result<Admitted> {
-    let lacks_key =
-        |member: &Object<Member>| recipients.iter().all(|it| it.meta.uid != member.meta.uid);
+    // A replica without the new key could not read any secret that is written from now on. The
+    // precondition on the membership covers those that join before the commit.
+    let lacks_key = |member: &Object<Member>| {
+        recipients.iter().all(|recipient| recipient.meta.uid != member.meta.uid)
+    };
     if let Some(missed) = key_holders(request.state).into_iter().find(lacks_key) {
         let message = format!(
             "node \"{}\" joined during the rotation; the key was not changed",
@@ -69,16 +72,24 @@ pub fn switch(
         );
         return Err(Error::conflict(message).hint("try again"));
     }
+
     let mut txn = Txn::new();
     numbers::require_unchanged_membership(&mut txn, request.state);
     txn.puts.push(Put::json(Key::new(CURRENT), &Current { id: key.id(), since: request.now })?);
+
     let tokens = object::list::<Token>(request.state, None);
     for session in tokens.iter().filter(|token| token.spec.purpose == TokenPurpose::Session) {
         object::remove(&mut txn, request.state, None, session);
     }
-    let text = format!("the data key was rotated to {}; all users must sign in again", key.id());
-    let (actor, level, kind) = (request.actor, Level::Info, "cluster.key_rotated");
-    events::note(&mut txn, request.now, EventDraft { actor, level, kind, object: None, text })?;
+
+    let event = EventDraft {
+        actor: request.actor,
+        level: Level::Info,
+        kind: "cluster.key_rotated",
+        object: None,
+        text: format!("the data key was rotated to {}; all users must sign in again", key.id()),
+    };
+    events::note(&mut txn, request.now, event)?;
     Ok(Admitted::done(txn))
 }
 
@@ -89,19 +100,26 @@ pub fn reseal(
     keys: &Keyring,
     from: &Key,
 ) -> Result<(Admitted, Option<Key>)> {
-    let key = current(request.state, keys)?;
-    let (mut txn, mut bytes) = (Txn::new(), 0);
+    let current_key = current(request.state, keys)?;
+    let mut txn = Txn::new();
+    let mut bytes = 0;
     for (record, mut document) in records_with_secrets(request.state, from.as_str()) {
         if bytes >= BATCH_BYTES {
             return Ok((Admitted::done(txn), Some(record.key.clone())));
         }
+
+        // A value that no key decrypts is not a secret, and is left as it is.
         let mut changed = false;
         for (value, secret) in secrets(&mut document) {
-            if let (Err(_), Ok(plain)) = (key.open(&secret), keys.open(&secret)) {
+            if current_key.open(&secret).is_err()
+                && let Ok(plain) = keys.open(&secret)
+            {
                 *value = serde_json::json!((request.seal)(&Secret::Plain(plain))?);
                 changed = true;
             }
         }
+
+        // The whole record is replaced, so it must be unchanged and must keep its index rows.
         if changed {
             bytes += record.value.get().len();
             txn.preconditions.push(Precondition::At(record.key.clone(), record.revision));
@@ -115,12 +133,15 @@ pub fn reseal(
 pub fn status(state: &Snapshot, keys: &Keyring) -> Result<KeyStatus> {
     let key = current(state, keys)?;
     let since = state.read::<Current>(CURRENT)?.map(|current| current.since);
+
     let mut status = KeyStatus { id: key.id(), since, secrets: 0, stale: 0 };
     for (_, mut document) in records_with_secrets(state, "") {
-        // A value that no key decrypts is not a secret (a label named `sealed`, for example).
-        for (_, secret) in secrets(&mut document).iter().filter(|(_, it)| keys.open(it).is_ok()) {
-            status.secrets += 1;
-            status.stale += u64::from(key.open(secret).is_err());
+        for (_, secret) in secrets(&mut document) {
+            // A value that no key decrypts is not a secret (a label named `sealed`, for example).
+            if keys.open(&secret).is_ok() {
+                status.secrets += 1;
+                status.stale += u64::from(key.open(&secret).is_err());
+            }
         }
     }
     Ok(status)
@@ -138,9 +159,10 @@ fn records_with_secrets<'a>(
 /// The encrypted secrets in a document, each with a reference to its JSON value.
 fn secrets(document: &mut Value) -> Vec<(&mut Value, Secret)> {
     let has_one_field = document.as_object().is_some_and(|fields| fields.len() == 1);
-    if let Some(sealed) = document["sealed"].as_str().filter(|_| has_one_field).map(str::to_owned) {
+    if has_one_field && let Some(sealed) = document["sealed"].as_str().map(str::to_owned) {
         return vec![(document, Secret::Sealed { sealed })];
     }
+
     match document {
         Value::Array(items) => items.iter_mut().flat_map(secrets).collect(),
         Value::Object(fields) => fields.values_mut().flat_map(secrets).collect(),

@@ -27,10 +27,12 @@ pub fn register(
     if object::get::<Node>(state, None, name.as_str())?.is_some() {
         return Ok(txn);
     }
-    check(&spec)?;
+
+    check_overcommit(&spec)?;
     let meta = self_registered_meta(name, uid, now);
     let node = Object::<Node> { meta, spec, status: NodeStatus::default() };
     object::create(&mut txn, None, &node, Vec::new())?;
+
     let joined = EventDraft {
         actor: &node.meta.owner,
         level: Level::Info,
@@ -71,6 +73,7 @@ pub fn stop_guests(
     let name = node.name();
     let unknown = || Error::unavailable(format!("node \"{name}\" has not reported yet"));
     let report = node.status.report.as_ref().ok_or_else(unknown)?;
+
     let number = node.status.hold.as_ref().map_or(0, |hold| hold.number) + 1;
     let hold = Hold {
         number,
@@ -170,7 +173,7 @@ impl Resource for Node {
             }
             new.spec.count_overhead = None;
         }
-        check(&new.spec)?;
+        check_overcommit(&new.spec)?;
 
         let mut txn = Txn::new();
         request.put_changed(&mut txn, old, &new, None)?;
@@ -193,14 +196,15 @@ impl Resource for Node {
     }
 }
 
-fn check(spec: &NodeSpec) -> Result<()> {
+fn check_overcommit(spec: &NodeSpec) -> Result<()> {
     let factors = [
         ("spec.cpu_overcommit", spec.cpu_overcommit),
         ("spec.memory_overcommit", spec.memory_overcommit),
     ];
     for (field, factor) in factors {
         if !OVERCOMMIT.contains(&factor) {
-            let (min, max) = (OVERCOMMIT.start(), OVERCOMMIT.end());
+            let min = OVERCOMMIT.start();
+            let max = OVERCOMMIT.end();
             return Err(Error::invalid(field, format!("{field} must be between {min} and {max}")));
         }
     }

@@ -2,7 +2,7 @@
 
 pub(crate) use novacron_model::cluster::settings::KEY;
 use novacron_model::cluster::settings::{ClusterSettings, ClusterSettingsPatch, HA_TIMEOUTS};
-use novacron_model::{Error, Node, Object, Result, Seconds, Vm, key};
+use novacron_model::{Error, Node, Result, Seconds, Vm, key};
 use novacron_store::version::{CLUSTER_SETTINGS, FROZEN_GUESTS};
 use novacron_store::{Key, Put, Snapshot, Txn, object};
 
@@ -26,18 +26,21 @@ pub fn update(
         encrypt_overlay: patch.encrypt_overlay.unwrap_or(current.encrypt_overlay),
         ha_timeout_seconds: patch.ha_timeout_seconds.unwrap_or(current.ha_timeout_seconds),
     };
-    let mut txn = Txn::new();
-    if new != current {
-        version::require(request.state, CLUSTER_SETTINGS, "changing the cluster's settings")?;
-        if new.encrypt_overlay && !current.encrypt_overlay {
-            require_wireguard(request.state)?;
-        }
-        if new.ha_timeout_seconds != current.ha_timeout_seconds {
-            check_ha_timeout(request.state, new.ha_timeout_seconds)?;
-        }
-        require_unchanged_record(&mut txn, request.state, KEY);
-        txn.puts.push(Put::json(Key::new(KEY), &stored_form(request.state, new))?);
+    if new == current {
+        return Ok((Admitted::done(Txn::new()), new));
     }
+
+    version::require(request.state, CLUSTER_SETTINGS, "changing the cluster's settings")?;
+    if new.encrypt_overlay && !current.encrypt_overlay {
+        require_wireguard(request.state)?;
+    }
+    if new.ha_timeout_seconds != current.ha_timeout_seconds {
+        check_ha_timeout(request.state, new.ha_timeout_seconds)?;
+    }
+
+    let mut txn = Txn::new();
+    require_unchanged_record(&mut txn, request.state, KEY);
+    txn.puts.push(Put::json(Key::new(KEY), &stored_form(request.state, new))?);
     Ok((Admitted::done(txn), new))
 }
 
@@ -53,24 +56,26 @@ fn check_ha_timeout(state: &Snapshot, timeout: Seconds) -> Result<()> {
 /// The settings without the fields that the active version does not have.
 fn stored_form(state: &Snapshot, settings: ClusterSettings) -> serde_json::Value {
     let mut stored = serde_json::json!(settings);
-    let is_too_new = version::require(state, FROZEN_GUESTS, "the HA timeout").is_err();
-    if let Some(fields) = stored.as_object_mut().filter(|_| is_too_new) {
+    if !version::is_active(state, FROZEN_GUESTS)
+        && let Some(fields) = stored.as_object_mut()
+    {
         fields.remove("ha_timeout_seconds");
     }
     stored
 }
 
-/// The guests of a node without WireGuard would lose their networks.
+/// Fails if a node lacks WireGuard, because its guests would lose their networks.
 fn require_wireguard(state: &Snapshot) -> Result<()> {
-    let lacks_it = |node: &&Object<Node>| {
-        let report = node.status.report.as_ref();
-        report.is_some_and(|report| !report.simulated && !report.supports_wireguard)
-            && !is_witness(state, node.name())
-    };
-    object::list::<Node>(state, None).iter().find(lacks_it).map_or(Ok(()), |node| {
-        let message = format!("node \"{}\" cannot encrypt the overlay", node.name());
-        Err(Error::conflict(message).hint("`novacron doctor` on that node names what it lacks"))
-    })
+    for node in object::list::<Node>(state, None) {
+        let Some(report) = &node.status.report else { continue };
+        let lacks_wireguard = !report.simulated && !report.supports_wireguard;
+        if lacks_wireguard && !is_witness(state, node.name()) {
+            let message = format!("node \"{}\" cannot encrypt the overlay", node.name());
+            let hint = "`novacron doctor` on that node names what it lacks";
+            return Err(Error::conflict(message).hint(hint));
+        }
+    }
+    Ok(())
 }
 
 /// Stores the settings of a cluster that is being formed. A store that has VMs comes from a version
