@@ -50,7 +50,7 @@ pub(super) fn fits_shape(candidate: &CandidateNode, shape: &PlacementRequest<'_>
         && candidate.has_room(shape)
         && (is_plain_vm || machine::check(candidate, shape).is_ok())
         && node_selector::check(candidate, shape).is_ok()
-        && (!shape.cells || numa::shares(candidate, shape).is_ok())
+        && (!shape.has_cells || numa::shares(candidate, shape).is_ok())
 }
 
 /// Whether the VM could restart on the node. Its first node and the source of its disks matter only
@@ -78,14 +78,20 @@ fn not_excluded<'a>(
     candidate: &'a CandidateNode,
     request: &'a PlacementRequest<'a>,
 ) -> Result<(), Rejection<'a>> {
-    let excluded_nodes =
-        request.constraints.excluded_nodes.iter().find(|(node, _)| *node == candidate.name);
-    excluded_nodes.map_or(Ok(()), |(_, reason)| Err(Rejection::Other(reason)))
+    for (node, reason) in &request.constraints.excluded_nodes {
+        if *node == candidate.name {
+            return Err(Rejection::Other(reason));
+        }
+    }
+    Ok(())
 }
 
 fn schedulable<'a>(
     candidate: &'a CandidateNode,
     _request: &'a PlacementRequest<'a>,
 ) -> Result<(), Rejection<'a>> {
-    candidate.unschedulable.clone().map_or(Ok(()), Err)
+    match &candidate.unschedulable {
+        Some(reason) => Err(reason.clone()),
+        None => Ok(()),
+    }
 }

@@ -30,10 +30,19 @@ pub(crate) struct NodeCache {
     /// The candidate nodes, sorted by name.
     nodes: Vec<CandidateNode>,
     rankings: Rankings,
-    /// Group members placed since the state was read: (group, VM, index in `nodes`).
-    new_members: Vec<(Uuid, String, usize)>,
-    is_read: bool,
+    /// Group members placed since the state was read.
+    new_members: Vec<NewMember>,
+    is_refreshed: bool,
     has_cells: bool,
+}
+
+/// A VM of a placement group that has been placed tentatively.
+#[derive(Debug)]
+struct NewMember {
+    group: Uuid,
+    vm: String,
+    /// The index of its node in the cache.
+    position: usize,
 }
 
 impl NodeCache {
@@ -45,30 +54,35 @@ impl NodeCache {
 
     /// Starts a new round: the next [`Self::refresh`] reads its snapshot.
     pub fn start_round(&mut self) {
-        self.is_read = false;
+        self.is_refreshed = false;
     }
 
     /// Refreshes the cache from a snapshot, once after each [`Self::start_round`].
     pub fn refresh(&mut self, state: &Snapshot) {
-        if std::mem::replace(&mut self.is_read, true) {
+        if self.is_refreshed {
             return;
         }
+        self.is_refreshed = true;
         self.new_members.clear();
+
         let versions = candidate::record_versions(state);
         let known = self.nodes.iter().map(|candidate| candidate.name.as_str());
-        if known.eq(versions.iter().map(|(name, _)| *name)) {
+        let has_same_nodes = known.eq(versions.iter().map(|(name, _)| *name));
+        if has_same_nodes {
             for (position, (_, version)) in versions.into_iter().enumerate() {
                 if self.nodes[position].refresh(state, version) {
-                    self.rankings.touch(position);
+                    self.rankings.mark_changed(position);
                 }
             }
         } else {
+            // Rankings refer to nodes by their positions, which are about to change.
             self.rankings = Rankings::default();
             self.nodes = versions
                 .into_iter()
                 .filter_map(|(name, version)| CandidateNode::of(state, name, version))
                 .collect();
         }
+
         self.has_cells = self.nodes.iter().any(|candidate| candidate.cells.len() > 1);
     }
 
@@ -80,6 +94,7 @@ impl NodeCache {
     pub fn best(&mut self, request: &PlacementRequest<'_>) -> Option<&CandidateNode> {
         let nodes = &self.nodes;
         let fits = |candidate: &&CandidateNode| filter::check(candidate, request).is_ok();
+
         if request.constraints.released {
             // The scores of overbooked nodes are equal, so the number of VMs breaks the tie.
             return nodes.iter().rev().filter(fits).max_by_key(|candidate| {
@@ -87,9 +102,12 @@ impl NodeCache {
                 (candidate.has_room(request), points, Reverse(candidate.other_vm_count(request)))
             });
         }
-        if let Some(ranked) = self.rankings.of(nodes, request) {
+
+        if let Some(ranked) = self.rankings.ranked_nodes(nodes, request) {
             return ranked.map(|position| &nodes[position]).find(fits);
         }
+
+        // Reversed, because `max_by_key` returns the last of equal scores.
         nodes.iter().rev().filter(fits).max_by_key(|candidate| score::sum(candidate, request))
     }
 
@@ -106,6 +124,8 @@ impl NodeCache {
     /// Why no node fits, a reason for each.
     pub fn no_fit_reason(&self, request: &PlacementRequest<'_>) -> String {
         let reasons = self.rejections(request).map(|(candidate, reason)| (&candidate.name, reason));
+
+        // If the VM asks for a node that exists, the reasons against the others do not matter.
         let chosen = request.constraints.initial_node.as_ref();
         match chosen.filter(|node| self.position_of(node.as_str()).is_some()) {
             Some(node) => format_rejections(1, reasons.filter(|(name, _)| *name == node)),
@@ -131,8 +151,8 @@ impl NodeCache {
     pub fn add_group_members(&self, constraints: &mut PlacementConstraints) {
         for members in &mut constraints.groups {
             let uid = members.group.meta.uid;
-            for (_, vm, position) in self.new_members.iter().filter(|(group, ..)| *group == uid) {
-                members.add(vm, &self.nodes[*position].node);
+            for member in self.new_members.iter().filter(|member| member.group == uid) {
+                members.add(&member.vm, &self.nodes[member.position].node);
             }
         }
     }
@@ -142,9 +162,12 @@ impl NodeCache {
         let Some(position) = self.position_of(node) else { return };
         let candidate = &mut self.nodes[position];
         candidate.reserve(request);
-        self.rankings.touch(position);
-        let groups = request.groups.iter().map(|constraint| constraint.group.meta.uid);
-        self.new_members.extend(groups.map(|group| (group, vm.name().to_owned(), position)));
+        self.rankings.mark_changed(position);
+
+        for constraint in &request.groups {
+            let group = constraint.group.meta.uid;
+            self.new_members.push(NewMember { group, vm: vm.name().to_owned(), position });
+        }
     }
 
     /// Tentatively reserves the CPUs and memory with which a VM would restart on a node.
@@ -154,14 +177,14 @@ impl NodeCache {
         let size = candidate.size(request);
         candidate.allocated.cpu.0 += size.cpu.0;
         candidate.allocated.memory.0 += size.memory.0;
-        self.rankings.touch(position);
+        self.rankings.mark_changed(position);
     }
 
     /// Undoes a reservation made by [`Self::reserve`].
     pub fn release(&mut self, node: &str, request: &PlacementRequest<'_>) {
         if let Some(position) = self.position_of(node) {
             self.nodes[position].release(request);
-            self.rankings.touch(position);
+            self.rankings.mark_changed(position);
         }
     }
 
@@ -174,7 +197,7 @@ impl NodeCache {
     pub fn mark_unschedulable(&mut self, node: &str, reason: Rejection<'static>) {
         if let Some(position) = self.position_of(node) {
             self.nodes[position].mark_unschedulable(reason);
-            self.rankings.touch(position);
+            self.rankings.mark_changed(position);
         }
     }
 

@@ -30,7 +30,7 @@ struct Shape {
     features: Vec<&'static str>,
     /// Only the constraints that scores depend on.
     constraints: PlacementConstraints,
-    cells: bool,
+    has_cells: bool,
 }
 
 #[derive(Debug)]
@@ -44,12 +44,13 @@ struct Ranking {
 
 impl Rankings {
     /// Records that a node has changed.
-    pub fn touch(&mut self, position: usize) {
+    pub fn mark_changed(&mut self, position: usize) {
         self.changes.push(position);
     }
 
     /// Node indexes from best to worst, without most nodes that cannot run a VM of this shape.
-    pub fn of(
+    /// `None` if the VM's scores depend on its current node or its groups, which no shape holds.
+    pub fn ranked_nodes(
         &mut self,
         nodes: &[CandidateNode],
         request: &PlacementRequest<'_>,
@@ -59,9 +60,12 @@ impl Rankings {
         {
             return None;
         }
+
+        // The list of changes only grows, so its size is bounded by starting over.
         if self.changes.len() > 16 * nodes.len().max(64) {
             *self = Self::default();
         }
+
         let known = self.rankings.iter().position(|ranking| ranking.shape.matches(request));
         let position = known.unwrap_or_else(|| self.add(nodes, request));
         let ranking = &mut self.rankings[position];
@@ -77,6 +81,7 @@ impl Rankings {
             let oldest = oldest.map_or(0, |(position, _)| position);
             self.rankings.swap_remove(oldest);
         }
+
         self.rankings.push(Ranking::new(nodes, request, self.changes.len()));
         self.rankings.len() - 1
     }
@@ -110,22 +115,24 @@ fn score_node(candidate: &CandidateNode, shape: &PlacementRequest<'_>) -> Option
 
 impl Shape {
     fn of(request: &PlacementRequest<'_>) -> Self {
-        let (on, image_nodes) =
-            (request.constraints.on.clone(), request.constraints.image_nodes.clone());
         let constraints = PlacementConstraints {
             driver: request.constraints.driver,
-            on,
-            image_nodes,
+            on: request.constraints.on.clone(),
+            image_nodes: request.constraints.image_nodes.clone(),
             policy: request.constraints.policy,
             ..PlacementConstraints::default()
         };
-        let (size, features) = (request.size, request.features.clone());
-        Self { size, features, constraints, cells: request.cells }
+        Self {
+            size: request.size,
+            features: request.features.clone(),
+            constraints,
+            has_cells: request.has_cells,
+        }
     }
 
     fn matches(&self, request: &PlacementRequest<'_>) -> bool {
         self.size == request.size
-            && self.cells == request.cells
+            && self.has_cells == request.has_cells
             && self.constraints.driver == request.constraints.driver
             && self.constraints.policy == request.constraints.policy
             && self.features == request.features
@@ -143,7 +150,7 @@ impl Shape {
             placement: None,
             failover: None,
             current_cells: &[],
-            cells: self.cells,
+            has_cells: self.has_cells,
         }
     }
 }

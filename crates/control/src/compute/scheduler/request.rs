@@ -29,7 +29,7 @@ pub(crate) struct PlacementRequest<'a> {
     /// The VM's allocation in the NUMA cells of its current node.
     pub current_cells: &'a [CellShare],
     /// Some nodes have several NUMA cells.
-    pub cells: bool,
+    pub has_cells: bool,
 }
 
 /// One of the VM's placement groups, as the scheduler uses it.
@@ -44,15 +44,18 @@ pub(crate) struct GroupConstraint<'a> {
 impl<'a> GroupConstraint<'a> {
     fn of(cache: &NodeCache, members: &'a GroupMembers) -> Self {
         let spec = &members.group.spec;
-        let counts = |place: &str| {
-            spec.policy == GroupPolicy::AntiAffinity || cache.is_schedulable(place, spec.over)
+        let is_relevant = |location: &str| {
+            spec.policy == GroupPolicy::AntiAffinity || cache.is_schedulable(location, spec.over)
         };
-        let others = members.others.iter().map(|(place, here)| (place.as_str(), here));
-        Self { group: &members.group, others: others.filter(|(place, _)| counts(place)).collect() }
+
+        let others = members.others.iter().map(|(location, vms)| (location.as_str(), vms));
+        let others = others.filter(|(location, _)| is_relevant(location)).collect();
+        Self { group: &members.group, others }
     }
 }
 
 impl<'a> PlacementRequest<'a> {
+    /// Builds the request for a VM, with regard to the nodes that are schedulable in `cache`.
     pub fn of(
         cache: &NodeCache,
         vm: &'a Object<Vm>,
@@ -63,25 +66,24 @@ impl<'a> PlacementRequest<'a> {
             let allocated = Capacity { cpu: placement.cpu, memory: placement.memory };
             Some((placement.node.as_ref()?, allocated))
         });
+
         let features = constraints
             .features
             .iter()
             .copied()
             .filter(|feature| cache.supports(constraints.driver, feature));
+        let groups = constraints.groups.iter().map(|members| GroupConstraint::of(cache, members));
+
         Self {
             size: ResourceRequest::of(&vm.spec),
             features: features.collect(),
             failover: vm.status.failover_reservation.as_ref(),
-            groups: constraints
-                .groups
-                .iter()
-                .map(|members| GroupConstraint::of(cache, members))
-                .collect(),
+            groups: groups.collect(),
             constraints,
             current,
             placement,
             current_cells: placement.map(|placement| &*placement.cells).unwrap_or_default(),
-            cells: cache.has_cells(),
+            has_cells: cache.has_cells(),
         }
     }
 }

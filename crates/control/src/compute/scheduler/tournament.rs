@@ -21,8 +21,9 @@ impl Tournament {
         let leaves = points.len().next_power_of_two();
         let mut tree = vec![0; 2 * leaves];
         for (leaf, points) in tree[leaves..].iter_mut().zip(points) {
-            *leaf = stored(points);
+            *leaf = encode_score(points);
         }
+
         for node in (1..leaves).rev() {
             tree[node] = tree[2 * node].max(tree[2 * node + 1]);
         }
@@ -33,10 +34,15 @@ impl Tournament {
         self.tree.len() / 2
     }
 
+    /// Replaces an entry's score, and updates its ancestors until one of them keeps its value.
     pub fn set(&mut self, entry: usize, points: Option<u32>) {
         let mut node = self.leaves() + entry;
-        let mut max = stored(points);
-        while std::mem::replace(&mut self.tree[node], max) != max && node > 1 {
+        let mut max = encode_score(points);
+        while self.tree[node] != max {
+            self.tree[node] = max;
+            if node == 1 {
+                break;
+            }
             max = max.max(self.tree[sibling(node)]);
             node /= 2;
         }
@@ -44,18 +50,20 @@ impl Tournament {
 
     /// The entries from highest to lowest score; ties go to the lower index.
     pub fn ranked(&self) -> impl Iterator<Item = usize> {
-        let entry = |node: usize| {
-            let first = node << (self.leaves().ilog2() - node.ilog2());
-            (self.tree[node], Reverse(first), node)
+        let subtree = |node: usize| {
+            let first_leaf = node << (self.leaves().ilog2() - node.ilog2());
+            (self.tree[node], Reverse(first_leaf), node)
         };
-        // The subtrees that have not been visited.
-        let mut open = BinaryHeap::with_capacity(self.leaves().ilog2() as usize + 1);
-        open.push(entry(1));
+        let mut unvisited = BinaryHeap::with_capacity(self.leaves().ilog2() as usize + 1);
+        unvisited.push(subtree(1));
+
         std::iter::from_fn(move || {
-            let (best, _, mut node) = open.pop().filter(|(points, ..)| *points > 0)?;
+            let (best, _, mut node) = unvisited.pop().filter(|(points, ..)| *points > 0)?;
+            // Descend to the leftmost leaf with that score, and keep the other branches for later.
             while node < self.leaves() {
-                node = 2 * node + usize::from(self.tree[2 * node] != best);
-                open.push(entry(sibling(node)));
+                let is_in_right_child = self.tree[2 * node] != best;
+                node = 2 * node + usize::from(is_in_right_child);
+                unvisited.push(subtree(sibling(node)));
             }
             Some(node - self.leaves())
         })
@@ -66,7 +74,7 @@ fn sibling(node: usize) -> usize {
     node ^ 1
 }
 
-fn stored(points: Option<u32>) -> u32 {
+fn encode_score(points: Option<u32>) -> u32 {
     points.map_or(0, |points| points + 1)
 }
 

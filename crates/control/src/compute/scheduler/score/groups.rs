@@ -9,28 +9,31 @@ use crate::compute::scheduler::request::GroupConstraint;
 
 pub(super) const MAX_POINTS: u32 = 2000;
 
-/// The mean over the VM's groups.
+/// The mean over the VM's preferred groups.
 pub(super) fn points(candidate: &CandidateNode, request: &PlacementRequest<'_>) -> u32 {
-    let preferred = request.groups.iter().filter(|constraint| constraint.group.spec.preferred);
-    let (sum, count) = preferred.fold((0_u64, 0_u64), |(sum, count), constraint| {
-        (
-            sum + u64::from(MAX_POINTS) * u64::from(satisfaction(candidate, constraint)) / 1000,
-            count + 1,
-        )
-    });
+    let mut sum = 0_u64;
+    let mut count = 0_u64;
+    for constraint in &request.groups {
+        if constraint.group.spec.preferred {
+            sum += u64::from(MAX_POINTS) * u64::from(satisfaction(candidate, constraint)) / 1000;
+            count += 1;
+        }
+    }
     u32::try_from(sum / count.max(1)).unwrap_or(MAX_POINTS)
 }
 
 /// How well the rule would be satisfied, in thousandths.
 fn satisfaction(candidate: &CandidateNode, constraint: &GroupConstraint<'_>) -> u32 {
-    let place = location_of(&candidate.node, constraint.group.spec.over);
-    let here =
-        place.and_then(|place| constraint.others.get(place)).map_or(0, |members| members.count);
+    let location = location_of(&candidate.node, constraint.group.spec.over);
+    let members = location.and_then(|location| constraint.others.get(location));
+    let members_here = members.map_or(0, |members| members.count);
+
     match constraint.group.spec.policy {
-        GroupPolicy::AntiAffinity => 1000 / (1 + 3 * here),
+        // The first member at the same location costs three quarters of the points.
+        GroupPolicy::AntiAffinity => 1000 / (1 + 3 * members_here),
         GroupPolicy::Affinity => {
             let total: u32 = constraint.others.values().map(|members| members.count).sum();
-            1000 * here / total.max(1)
+            1000 * members_here / total.max(1)
         }
     }
 }

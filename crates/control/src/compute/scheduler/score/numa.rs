@@ -10,12 +10,13 @@ pub(super) const MAX_POINTS: u32 = 500;
 /// Decreases with each cell that the VM spans, unless it asks for interleaving. Zero if no node has
 /// several cells.
 pub(super) fn points(candidate: &CandidateNode, request: &PlacementRequest<'_>) -> u32 {
-    if !request.cells {
+    if !request.has_cells {
         return 0;
     }
-    let spread = match request.size.numa {
+
+    let spanned_cells = match request.size.numa {
         NumaPolicy::Interleave => 1,
         _ => shares(candidate, request).map_or(1, |shares| shares.len().max(1)),
     };
-    MAX_POINTS / u32::try_from(spread).unwrap_or(MAX_POINTS)
+    MAX_POINTS / u32::try_from(spanned_cells).unwrap_or(MAX_POINTS)
 }
