@@ -27,8 +27,10 @@ const LISTED_MAX: usize = 256;
 
 impl Resource for Provider {
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
-        let (mut txn, mut spec) = (Txn::new(), draft.spec);
+        let mut txn = Txn::new();
+        let mut spec = draft.spec;
         let rows = admit(request, &mut txn, &mut spec, None)?;
+
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
         let provider = Object::<Self> { meta, spec, status: ProviderStatus::default() };
         request.put_new(&mut txn, &provider, rows)?;
@@ -45,6 +47,8 @@ impl Resource for Provider {
         let mut txn = Txn::new();
         let rows = admit(request, &mut txn, &mut new.spec, Some(&old.spec))?;
         request.put_changed(&mut txn, old, &new, Some(rows))?;
+
+        // A user who signs in meanwhile would keep the roles of the old mappings.
         require_unchanged_record(&mut txn, request.state, sign_ins_key(old).as_str());
         for user in users(request.state, old) {
             if new.spec.ldap.is_some() {
@@ -62,13 +66,16 @@ impl Resource for Provider {
         old: &Object<Self>,
         options: DeleteOptions,
     ) -> Result<Admitted> {
-        let (mut txn, users) = (Txn::new().delete(sign_ins_key(old)), users(request.state, old));
+        let users = users(request.state, old);
         if !users.is_empty() && !options.force {
             let message = format!("provider \"{}\" has users: {}", old.name(), users.len());
             return Err(
                 Error::conflict(message).hint("--force deletes them too and keeps their objects")
             );
         }
+
+        // A user whose first sign-in commits meanwhile would outlive the provider.
+        let mut txn = Txn::new().delete(sign_ins_key(old));
         require_unchanged_record(&mut txn, request.state, sign_ins_key(old).as_str());
         for user in &users {
             txn.merge(User::delete(request, user, options)?.txn);
@@ -122,13 +129,20 @@ fn admit(
         ProviderKind::Ldap => ldap::admit(request, spec, old)?,
         ProviderKind::Oidc | ProviderKind::Github => admit_oauth(request, spec, old)?,
     }
+
     for (field, count) in [("spec.roles", spec.roles.len()), ("spec.scopes", spec.scopes.len())] {
         if count > LISTED_MAX {
             return Err(Error::invalid(field, format!("{field} has at most {LISTED_MAX} entries")));
         }
     }
-    spec.scopes.iter().try_for_each(|scope| check_line("spec.scopes", scope))?;
-    spec.groups_claim.iter().try_for_each(|claim| check_line("spec.groups_claim", claim))?;
+    for scope in &spec.scopes {
+        check_line("spec.scopes", scope)?;
+    }
+    if let Some(claim) = &spec.groups_claim {
+        check_line("spec.groups_claim", claim)?;
+    }
+
+    // The rows block the deletion of what the spec names, so no other tenant can reuse a name.
     let mut rows = organization::rows(request.state, txn, spec.organization.as_ref())?;
     for (number, role) in spec.roles.iter().enumerate() {
         let field = format!("spec.roles[{number}]");
@@ -151,19 +165,17 @@ fn admit_oauth(
         return Err(Error::invalid("spec.issuer", "the issuer must be an https:// URL")
             .hint("use the part of the URL before /.well-known/openid-configuration"));
     }
-    seal(request, "spec.client", &mut spec.client, old.map(|old| &old.client))?;
+
+    admit_client(request, "spec.client", &mut spec.client, old.map(|old| &old.client))?;
     if let Some(client) = &mut spec.device_client {
-        seal(
-            request,
-            "spec.device_client",
-            client,
-            old.and_then(|old| old.device_client.as_ref()),
-        )?;
+        let old_client = old.and_then(|old| old.device_client.as_ref());
+        admit_client(request, "spec.device_client", client, old_client)?;
     }
     Ok(())
 }
 
-fn seal(
+/// Validates an OAuth client's ID and encrypts its secret.
+fn admit_client(
     request: &Request<'_>,
     field: &str,
     client: &mut ProviderClient,

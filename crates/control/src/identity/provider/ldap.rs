@@ -22,6 +22,7 @@ pub(super) fn admit(
     old: Option<&ProviderSpec>,
 ) -> Result<()> {
     version::require(request.state, LDAP, "an LDAP provider")?;
+
     let oauth_fields = [
         ("spec.issuer", !spec.issuer.is_empty()),
         ("spec.client", spec.client != ProviderClient::default()),
@@ -32,6 +33,7 @@ pub(super) fn admit(
     if let Some((field, _)) = oauth_fields.into_iter().find(|(_, is_set)| *is_set) {
         return Err(Error::invalid(field, format!("an LDAP provider has no {field}")));
     }
+
     let ldap = spec.ldap.as_mut().ok_or_else(|| {
         Error::invalid("spec.ldap", "an LDAP provider needs the URLs of its servers and a base")
     })?;
@@ -49,16 +51,19 @@ fn check_servers(ldap: &mut LdapSpec) -> Result<()> {
         check_line("spec.ldap.urls", url)?;
         LdapUrl::parse(url)?;
     }
+
     if !SYNC_INTERVAL.contains(&ldap.sync_interval) {
         let message = "the sync interval must be between one second and one hour";
         return Err(Error::invalid("spec.ldap.sync_interval", message));
     }
+
     tls_trust::check(ldap.fingerprint.as_mut(), ldap.ca.as_deref()).map_err(|error| {
         let field = error.field.as_deref().unwrap_or_default().replace("spec.", "spec.ldap.");
         error.at(field)
     })
 }
 
+/// Checks the syntax of the search bases, the user attribute and the user filter.
 fn check_searches(ldap: &LdapSpec) -> Result<()> {
     let bases =
         [("spec.ldap.base", Some(&ldap.base)), ("spec.ldap.group_base", ldap.group_base.as_ref())];
@@ -70,6 +75,7 @@ fn check_searches(ldap: &LdapSpec) -> Result<()> {
             return Err(error.hint("the domain corp.example is written DC=corp,DC=example"));
         }
     }
+
     if let Some(attribute) = &ldap.user_attribute {
         let field = "spec.ldap.user_attribute";
         check_line(field, attribute)?;
@@ -77,11 +83,13 @@ fn check_searches(ldap: &LdapSpec) -> Result<()> {
             return Err(Error::invalid(field, format!("{attribute:?} is not an attribute name")));
         }
     }
+
     if let Some(filter) = &ldap.user_filter {
         let field = "spec.ldap.user_filter";
         check_line(field, filter)?;
         let is_balanced = filter.matches('(').count() == filter.matches(')').count();
-        if !(filter.starts_with('(') && filter.ends_with(')') && is_balanced) {
+        let is_enclosed = filter.starts_with('(') && filter.ends_with(')');
+        if !is_enclosed || !is_balanced {
             let error = Error::invalid(field, "the user filter must be in balanced parentheses");
             return Err(error.hint("for example, (employeeType=staff)"));
         }
@@ -89,20 +97,24 @@ fn check_searches(ldap: &LdapSpec) -> Result<()> {
     Ok(())
 }
 
+/// Encrypts or keeps the bind password, which must come together with a bind user.
 fn seal_password(request: &Request<'_>, ldap: &mut LdapSpec, old: Option<&LdapSpec>) -> Result<()> {
     let field = "spec.ldap.bind_password";
     let hint = "give it with --password-stdin, also when a URL is added or the certificates change";
-    // Otherwise a stored password could be sent to another server.
+
+    // The stored password is kept only for the same servers, so that it cannot be sent to another.
     let has_same_servers = |old: &&LdapSpec| {
         ldap.urls.iter().all(|url| old.urls.contains(url))
             && old.ca == ldap.ca
             && old.fingerprint == ldap.fingerprint
     };
     let existing = old.filter(has_same_servers).and_then(|old| old.bind_password.clone());
+
     let missing = || Error::invalid(field, "the bind user's password is required").hint(hint);
     let is_new = matches!(ldap.bind_password, Some(Secret::Plain(_)));
     let password = request.secret(field, ldap.bind_password.take(), existing);
     ldap.bind_password = password.map_err(|error| if is_new { error } else { missing() })?;
+
     match (&ldap.bind_user, &ldap.bind_password) {
         (Some(user), Some(_)) => check_line("spec.ldap.bind_user", user),
         (Some(_), None) => Err(missing()),

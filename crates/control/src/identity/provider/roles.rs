@@ -36,19 +36,23 @@ pub(super) fn rows(
     mapping: &GroupRole,
 ) -> Result<[Row; 2]> {
     let role = grant::role_row(state, txn, &mapping.role)?;
-    let (_, place) =
+    let (_, scope) =
         grant::scope_row(state, txn, mapping.organization.as_ref(), mapping.project.as_ref())?;
-    let within = mapping.project.as_ref().map(|project| organization_of(project.as_str()));
-    let within = within.or(mapping.organization.as_ref().map(Name::as_str));
-    match &spec.organization {
-        Some(organization) if within != Some(organization.as_str()) => {
-            let message =
-                format!("a provider of organization \"{organization}\" grants roles only there");
-            Err(Error::invalid("spec.roles", message).hint("specify it or one of its projects"))
-        }
-        _ if mapping.project.is_some() => Ok([role, row(index::PROJECT, &place)]),
-        _ => Ok([role, row(index::ORGANIZATION, &place)]),
+
+    let mapped_organization = match &mapping.project {
+        Some(project) => Some(organization_of(project.as_str())),
+        None => mapping.organization.as_ref().map(Name::as_str),
+    };
+    if let Some(organization) = &spec.organization
+        && mapped_organization != Some(organization.as_str())
+    {
+        let message =
+            format!("a provider of organization \"{organization}\" grants roles only there");
+        return Err(Error::invalid("spec.roles", message).hint("specify it or one of its projects"));
     }
+
+    let scope_index = if mapping.project.is_some() { index::PROJECT } else { index::ORGANIZATION };
+    Ok([role, row(scope_index, &scope)])
 }
 
 /// The role mappings that apply to members of these groups.
@@ -92,13 +96,14 @@ fn revoke_grants(
     user: &Object<User>,
 ) -> Result<()> {
     let wanted = mapped_grants(provider, user)?;
-    for grant in
-        provider_grants(request.state, user).iter().filter(|grant| !wanted.contains(&grant.spec))
-    {
-        txn.merge(Txn {
-            frees: false,
-            ..Grant::delete(request, grant, DeleteOptions::default())?.txn
-        });
+    for grant in provider_grants(request.state, user) {
+        if wanted.contains(&grant.spec) {
+            continue;
+        }
+
+        // The caller's transaction also writes, so a revocation must not admit it on a full disk.
+        let revocation = Grant::delete(request, &grant, DeleteOptions::default())?.txn;
+        txn.merge(Txn { frees: false, ..revocation });
     }
     Ok(())
 }
@@ -116,6 +121,7 @@ pub(super) fn grant_mapped(
         if existing.contains(&spec) {
             continue;
         }
+
         let rows = grant::rows(request.state, txn, &spec)?;
         let draft = DraftMeta { name: (request.fresh_uid)().to_string(), ..DraftMeta::default() };
         let meta = Meta { owner: owner(provider), ..request.new_meta::<Grant>(txn, draft)? };
@@ -129,6 +135,7 @@ fn mapped_grants(provider: &Object<Provider>, user: &Object<User>) -> Result<Vec
     if is_blocked(user) {
         return Ok(Vec::new());
     }
+
     let groups = user.status.identity.as_ref().map_or(&[][..], |identity| &identity.groups);
     let spec = |GroupRole { role, organization, project, .. }| {
         Ok(GrantSpec { role, user: session::reference(user)?, organization, project })

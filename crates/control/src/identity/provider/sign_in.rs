@@ -79,8 +79,10 @@ pub fn complete_directory_sign_in(
 
 /// The name of the matching user, or the name that a new user would get.
 pub fn name(state: &Snapshot, provider: &Object<Provider>, profile: &Profile) -> String {
-    find_user(state, provider, profile)
-        .map_or_else(|| free_name(state, provider, &profile.login), |user| user.meta.name)
+    match find_user(state, provider, profile) {
+        Some(user) => user.meta.name,
+        None => free_name(state, provider, &profile.login),
+    }
 }
 
 /// Whether any of the profile's groups maps to a role.
@@ -105,6 +107,7 @@ pub fn complete_sign_in(
         let error = Error::new(Code::Denied, format!("user \"{}\" is disabled", user.name()));
         return Err(error.hint("ask an administrator"));
     }
+
     sync_groups(request, &mut txn, provider, profile, &mut user)?;
     roles::grant_mapped(request, &mut txn, provider, &user)?;
     let session = session::open(request, &mut txn, Some(&user), &roles::owner(provider), address)?;
@@ -117,27 +120,32 @@ pub fn deny_sign_in(
     provider: &Object<Provider>,
     profile: &Profile,
 ) -> Result<Admitted> {
-    let (mut txn, mut user) = (Txn::new(), find_user(request.state, provider, profile));
+    let mut txn = Txn::new();
+    let mut user = find_user(request.state, provider, profile);
     if let Some(user) = &mut user {
         if provider.spec.ldap.is_some() {
+            // The user keeps their API tokens, because a directory also returns no groups when its
+            // search account has lost access.
             super::sync::block_without_role(request, &mut txn, provider, user)?;
         } else {
             sync_groups(request, &mut txn, provider, profile, user)?;
         }
     }
-    let (by, Profile { login, groups, .. }) = (provider.name(), profile);
+
+    let provider_name = provider.name();
+    let Profile { login, groups, .. } = profile;
     let text = format!(
-        "sign-in denied for {login:?} of provider \"{by}\": none of the groups {groups:?} has a \
-         role"
+        "sign-in denied for {login:?} of provider \"{provider_name}\": none of the groups \
+         {groups:?} has a role"
     );
-    let text = text.chars().take(EVENT_CHARS_MAX).collect();
-    let (object, level, kind) =
-        (user.as_ref().map(Object::reference), Level::Warning, "user.refused");
-    events::note(
-        &mut txn,
-        request.now,
-        EventDraft { actor: request.actor, level, kind, object, text },
-    )?;
+    let event = EventDraft {
+        actor: request.actor,
+        level: Level::Warning,
+        kind: "user.refused",
+        object: user.as_ref().map(Object::reference),
+        text: text.chars().take(EVENT_CHARS_MAX).collect(),
+    };
+    events::note(&mut txn, request.now, event)?;
     Ok(Admitted::done(txn))
 }
 
@@ -188,10 +196,12 @@ pub(super) fn put_identity(
     identity: Identity,
     user: &mut Object<User>,
 ) -> Result<()> {
+    // The caller has read the provider earlier, and outdated mappings must grant no roles.
     if object::expect::<Provider>(request.state, None, provider.name())?.meta != provider.meta {
         return Err(Error::conflict("the provider was changed meanwhile").hint("sign in again"));
     }
     require_unchanged(txn, None, provider);
+
     note_sign_in(request, txn, provider)?;
     write_identity(request, txn, provider, identity, user)
 }
@@ -211,10 +221,12 @@ pub(super) fn write_identity(
         row(index::SUBJECT, &subject(provider, &identity.subject)),
     ];
     object::put_section(txn, request.state, &user_key, IDENTITY, &identity, rows)?;
+
     user.status.identity = Some(identity);
     roles::revoke_unmapped(request, txn, provider, user)
 }
 
+/// Creates the user for a subject's first sign-in.
 fn create_user(
     request: &mut Request<'_>,
     txn: &mut Txn,
@@ -222,10 +234,12 @@ fn create_user(
     profile: &Profile,
 ) -> Result<Object<User>> {
     check_line("sub", &profile.subject)?;
-    txn.preconditions.push(Precondition::NoIndex(
-        index::SUBJECT.to_owned(),
-        subject(provider, &profile.subject),
-    ));
+
+    // Two concurrent first sign-ins must not create two users.
+    let indexed_subject = subject(provider, &profile.subject);
+    txn.preconditions.push(Precondition::NoIndex(index::SUBJECT.to_owned(), indexed_subject));
+
+    // An invalid name or e-mail address must not block the sign-in.
     let minimal =
         UserSpec { organization: provider.spec.organization.clone(), ..UserSpec::default() };
     let full = UserSpec {
@@ -233,8 +247,8 @@ fn create_user(
         email: profile.email.clone(),
         ..minimal.clone()
     };
-    // An invalid name or e-mail address must not block the sign-in.
     let spec = if user::check(&full).is_ok() { full } else { minimal };
+
     let draft = DraftMeta {
         name: free_name(request.state, provider, &profile.login),
         ..DraftMeta::default()
@@ -252,15 +266,19 @@ fn create_user(
 fn free_name(state: &Snapshot, provider: &Object<Provider>, login: &str) -> String {
     let login = login.split('@').next().unwrap_or_default().to_lowercase();
     let parts =
-        login.split(|letter: char| !letter.is_ascii_alphanumeric()).filter(|it| !it.is_empty());
+        login.split(|letter: char| !letter.is_ascii_alphanumeric()).filter(|part| !part.is_empty());
     let parts = provider.spec.organization.iter().map(Name::as_str).chain(parts);
     let mut stem = parts.collect::<Vec<_>>().join("-");
     stem.truncate(NAME_CHARS_MAX);
     let stem = if stem.is_empty() { "user" } else { stem.trim_end_matches('-') };
-    let (mut name, mut number) = (stem.to_owned(), 1);
-    while user::RESERVED_NAMES.contains(&&*name)
-        || state.get(&key::object::<User>(None, &name)).is_some()
-    {
+
+    let is_taken = |name: &str| {
+        user::RESERVED_NAMES.contains(&name)
+            || state.get(&key::object::<User>(None, name)).is_some()
+    };
+    let mut name = stem.to_owned();
+    let mut number = 1;
+    while is_taken(&name) {
         number += 1;
         name = format!("{stem}-{number}");
     }

@@ -52,7 +52,21 @@ pub fn plan_user(
     if new == *old {
         return Ok(txn);
     }
+
     let actor = &roles::owner(provider);
+    events::note(&mut txn, now, identity_event(actor, user, &new))?;
+
+    if new.blocked_reason.is_some() {
+        // Only a disabled account loses its API tokens. The other results also occur when the
+        // directory's search account has lost access.
+        let is_disabled = matches!(account, DirectoryAccount::Disabled { .. });
+        session::end_all(&mut txn, state, user, |token| {
+            is_disabled || token.spec.purpose != TokenPurpose::Api
+        });
+        // A full disk must not keep a user signed in.
+        txn.frees = true;
+    }
+
     let request = &mut Request {
         state,
         now,
@@ -63,30 +77,22 @@ pub fn plan_user(
         project: None,
         published: Published::default(),
     };
-    let (level, kind, text) = match &new.blocked_reason {
-        Some(reason) => (Level::Warning, "user.blocked", format!("is blocked: {reason}")),
-        None => (Level::Info, "user.synced", format!("is in the groups {:?}", new.groups)),
-    };
-    let text = format!("user \"{}\" {text}", user.name());
-    events::note(
-        &mut txn,
-        now,
-        EventDraft { actor, level, kind, object: Some(user.reference()), text },
-    )?;
-    if new.blocked_reason.is_some() {
-        let is_disabled = matches!(account, DirectoryAccount::Disabled { .. });
-        session::end_all(&mut txn, state, user, |token| {
-            is_disabled || token.spec.purpose != TokenPurpose::Api
-        });
-        // A full disk must not keep a user signed in.
-        txn.frees = true;
-    }
     require_unchanged(&mut txn, None, user);
     let mut user = user.clone();
     put_identity(request, &mut txn, provider, new, &mut user)?;
     roles::grant_mapped(request, &mut txn, provider, &user)?;
     finalize(state, &mut txn, now)?;
     Ok(txn)
+}
+
+/// The event that reports a user's new identity.
+fn identity_event<'a>(actor: &'a str, user: &Object<User>, new: &Identity) -> EventDraft<'a> {
+    let (level, kind, change) = match &new.blocked_reason {
+        Some(reason) => (Level::Warning, "user.blocked", format!("is blocked: {reason}")),
+        None => (Level::Info, "user.synced", format!("is in the groups {:?}", new.groups)),
+    };
+    let text = format!("user \"{}\" {change}", user.name());
+    EventDraft { actor, level, kind, object: Some(user.reference()), text }
 }
 
 /// Blocks a user whose sign-in has shown no group with a role.
@@ -117,6 +123,7 @@ pub(super) fn apply_mappings(
     let Some(old) = user.status.identity.as_ref().filter(loses_last_role) else {
         return roles::revoke_unmapped(request, txn, provider, &user);
     };
+
     session::end_all(txn, request.state, &user, |token| token.spec.purpose != TokenPurpose::Api);
     write_identity(request, txn, provider, blocked(old, NO_ROLE), &mut user)
 }
@@ -153,17 +160,22 @@ pub fn plan_result(
     if provider.status.sync_error == error {
         return Ok(txn);
     }
+
     require_unchanged(&mut txn, None, provider);
-    let name = provider.name();
-    let provider_key = key::object::<Provider>(None, name);
-    let (level, kind, text) = if let Some(error) = &error {
+    let provider_key = key::object::<Provider>(None, provider.name());
+    if let Some(error) = &error {
         object::put_section(&mut txn, state, &provider_key, SYNC_ERROR, error, Vec::new())?;
-        (Level::Warning, "provider.sync_failed", format!("cannot be checked: {error}"))
     } else {
         txn.deletes.push(Key::from(key::section(&provider_key, SYNC_ERROR)));
-        (Level::Info, "provider.sync_recovered", "are checked again".to_owned())
+    }
+
+    let (level, kind, outcome) = match &error {
+        Some(error) => {
+            (Level::Warning, "provider.sync_failed", format!("cannot be checked: {error}"))
+        }
+        None => (Level::Info, "provider.sync_recovered", "are checked again".to_owned()),
     };
-    let text = format!("the users of provider \"{name}\" {text}");
+    let text = format!("the users of provider \"{}\" {outcome}", provider.name());
     let object = Some(provider.reference());
     events::note(&mut txn, now, EventDraft { actor: events::CONTROL, level, kind, object, text })?;
     Ok(txn)
