@@ -27,8 +27,8 @@ pub(crate) struct PlacementConstraints {
     pub(super) copy_sources: Vec<(String, Name)>,
     /// Volumes in node-local pools.
     pub local: Vec<LocalVolume>,
-    /// Disks of other VMs that are migrating into the same destination pools: (pool, node, bytes).
-    pub(super) incoming_disks: Vec<(Name, Name, Bytes)>,
+    /// Disks of other VMs that are migrating into the same destination pools.
+    pub(super) incoming_disks: Vec<IncomingDisk>,
     /// Volumes that have no node yet, with their object keys.
     pub(super) unplaced_volumes: Vec<(String, Object<Volume>)>,
     /// Keys of the volumes in shared pools. They are reassigned to the VM's node.
@@ -59,6 +59,14 @@ pub(crate) struct PlacementConstraints {
     pub excluded_nodes: Vec<(Name, String)>,
 }
 
+/// A disk that a running migration copies into `pool` on `node`.
+#[derive(Debug)]
+pub(super) struct IncomingDisk {
+    pub pool: Name,
+    pub node: Name,
+    pub used: Bytes,
+}
+
 /// A volume in a node-local pool.
 #[derive(Debug)]
 pub(crate) struct LocalVolume {
@@ -83,6 +91,8 @@ pub(crate) fn migration_constraints(
         let pool = into.unwrap_or(&local.volume.spec.pool);
         local.into = object::get::<Pool>(state, None, pool.as_str())?;
     }
+
+    // The free space that a pool reports includes what other migrations have yet to write.
     let mut pools: Vec<&str> =
         constraints.local.iter().filter_map(|local| Some(local.into.as_ref()?.name())).collect();
     pools.sort_unstable();
@@ -99,6 +109,7 @@ impl PlacementConstraints {
         if self.replicated.is_empty() {
             return Ok(());
         }
+
         for node in storage_placement::ready_nodes(state) {
             let name = Name::new(node.name())?;
             if peer::obstacle(state, &self.replicated, &name)?.is_none() {
@@ -117,51 +128,50 @@ impl PlacementConstraints {
     }
 }
 
-/// The used bytes of other VMs' disks that are migrating into a pool, with their target nodes.
-fn incoming_disks(
-    state: &Snapshot,
-    vm: &Object<Vm>,
-    pool: &str,
-) -> Result<Vec<(Name, Name, Bytes)>> {
+/// The disks of other VMs that are migrating into a pool.
+fn incoming_disks(state: &Snapshot, vm: &Object<Vm>, pool: &str) -> Result<Vec<IncomingDisk>> {
     let prefix = key::prefix::<Vm>(None);
     let keys = state.index_keys(index::POOL, pool, &prefix);
     let migrations = keys
         .take_while(|key| key.as_str().starts_with(&prefix))
         .filter(|key| key.section() == Some(migration::MIGRATION));
-    let mut found = Vec::new();
+
+    let mut incoming = Vec::new();
     for key in migrations {
         let Some(other) = object::by_key::<Vm>(state, key.object_key())? else { continue };
         let Some(migration) = other.status.migration.as_ref() else { continue };
         if other.meta.uid == vm.meta.uid {
             continue;
         }
+
         let project = ProjectRef::of(state, &other)?;
         for disk in migration.disks.iter().filter(|disk| migration.pool_of(disk).as_str() == pool) {
             let volume = object::get::<Volume>(state, Some(project.uid), disk.volume.as_str())?;
             let used = volume.and_then(|volume| volume.status.data).map(|data| data.used);
-            let into = migration.pool_of(disk).clone();
-            found.push((into, migration.to.clone(), used.unwrap_or_default()));
+            incoming.push(IncomingDisk {
+                pool: migration.pool_of(disk).clone(),
+                node: migration.to.clone(),
+                used: used.unwrap_or_default(),
+            });
         }
     }
-    Ok(found)
+    Ok(incoming)
 }
 
+/// Collects what a VM needs from its node, from its spec, volumes, networks and images.
 pub(crate) fn placement_constraints(
     state: &Snapshot,
     project_ref: &ProjectRef,
     vm: &Object<Vm>,
 ) -> Result<PlacementConstraints> {
     let project = object::expect::<Project>(state, None, project_ref.name.as_str())?;
+    let is_placed = crate::compute::vm::node(vm).is_some();
     let mut constraints = PlacementConstraints {
         driver: vm.spec.driver,
         features: vm.spec.required_features(),
         machine_type: vm.spec.machine_type.clone(),
         on: vm.spec.on.clone(),
-        initial_node: vm
-            .spec
-            .initial_node
-            .clone()
-            .filter(|_| crate::compute::vm::node(vm).is_none()),
+        initial_node: if is_placed { None } else { vm.spec.initial_node.clone() },
         devices: crate::compute::vm::devices::needs(state, &vm.spec)?,
         groups: group::members_by_group(state, project_ref, vm)?,
         policy: project.spec.placement,
@@ -169,6 +179,7 @@ pub(crate) fn placement_constraints(
         excluded_nodes: nodes_pending_cleanup(vm),
         ..PlacementConstraints::default()
     };
+
     let media = vm.spec.cdroms.iter().filter_map(|cdrom| cdrom.image.clone());
     let media = media.map(ImageName::from);
     let mut images: Vec<ImageName> = vm.spec.image.clone().into_iter().chain(media).collect();
@@ -177,12 +188,16 @@ pub(crate) fn placement_constraints(
             constrain_by_volume(state, project_ref, volume, &mut constraints, &mut images)?;
         }
     }
+
     for name in vm.spec.nics.iter().flatten().filter_map(|nic| nic.network.as_ref()) {
         let network = object::get::<Network>(state, Some(project_ref.uid), name.as_str())?;
-        constraints
-            .networks
-            .extend(network.filter(|network| network.spec.kind != NetworkKind::User));
+        if let Some(network) = network
+            && network.spec.kind != NetworkKind::User
+        {
+            constraints.networks.push(network);
+        }
     }
+
     images.sort();
     images.dedup();
     for name in images {
@@ -209,6 +224,8 @@ fn nodes_pending_cleanup(vm: &Object<Vm>) -> Vec<(Name, String)> {
     vm.status.left.iter().map(|left| (left.node.clone(), reason.to_owned())).collect()
 }
 
+/// Adds the constraints of one volume, and adds to `images` the image that the VM's node would have
+/// to create it from.
 fn constrain_by_volume(
     state: &Snapshot,
     project: &ProjectRef,
@@ -218,34 +235,44 @@ fn constrain_by_volume(
 ) -> Result<()> {
     let volume_key = key::object::<Volume>(Some(project.uid), volume.name());
     let shared = storage_placement::shared(state, &volume.spec.pool)?;
-    if let Some(location) = &volume.status.location {
-        let replicated = ReplicatedVolume::read(state, &volume)?.filter(|replicated| {
-            // A volume that is moving into the pool still depends on its source.
-            let is_movable = shared.is_some() || replicated.placement.pool == volume.spec.pool;
-            is_movable && !replicated.placement.nodes.is_empty()
-        });
-        if let Some(replicated) = replicated {
-            constraints.pools.extend(shared.into_iter().chain([replicated.pool(state)?]));
-            constraints.replicated.push(replicated);
-        } else if let Some(pool) = shared {
-            constraints.shared_volumes.push(volume_key);
-            constraints.pools.push(pool);
-        } else if unused_volume::is_movable(state, &volume_key, &volume) {
-            constraints.pools.extend(storage_placement::restricted(state, &volume.spec.pool)?);
-            images.extend(volume.spec.image);
-        } else {
-            let (display_name, node) = (display_ref(&volume.reference()), location.node.clone());
-            constraints.local.push(LocalVolume { volume, display_name, node, into: None });
+
+    let Some(location) = &volume.status.location else {
+        // The volume will be created on the VM's node. A copy can be made only where its source is.
+        constraints.pools.extend(storage_placement::restricted(state, &volume.spec.pool)?);
+        if let Some(source) = volume_copy::source(state, project, &volume)?
+            && let Some(location) = &source.status.location
+        {
+            constraints
+                .copy_sources
+                .push((display_ref(&source.reference()), location.node.clone()));
         }
+        images.extend(volume.spec.image.clone());
+        constraints.unplaced_volumes.push((volume_key, volume));
         return Ok(());
+    };
+
+    let replicated = ReplicatedVolume::read(state, &volume)?.filter(|replicated| {
+        // A volume that is moving into the pool still depends on its source.
+        let is_movable = shared.is_some() || replicated.placement.pool == volume.spec.pool;
+        is_movable && !replicated.placement.nodes.is_empty()
+    });
+
+    if let Some(replicated) = replicated {
+        let replicated_pool = replicated.pool(state)?;
+        constraints.pools.extend(shared);
+        constraints.pools.push(replicated_pool);
+        constraints.replicated.push(replicated);
+    } else if let Some(pool) = shared {
+        constraints.shared_volumes.push(volume_key);
+        constraints.pools.push(pool);
+    } else if unused_volume::is_movable(state, &volume_key, &volume) {
+        // No VM has used the volume, so it can be created again on another node.
+        constraints.pools.extend(storage_placement::restricted(state, &volume.spec.pool)?);
+        images.extend(volume.spec.image);
+    } else {
+        let display_name = display_ref(&volume.reference());
+        let node = location.node.clone();
+        constraints.local.push(LocalVolume { volume, display_name, node, into: None });
     }
-    constraints.pools.extend(storage_placement::restricted(state, &volume.spec.pool)?);
-    if let Some(source) = volume_copy::source(state, project, &volume)?
-        && let Some(location) = &source.status.location
-    {
-        constraints.copy_sources.push((display_ref(&source.reference()), location.node.clone()));
-    }
-    images.extend(volume.spec.image.clone());
-    constraints.unplaced_volumes.push((volume_key, volume));
     Ok(())
 }

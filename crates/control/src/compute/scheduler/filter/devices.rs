@@ -22,16 +22,20 @@ pub(in crate::compute::scheduler) fn assigned<'a>(
     if needs.is_empty() {
         return Ok(Vec::new());
     }
-    let here = request.placement.filter(|it| it.node.as_ref() == Some(&candidate.name));
-    let holds = here.map_or(&[][..], |placement| &placement.devices);
-    let choose =
-        |cell| devices::choose(&candidate.node, &candidate.reserved_devices, holds, needs, cell);
-    let local = candidate
-        .cells
-        .iter()
-        .filter(|cell| cells::fit_in_cell(&candidate.cells, &request.size, cell.cell).is_some())
-        .find_map(|cell| choose(Some(cell.cell)).ok());
-    local
-        .map_or_else(|| choose(None), Ok)
-        .map_err(|need| Rejection::Devices(need.name.as_str(), need.count))
+
+    let own_devices: &[AssignedDevice] = match request.placement {
+        Some(placement) if candidate.is_current_node(request) => &placement.devices,
+        _ => &[],
+    };
+    let choose_in = |cell| {
+        devices::choose(&candidate.node, &candidate.reserved_devices, own_devices, needs, cell)
+    };
+
+    for cell in &candidate.cells {
+        let has_room = cells::fit_in_cell(&candidate.cells, &request.size, cell.cell).is_some();
+        if has_room && let Ok(chosen) = choose_in(Some(cell.cell)) {
+            return Ok(chosen);
+        }
+    }
+    choose_in(None).map_err(|need| Rejection::Devices(need.name.as_str(), need.count))
 }

@@ -14,25 +14,27 @@ pub(super) fn check<'a>(
     strict.try_for_each(|constraint| check_group(candidate, constraint))
 }
 
+/// Checks that the VM would keep one group's rule on this node.
 fn check_group<'a>(
     candidate: &CandidateNode,
     constraint: &'a GroupConstraint<'a>,
 ) -> Result<(), Rejection<'a>> {
-    let (name, spec) = (constraint.group.name(), &constraint.group.spec);
+    let name = constraint.group.name();
+    let spec = &constraint.group.spec;
     let location = location_of(&candidate.node, spec.over);
     let (domain, relation) = match spec.over {
         GroupTopology::Node => ("node", "there"),
         GroupTopology::Zone => ("zone", "in the same zone"),
     };
+
     match (spec.policy, location) {
         (GroupPolicy::AntiAffinity, None) => Err(Rejection::NoZone(name)),
-        (GroupPolicy::AntiAffinity, Some(location)) => {
-            let members = constraint.others.get(location);
-            members.map_or(Ok(()), |members| {
-                Err(Rejection::AntiAffinity(name, &members.first, relation))
-            })
-        }
+        (GroupPolicy::AntiAffinity, Some(location)) => match constraint.others.get(location) {
+            Some(members) => Err(Rejection::AntiAffinity(name, &members.first, relation)),
+            None => Ok(()),
+        },
         (GroupPolicy::Affinity, location) => {
+            // The first member may go anywhere.
             let Some((elsewhere, _)) = constraint.others.first_key_value() else { return Ok(()) };
             if location.is_some_and(|location| constraint.others.contains_key(location)) {
                 return Ok(());

@@ -9,15 +9,15 @@ pub(super) fn check<'a>(
 ) -> Result<(), Rejection<'a>> {
     for network in &request.constraints.networks {
         let has_uplink = network.spec.uplink.is_some();
-        let here = match network.status.on(candidate.name.as_str()) {
-            Some(here) if !here.ready => here,
+        let failed_report = match network.status.on(candidate.name.as_str()) {
+            Some(report) if !report.ready => report,
             None if has_uplink => return Err(Rejection::Other("it has not built an uplink yet")),
             _ => continue,
         };
+
         if has_uplink || network.status.nodes.iter().any(|other| other.ready) {
-            return Err(Rejection::Other(
-                here.reason.as_deref().unwrap_or("a network is missing there"),
-            ));
+            let reason = failed_report.reason.as_deref().unwrap_or("a network is missing there");
+            return Err(Rejection::Other(reason));
         }
     }
     Ok(())

@@ -8,26 +8,33 @@ pub(super) fn check<'a>(
     candidate: &'a CandidateNode,
     request: &'a PlacementRequest<'a>,
 ) -> Result<(), Rejection<'a>> {
-    if let Some(node) =
-        request.constraints.initial_node.as_ref().filter(|node| **node != candidate.name)
+    if let Some(node) = &request.constraints.initial_node
+        && *node != candidate.name
     {
         return Err(Rejection::NotChosen(node));
     }
+
     match &request.constraints.on {
         Some(on) if !on.preferred => matches(candidate, on),
         _ => Ok(()),
     }
 }
 
+/// Checks the node's zone and labels against a selector.
 pub(in crate::compute::scheduler) fn matches<'a>(
     candidate: &CandidateNode,
     on: &'a VmNodeSelector,
 ) -> Result<(), Rejection<'a>> {
-    let spec = &candidate.node.spec;
-    if let Some(zone) = on.zone.as_ref().filter(|zone| spec.zone.as_ref() != Some(*zone)) {
+    if let Some(zone) = &on.zone
+        && candidate.node.spec.zone.as_ref() != Some(zone)
+    {
         return Err(Rejection::Zone(zone));
     }
-    let labels = &candidate.node.meta.labels;
-    let missing = on.labels.iter().find(|(key, value)| labels.get(*key) != Some(*value));
-    missing.map_or(Ok(()), |(key, value)| Err(Rejection::Label(key, value)))
+
+    for (key, value) in &on.labels {
+        if candidate.node.meta.labels.get(key) != Some(value) {
+            return Err(Rejection::Label(key, value));
+        }
+    }
+    Ok(())
 }

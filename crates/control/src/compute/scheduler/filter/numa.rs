@@ -24,15 +24,19 @@ pub(in crate::compute::scheduler) fn shares(
     if request.constraints.released {
         return Ok(Vec::new());
     }
-    let is_current = request.current.as_ref().is_some_and(|(name, _)| **name == candidate.name);
+
     let devices = super::devices::assigned(candidate, request).unwrap_or_default();
     let fit = |capacities: &[CellCapacity]| {
-        let near = cells::fit_near(capacities, &request.size, &devices);
-        near.map_or_else(|| cells::fit(capacities, &request.size), Ok)
+        if let Some(shares) = cells::fit_near(capacities, &request.size, &devices) {
+            return Ok(shares);
+        }
+        cells::fit(capacities, &request.size)
     };
-    if !is_current || request.current_cells.is_empty() {
+    if !candidate.is_current_node(request) || request.current_cells.is_empty() {
         return fit(&candidate.cells);
     }
+
+    // On the VM's own node, its present allocation counts as free.
     let mut cells = candidate.cells.clone();
     cells::release_cells(&mut cells, request.current_cells);
     fit(&cells)

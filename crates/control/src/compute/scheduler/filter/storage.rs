@@ -5,23 +5,27 @@ use novacron_model::storage::replication::ReplicaDisk;
 use novacron_model::{Bytes, Object, Pool};
 
 use super::{CandidateNode, PlacementRequest, Rejection};
-use crate::compute::scheduler::constraints::LocalVolume;
 use crate::compute::scheduler::peer;
 use crate::storage::storage_placement::can_access;
 
+/// Checks that the node has the volumes that cannot follow the VM, and the sources of its copies.
 pub(super) fn local_disks<'a>(
     candidate: &'a CandidateNode,
     request: &'a PlacementRequest<'a>,
 ) -> Result<(), Rejection<'a>> {
-    if let Some((volume, node)) =
-        request.constraints.copy_sources.iter().find(|(_, node)| *node != candidate.name)
-    {
-        return Err(Rejection::Elsewhere(volume, node));
+    for (volume, node) in &request.constraints.copy_sources {
+        if *node != candidate.name {
+            return Err(Rejection::Elsewhere(volume, node));
+        }
     }
-    let pins_elsewhere =
-        |local: &&LocalVolume| local.into.is_none() && local.node != candidate.name;
-    let elsewhere = request.constraints.local.iter().find(pins_elsewhere);
-    elsewhere.map_or(Ok(()), |local| Err(Rejection::Elsewhere(&local.display_name, &local.node)))
+
+    for local in &request.constraints.local {
+        let pins_vm = local.into.is_none();
+        if pins_vm && local.node != candidate.name {
+            return Err(Rejection::Elsewhere(&local.display_name, &local.node));
+        }
+    }
+    Ok(())
 }
 
 /// Checks that the node has a current copy of each replicated volume, or may be given one.
@@ -29,18 +33,22 @@ pub(super) fn replicas<'a>(
     candidate: &'a CandidateNode,
     request: &'a PlacementRequest<'a>,
 ) -> Result<(), Rejection<'a>> {
-    let (constraints, node) = (request.constraints, &candidate.name);
+    let constraints = request.constraints;
+    let node = &candidate.name;
     let lacking = constraints.replicated.iter().find(|replicated| !replicated.set.contains(node));
-    let Some(lacking) = lacking.filter(|_| !constraints.possible_peers.contains(node)) else {
+    let Some(lacking) = lacking else { return Ok(()) };
+    if constraints.possible_peers.contains(node) {
         return Ok(());
-    };
+    }
+
+    // The message for a stale copy suggests promoting it, which helps only if it is consistent.
     let name = lacking.volume.name();
     let report = lacking.volume.status.replica_report(node);
-    let is_complete = report.is_some_and(|report| report.disk == ReplicaDisk::Consistent);
-    Err(match lacking.set.outdated_at(node).filter(|_| is_complete) {
-        Some(since) => Rejection::StaleReplica(name, node, since),
-        None => Rejection::NoReplica(name),
-    })
+    let is_consistent = report.is_some_and(|report| report.disk == ReplicaDisk::Consistent);
+    match lacking.set.outdated_at(node) {
+        Some(since) if is_consistent => Err(Rejection::StaleReplica(name, node, since)),
+        _ => Err(Rejection::NoReplica(name)),
+    }
 }
 
 pub(super) fn shared_pools<'a>(
@@ -51,9 +59,12 @@ pub(super) fn shared_pools<'a>(
         return Err(Rejection::SectorSize(pool.name()));
     }
 
-    let inaccessible =
-        request.constraints.pools.iter().find(|pool| !can_access(pool, candidate.name.as_str()));
-    inaccessible.map_or(Ok(()), |pool| Err(Rejection::Pool(pool.name())))
+    for pool in &request.constraints.pools {
+        if !can_access(pool, candidate.name.as_str()) {
+            return Err(Rejection::Pool(pool.name()));
+        }
+    }
+    Ok(())
 }
 
 /// Checks that the node has the destination pools of a storage migration, with free space for the
@@ -62,18 +73,20 @@ pub(super) fn destination_pools<'a>(
     candidate: &'a CandidateNode,
     request: &'a PlacementRequest<'a>,
 ) -> Result<(), Rejection<'a>> {
-    for pool in disks_to_copy(request).map(|(pool, _)| pool) {
+    for (pool, _) in disks_to_copy(request) {
         let usage = pool.status.on(candidate.name.as_str()).filter(|usage| usage.error.is_none());
         let usage = usage.ok_or(Rejection::Pool(pool.name()))?;
-        let into = disks_to_copy(request).filter(|(other, _)| other.name() == pool.name());
-        let here = request
-            .constraints
-            .incoming_disks
-            .iter()
-            .filter(|(_, node, _)| *node == candidate.name);
-        let others = here.filter(|(other, ..)| other.as_str() == pool.name());
-        let used = into.map(|(_, used)| used.0).chain(others.map(|(.., used)| used.0));
-        if used.sum::<u64>() > usage.free.0 {
+
+        let own_bytes: u64 = disks_to_copy(request)
+            .filter(|(destination, _)| destination.name() == pool.name())
+            .map(|(_, used)| used.0)
+            .sum();
+        let incoming_disks = request.constraints.incoming_disks.iter();
+        let incoming_bytes: u64 = incoming_disks
+            .filter(|disk| disk.node == candidate.name && disk.pool.as_str() == pool.name())
+            .map(|disk| disk.used.0)
+            .sum();
+        if own_bytes + incoming_bytes > usage.free.0 {
             return Err(Rejection::PoolFull(pool.name()));
         }
     }
