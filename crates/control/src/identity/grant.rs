@@ -28,12 +28,15 @@ impl Resource for Grant {
         let mut spec = draft.spec;
         spec.user = user::resolve_user(request.state, &mut txn, &spec.user)?;
         let rows = rows(request.state, &mut txn, &spec)?;
+
+        // A provider may revoke its own grant at any time, so that does not count as a duplicate.
         let existing =
             object::indexed::<Self>(request.state, GRANTEE_INDEX, &spec.user.uid.to_string());
         if existing.iter().any(|grant| grant.spec == spec && !provider::is_owner(&grant.meta.owner))
         {
             return Err(Error::conflict(format!("{} already", describe_grant(&spec))));
         }
+
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
         add(request, &mut txn, meta, spec, rows)?;
         Ok(Admitted::done(txn))
@@ -91,6 +94,7 @@ pub(crate) fn role_row(state: &Snapshot, txn: &mut Txn, role: &Name) -> Result<R
     Ok(row(index::ROLE, &found.meta.uid))
 }
 
+/// The index row of a grant's scope. Requires that its organization or project is unchanged.
 pub(crate) fn scope_row(
     state: &Snapshot,
     txn: &mut Txn,

@@ -41,6 +41,7 @@ impl Resource for Role {
         _options: DeleteOptions,
     ) -> Result<Admitted> {
         reject_built_in(old)?;
+
         let (key, value) = row(index::ROLE, &old.meta.uid);
         let granted = request.state.indexed(&key, &value, "").len();
         if granted > 0 {
@@ -48,6 +49,7 @@ impl Resource for Role {
             return Err(Error::conflict(message)
                 .hint("revoke it first; `novacron grant list` shows its grants, and single sign-on providers may map groups to it"));
         }
+
         let mut txn = Txn::new().require(Precondition::NoIndex(key, value));
         request.remove(&mut txn, old)?;
         Ok(Admitted::done(txn))
@@ -69,6 +71,7 @@ fn check(spec: &RoleSpec) -> Result<()> {
         let message = format!("a role has between 1 and {PERMISSIONS_MAX} permissions");
         return Err(Error::invalid(field, message));
     }
+
     let matches_nothing = |text: &str| {
         !permission::all().any(|(kind, verb)| permission::pattern_matches(text, kind, verb))
     };

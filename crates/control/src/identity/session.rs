@@ -58,12 +58,11 @@ pub fn exchange_code(
         Error::new(Code::Unauthenticated, "the sign-in link is used up, expired or wrong")
             .hint("run `novacron web` for a new one")
     })?;
-    let user = link
-        .spec
-        .user
-        .as_ref()
-        .map(|user| object::expect::<User>(request.state, None, user.name.as_str()));
-    let user = user.transpose()?;
+    let user = match &link.spec.user {
+        Some(user) => Some(object::expect::<User>(request.state, None, user.name.as_str())?),
+        None => None,
+    };
+
     let mut txn = Txn::new();
     object::remove(&mut txn, request.state, None, &link);
     let session = open(request, &mut txn, user.as_ref(), &link.spec.description, address)?;
@@ -79,16 +78,22 @@ pub(crate) fn open(
     address: Option<IpAddr>,
 ) -> Result<String> {
     let name = format!("session-{}", (request.fresh_uid)().simple());
-    let user_name = user.map_or_else(|| "a browser".to_owned(), |user| user.name().to_owned());
+
+    let mut rows = Vec::new();
     if let Some(user) = user {
+        // The user must not be disabled or deleted meanwhile. Writing the sign-in section makes a
+        // concurrent `end_all` retry, so that it cannot miss this session.
         let user_key = key::object::<User>(None, user.name());
         require_unchanged_record(txn, request.state, &user_key);
         let last = LastSignIn { at: request.now, address };
         object::put_section(txn, request.state, &user_key, SIGN_IN, &last, Vec::new())?;
+
         evict_oldest(txn, request.state, user);
+        rows.push(index::row(index::USER, &user.meta.uid));
     }
-    let local = user.is_some_and(|user| user.status.identity.is_none());
-    let lifetime = if local { LIFETIME } else { SHORT_LIFETIME };
+
+    let is_local_user = user.is_some_and(|user| user.status.identity.is_none());
+    let lifetime = if is_local_user { LIFETIME } else { SHORT_LIFETIME };
     let spec = TokenSpec {
         purpose: TokenPurpose::Session,
         user: user.map(reference).transpose()?,
@@ -98,26 +103,31 @@ pub(crate) fn open(
     };
     let meta = DraftMeta { name: name.clone(), ..DraftMeta::default() };
     let meta = request.new_meta::<Token>(txn, meta)?;
-    let rows = user.map(|user| index::row(index::USER, &user.meta.uid)).into_iter().collect();
-    object::create(
-        txn,
-        None,
-        &Object::<Token> { meta, spec, status: TokenStatus::default() },
-        rows,
-    )?;
-    let text = format!("{user_name} signed in{}", from_address(address));
-    let (object, kind, level) = (user.map(Object::reference), "user.signed_in", Level::Info);
-    let actor = user.map_or(request.actor, Object::name);
-    events::note(txn, request.now, EventDraft { actor, level, kind, object, text })?;
+    let session = Object::<Token> { meta, spec, status: TokenStatus::default() };
+    object::create(txn, None, &session, rows)?;
+
+    let user_name = user.map_or("a browser", Object::name);
+    let event = EventDraft {
+        actor: user.map_or(request.actor, Object::name),
+        level: Level::Info,
+        kind: "user.signed_in",
+        object: user.map(Object::reference),
+        text: format!("{user_name} signed in{}", from_address(address)),
+    };
+    events::note(txn, request.now, event)?;
     Ok(name)
 }
 
+/// Ends the user's oldest sessions to make room for one more.
 fn evict_oldest(txn: &mut Txn, state: &Snapshot, user: &Object<User>) {
     let mut sessions = tokens(state, user);
     sessions.retain(|token| token.spec.purpose == TokenPurpose::Session);
     sessions.sort_by_key(|session| session.meta.created);
+
     let excess = (sessions.len() + 1).saturating_sub(SESSIONS_MAX);
-    sessions.iter().take(excess).for_each(|oldest| object::remove(txn, state, None, oldest));
+    for oldest in sessions.iter().take(excess) {
+        object::remove(txn, state, None, oldest);
+    }
 }
 
 fn tokens(state: &Snapshot, user: &Object<User>) -> Vec<Object<Token>> {
@@ -137,21 +147,28 @@ pub fn renew(request: &mut Request<'_>, name: &str, number: u64) -> Result<(Admi
     });
     let ended = || Error::new(Code::Unauthenticated, "the session has ended").hint("sign in again");
     let session = session.ok_or_else(ended)?;
+
+    // A response may be lost, or two tabs may refresh at once. Both get the same answer again.
     let newest =
         session.status.renewed.clone().unwrap_or(Renewed { number: 0, at: session.meta.created });
-    let mut txn = Txn::new();
-    if number.checked_add(1) == Some(newest.number) && request.now < newest.at.plus(GRACE) {
-        return Ok((Admitted::done(txn), Renewal::Next(newest.number)));
+    let is_previous = number.checked_add(1) == Some(newest.number);
+    if is_previous && request.now < newest.at.plus(GRACE) {
+        return Ok((Admitted::done(Txn::new()), Renewal::Next(newest.number)));
     }
+
+    let mut txn = Txn::new();
     let token_key = key::object::<Token>(None, name);
     require_unchanged_record(&mut txn, request.state, &key::section(&token_key, RENEWED));
-    // A higher number is valid too: this snapshot may be stale or restored from a backup.
+
+    // Any other reuse means that two parties have the token. The session ends, even on a full disk.
     if number < newest.number {
         object::remove(&mut txn, request.state, None, &session);
         txn.frees = true;
         note_token_reuse(request, &mut txn, &session)?;
         return Ok((Admitted::done(txn), Renewal::Stolen));
     }
+
+    // A higher number is valid too: this snapshot may be stale or restored from a backup.
     let next = Renewed { number: number + 1, at: request.now };
     require_unchanged(&mut txn, None, &session);
     object::put_section(&mut txn, request.state, &token_key, RENEWED, &next, Vec::new())?;
@@ -164,9 +181,14 @@ fn note_token_reuse(request: &Request<'_>, txn: &mut Txn, session: &Object<Token
     let text = format!(
         "a session of {user_name} was ended: its refresh token was reused and may be stolen"
     );
-    let (kind, level) = ("session.stolen", Level::Warning);
-    let object = Some(session.reference());
-    events::note(txn, request.now, EventDraft { actor: request.actor, level, kind, object, text })
+    let event = EventDraft {
+        actor: request.actor,
+        level: Level::Warning,
+        kind: "session.stolen",
+        object: Some(session.reference()),
+        text,
+    };
+    events::note(txn, request.now, event)
 }
 
 /// Whether the session is valid and this is its latest sequence number.
@@ -188,6 +210,8 @@ pub(crate) fn end_all(
 ) {
     let user_key = key::object::<User>(None, user.name());
     require_unchanged_record(txn, state, &key::section(&user_key, SIGN_IN));
-    let ended = tokens(state, user).into_iter().filter(matches);
-    ended.for_each(|token| object::remove(txn, state, None, &token));
+
+    for token in tokens(state, user).into_iter().filter(matches) {
+        object::remove(txn, state, None, &token);
+    }
 }

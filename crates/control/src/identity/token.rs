@@ -34,10 +34,12 @@ pub fn find(state: &Snapshot, now: Time, secret_hash: &str) -> Option<Object<Tok
 
 /// Whether a token is valid: it has not expired, and its user, if any, is active.
 pub fn is_valid(state: &Snapshot, now: Time, token: &Object<Token>) -> bool {
-    token.spec.expires.is_none_or(|expires| expires > now)
-        && token.spec.user.as_ref().is_none_or(|user| {
-            user::active(state, user).is_some_and(|user| is_admitted_by_provider(&user, now))
-        })
+    if token.spec.expires.is_some_and(|expires| expires <= now) {
+        return false;
+    }
+
+    let Some(user) = &token.spec.user else { return true };
+    user::active(state, user).is_some_and(|user| is_admitted_by_provider(&user, now))
 }
 
 /// How long after its expiry an API token is still removed.
@@ -77,6 +79,7 @@ impl Resource for Token {
     }
 }
 
+/// Validates a token and adds it to the transaction, indexed by its hash, user and project.
 pub(crate) fn add(
     request: &mut Request<'_>,
     txn: &mut Txn,
@@ -90,20 +93,23 @@ pub(crate) fn add(
     if draft.spec.purpose != TokenPurpose::Api && draft.spec.expires.is_none() {
         return Err(Error::invalid("spec.expires", "sign-in codes and sessions must expire"));
     }
+
     let mut rows = vec![row(HASH_INDEX, secret_hash)];
     txn.preconditions.push(Precondition::NoIndex(HASH_INDEX.to_owned(), secret_hash.to_owned()));
     if let Some(user) = &mut draft.spec.user {
         *user = user::resolve_user(request.state, txn, user)?;
         rows.push(row(index::USER, &user.uid));
     }
-    rows.extend(limits(request.state, txn, &draft.spec)?);
+    rows.extend(check_restrictions(request.state, txn, &draft.spec)?);
+
     let meta = request.new_meta::<Token>(txn, draft.meta)?;
     let token = Object::<Token> { meta, spec: draft.spec, status: TokenStatus::default() };
     request.put_new(txn, &token, rows)
 }
 
-/// Checks that a new token's role and project exist. The token is deleted with either.
-fn limits(state: &Snapshot, txn: &mut Txn, spec: &TokenSpec) -> Result<Option<Row>> {
+/// Checks that a new token's role and project exist, and returns the index row for its project. The
+/// token is deleted with either.
+fn check_restrictions(state: &Snapshot, txn: &mut Txn, spec: &TokenSpec) -> Result<Option<Row>> {
     if let Some(role) = &spec.role
         && object::get::<Role>(state, None, role.as_str())?.is_none()
     {
@@ -112,6 +118,7 @@ fn limits(state: &Snapshot, txn: &mut Txn, spec: &TokenSpec) -> Result<Option<Ro
             Error::invalid("spec.role", message).hint("list roles with `novacron role list`")
         );
     }
+
     let Some(name) = &spec.project else { return Ok(None) };
     let Some(project) = object::get::<Project>(state, None, name.as_str())? else {
         let message = format!("project \"{name}\" does not exist");

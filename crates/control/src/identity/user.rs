@@ -62,6 +62,7 @@ impl Resource for User {
             let message = format!("the name \"{}\" is reserved", draft.meta.name);
             return Err(Error::invalid("meta.name", message).hint("choose another name"));
         }
+
         let mut txn = Txn::new();
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
         let rows = organization::rows(request.state, &mut txn, draft.spec.organization.as_ref())?;
@@ -111,6 +112,7 @@ pub(crate) fn check(spec: &UserSpec) -> Result<()> {
             return Err(Error::invalid(field, message));
         }
     }
+
     if !spec.email.is_empty() && !spec.email.contains('@') {
         let message = format!("\"{}\" is not a valid e-mail address", spec.email);
         return Err(Error::invalid("spec.email", message));

@@ -33,6 +33,7 @@ pub fn invite(
     let Account { user, mut credentials } =
         account.ok_or_else(|| Error::not_found("user", name))?;
     check_has_password(&user)?;
+
     let mut txn = Txn::new();
     credentials.password = None;
     txn.deletes.push(section(name, PASSWORD));
@@ -42,8 +43,10 @@ pub fn invite(
     }
     credentials.put(&mut txn, request.state, &user)?;
     clear_failures(&mut txn, request.state, &user);
+
     // Revoke tokens too: anyone who was signed in as this user could have created them.
     session::end_all(&mut txn, request.state, &user, |_| true);
+
     let meta = DraftMeta {
         name: format!("invitation-{}", (request.fresh_uid)().simple()),
         ..DraftMeta::default()
@@ -56,6 +59,7 @@ pub fn invite(
         ..TokenSpec::default()
     };
     token::add(request, &mut txn, Draft { meta, spec }, code_hash)?;
+
     let text = format!("user \"{name}\" may choose a password");
     request.record_event(&mut txn, "user.invited", &user.reference(), text)?;
     Ok(Admitted::done(txn))
@@ -64,12 +68,14 @@ pub fn invite(
 /// Removes the second factor of a directory's user, and ends their sessions and tokens.
 pub fn reset_second_factor(request: &mut Request<'_>, name: &str) -> Result<Admitted> {
     let user = object::expect::<User>(request.state, None, name)?;
+
     let mut txn = Txn::new();
     let credentials = Credentials { second_factor: None, ..Credentials::of(request.state, &user)? };
     credentials.put(&mut txn, request.state, &user)?;
     txn.deletes.push(section(name, SECOND_FACTOR));
     clear_failures(&mut txn, request.state, &user);
     session::end_all(&mut txn, request.state, &user, |_| true);
+
     let text = format!("the second factor of user \"{name}\" was reset");
     request.record_event(&mut txn, "user.second_factor", &user.reference(), text)?;
     Ok(Admitted::done(txn))
@@ -82,6 +88,7 @@ pub fn check_has_password(user: &Object<User>) -> Result<()> {
         return Err(Error::conflict(format!("service account \"{name}\" cannot sign in"))
             .hint(format!("give it a token: `novacron token create NAME --user {name}`")));
     }
+
     let Some(identity) = &user.status.identity else { return Ok(()) };
     let message = format!("user \"{name}\" signs in through provider \"{}\"", identity.provider);
     Err(Error::conflict(message).hint("reset the password at that provider"))
@@ -89,16 +96,16 @@ pub fn check_has_password(user: &Object<User>) -> Result<()> {
 
 /// Finds the invitation and account for the code with this hash.
 pub fn invited(state: &Snapshot, now: Time, code_hash: &str) -> Result<(Object<Token>, Account)> {
-    let invitation = token::find(state, now, code_hash)
-        .filter(|token| token.spec.purpose == TokenPurpose::Invitation);
-    let account = |invitation: &Object<Token>| {
-        Account::find(state, invitation.spec.user.as_ref()?.name.as_str()).ok()?
-    };
-    let found = invitation.and_then(|it| account(&it).map(|account| (it, account)));
-    found.ok_or_else(|| {
-        Error::new(Code::Unauthenticated, "the invitation is used up, expired or wrong")
-            .hint("an administrator can create a new one with `novacron user reset-password USER`")
-    })
+    if let Some(invitation) = token::find(state, now, code_hash)
+        && invitation.spec.purpose == TokenPurpose::Invitation
+        && let Some(user) = &invitation.spec.user
+        && let Ok(Some(account)) = Account::find(state, user.name.as_str())
+    {
+        return Ok((invitation, account));
+    }
+
+    Err(Error::new(Code::Unauthenticated, "the invitation is used up, expired or wrong")
+        .hint("an administrator can create a new one with `novacron user reset-password USER`"))
 }
 
 /// Sets the password that an invited user has chosen, and opens a session.
@@ -115,6 +122,7 @@ pub fn accept(
     if !credentials.consume(presented) {
         return Err(code_already_used());
     }
+
     object::remove(&mut txn, request.state, None, &invitation);
     set_password(request, &mut txn, &user, credentials, password)?;
     let session = session::open(request, &mut txn, Some(&user), "", address)?;
@@ -131,6 +139,7 @@ pub fn change_password(
     let mut txn = Txn::new();
     let Account { user, credentials } = account.reload(request, &mut txn)?;
     check_has_password(&user)?;
+
     session::end_all(&mut txn, request.state, &user, |token| {
         token.spec.purpose != TokenPurpose::Api && Some(token.name()) != kept
     });
@@ -149,6 +158,7 @@ fn set_password(
     credentials.put(txn, request.state, user)?;
     let user_key = key::object::<User>(None, user.name());
     object::put_section(txn, request.state, &user_key, PASSWORD, &request.now, Vec::new())?;
+
     let text = format!("user \"{}\" has chosen a password", user.name());
     request.record_event(txn, "user.password_chosen", &user.reference(), text)
 }
@@ -165,22 +175,19 @@ pub fn set_second_factor(
     if !credentials.consume(presented) {
         return Err(code_already_used());
     }
+
+    // The API never returns the credentials, so the status shows whether there is a second factor.
     let name = user.name();
     let text = if second_factor.is_some() {
         let user_key = key::object::<User>(None, name);
-        object::put_section(
-            &mut txn,
-            request.state,
-            &user_key,
-            SECOND_FACTOR,
-            &request.now,
-            Vec::new(),
-        )?;
+        let now = request.now;
+        object::put_section(&mut txn, request.state, &user_key, SECOND_FACTOR, &now, Vec::new())?;
         format!("user \"{name}\" signs in with a second factor")
     } else {
         txn.deletes.push(section(name, SECOND_FACTOR));
         format!("user \"{name}\" signs in without a second factor")
     };
+
     credentials.second_factor = second_factor;
     credentials.put(&mut txn, request.state, &user)?;
     request.record_event(&mut txn, "user.second_factor", &user.reference(), text)?;
@@ -193,6 +200,7 @@ pub fn unlock(request: &mut Request<'_>, user: &Object<User>) -> Result<Admitted
     if user.status.lock.is_none() {
         return Ok(Admitted::done(txn));
     }
+
     clear_failures(&mut txn, request.state, user);
     let text = format!("user \"{}\" was unlocked", user.name());
     request.record_event(&mut txn, "user.unlocked", &user.reference(), text)?;

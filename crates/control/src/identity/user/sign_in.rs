@@ -40,8 +40,8 @@ impl Account {
     /// The password hash, if this user may sign in.
     pub fn password(&self) -> Option<&str> {
         let spec = &self.user.spec;
-        let open = spec.kind == UserKind::Person && !spec.disabled;
-        self.credentials.password.as_deref().filter(|_| open)
+        let may_sign_in = spec.kind == UserKind::Person && !spec.disabled;
+        if may_sign_in { self.credentials.password.as_deref() } else { None }
     }
 
     pub fn locked(&self, now: Time) -> Option<Time> {
@@ -60,6 +60,7 @@ impl Account {
         let same = same.ok_or_else(|| {
             Error::new(Code::Unauthenticated, "the account was changed meanwhile").hint("try again")
         })?;
+
         if let Some(until) = same.locked(request.now) {
             return Err(backoff::too_early(until, request.now));
         }
@@ -78,6 +79,8 @@ impl Account {
         if !credentials.consume(presented) {
             return Err(code_already_used());
         }
+
+        // The consumed code is stored, so that it cannot be used again.
         if *presented != PresentedFactor::Nothing {
             credentials.put(txn, request.state, &user)?;
         }
@@ -97,27 +100,32 @@ pub fn refuse(
     let from = from_address(address);
     let Some(account) = account else {
         let text = format!("sign-in failed for an unknown user{from}");
-        warn(request, &mut txn, "user.refused", None, text)?;
+        record_warning(request, &mut txn, "user.refused", None, text)?;
         return Ok(Admitted::done(txn));
     };
+
+    // If concurrent failures have locked the account, respond as for a correct password, so that
+    // the answer reveals nothing about the guess.
     let name = account.user.name();
     let user = object::expect::<User>(request.state, None, name)?;
-    // Concurrent failures locked the account: respond as for a correct password.
-    let lock = user.status.lock.as_ref();
-    if let Some(until) = lock.and_then(|lock| backoff::locked_until(lock, request.now)) {
+    let old_lock = user.status.lock.as_ref();
+    if let Some(until) = old_lock.and_then(|lock| backoff::locked_until(lock, request.now)) {
         return Err(backoff::too_early(until, request.now));
     }
-    let lock = backoff::next(user.status.lock.as_ref(), backoff::FREE_FOR_USER, request.now);
+
+    // The precondition makes each of several concurrent failures count.
+    let lock = backoff::next(old_lock, backoff::FREE_FOR_USER, request.now);
     let user_key = key::object::<User>(None, name);
     require_unchanged_record(&mut txn, request.state, &key::section(&user_key, LOCK));
     object::put_section(&mut txn, request.state, &user_key, LOCK, &lock, Vec::new())?;
+
     let (kind, text) = if lock.until > request.now {
         let wait = lock.until.since(request.now) / 1000;
         ("user.locked", format!("sign-in failed for {name}{from}; {name} is locked for {wait} s"))
     } else {
         ("user.refused", format!("sign-in failed for {name}{from}"))
     };
-    warn(request, &mut txn, kind, Some(&user), text)?;
+    record_warning(request, &mut txn, kind, Some(&user), text)?;
     Ok(Admitted::done(txn))
 }
 
@@ -156,13 +164,14 @@ pub(crate) fn from_address(address: Option<IpAddr>) -> String {
     address.map(|address| format!(" from {address}")).unwrap_or_default()
 }
 
-fn warn(
+fn record_warning(
     request: &Request<'_>,
     txn: &mut Txn,
     kind: &str,
     user: Option<&Object<User>>,
     text: String,
 ) -> Result<()> {
-    let (object, level) = (user.map(Object::reference), Level::Warning);
-    events::note(txn, request.now, EventDraft { actor: request.actor, level, kind, object, text })
+    let object = user.map(Object::reference);
+    let event = EventDraft { actor: request.actor, level: Level::Warning, kind, object, text };
+    events::note(txn, request.now, event)
 }
