@@ -61,6 +61,7 @@ use request::PlacementRequest;
 /// minutes, so that many reconciliations share one timer.
 const RETRY_MS: i64 = 60_000;
 
+/// Places a pending VM, or records why it has to wait.
 pub(crate) fn plan(
     state: &Snapshot,
     vm_key: &str,
@@ -72,10 +73,12 @@ pub(crate) fn plan(
     if let Some(reason) = wait_reason(state, &project, vm)? {
         return mark_pending(state, vm_key, &project, vm, reason).map(Plan::commit);
     }
+
     let reason = match assign(state, vm_key, &project, vm, now, cache)? {
         Ok(txn) => return Ok(Plan::commit(txn)),
         Err(reason) => reason,
     };
+
     let txn = mark_pending(state, vm_key, &project, vm, reason)?;
     Ok(Plan { wake: Some(next_retry(now)), ..Plan::commit(txn) })
 }
@@ -86,6 +89,7 @@ fn nodes_with_full_disks(state: &Snapshot) -> Result<Vec<(Name, String)>> {
     let Some(pool) = object::get::<Pool>(state, None, pool::DEFAULT)? else {
         return Ok(Vec::new());
     };
+
     let full = pool.status.nodes.into_iter().filter(|report| report.usage.is_full());
     Ok(full.map(|report| (report.node, "its data directory is full".to_owned())).collect())
 }
@@ -108,14 +112,14 @@ pub(crate) fn assign(
     cache.refresh(state);
     let mut constraints = placement_constraints(state, project, vm)?;
     cache.add_group_members(&mut constraints);
+    // A VM that has a node already is leaving one that is lost or has been removed.
     if crate::compute::vm::node(vm).is_some() {
         constraints.excluded_nodes.extend(nodes_with_full_disks(state)?);
     }
 
     let request = PlacementRequest::of(cache, vm, &constraints);
-    let Some(mut assignment) =
-        cache.best(&request).and_then(|candidate| candidate.assignment(&request))
-    else {
+    let best = cache.best(&request).and_then(|candidate| candidate.assignment(&request));
+    let Some(mut assignment) = best else {
         return Ok(Err(pending_reason(state, cache, &request)));
     };
     if let Some(other) = peer::better_primary(cache, &request, vm, &assignment.node) {
@@ -123,15 +127,19 @@ pub(crate) fn assign(
     }
 
     let mut txn = place(state, vm_key, project, vm, &assignment, &constraints, now)?;
+
+    // New replicated volumes get their second copies in the same transaction, so that an HA VM is
+    // placed only if another node could restart it.
     if peer::is_needed(&constraints) && !txn.is_empty() {
-        let is_reserved = vm.spec.ha == Ha::Restart && !constraints.released;
+        let needs_failover_reservation = vm.spec.ha == Ha::Restart && !constraints.released;
         match peer::choose(cache, &request, vm, &assignment.node) {
             Some(peer) => {
-                let nodes = [&Name::new(assignment.node.name())?, &peer.name.clone()];
-                peer::place_copies(&mut txn, state, &constraints, nodes, now)?;
-                if is_reserved {
+                let primary = Name::new(assignment.node.name())?;
+                let peer_name = peer.name.clone();
+                peer::place_copies(&mut txn, state, &constraints, &primary, &peer_name, now)?;
+                if needs_failover_reservation {
                     peer::reserve(&mut txn, state, vm_key, peer, &request)?;
-                    cache.reserve_for_failover(nodes[1].as_str(), &request);
+                    cache.reserve_for_failover(peer_name.as_str(), &request);
                 }
             }
             None if vm.spec.ha == Ha::Restart => {
@@ -141,6 +149,7 @@ pub(crate) fn assign(
             None => {}
         }
     }
+
     cache.reserve(assignment.node.name(), vm, &request);
     Ok(Ok(txn))
 }
@@ -149,6 +158,7 @@ pub(crate) fn assign(
 pub(crate) fn possible_hosts(state: &Snapshot, vm: &Object<Vm>) -> Result<Vec<Name>> {
     let mut constraints = placement_constraints(state, &ProjectRef::of(state, vm)?, vm)?;
     constraints.replicated.clear();
+
     let cache = NodeCache::of(state);
     let request = PlacementRequest::of(&cache, vm, &constraints);
     let fits =
@@ -159,6 +169,7 @@ pub(crate) fn possible_hosts(state: &Snapshot, vm: &Object<Vm>) -> Result<Vec<Na
 /// Why no node fits. A node can be full although nothing runs on it, which needs an explanation.
 fn pending_reason(state: &Snapshot, cache: &NodeCache, request: &PlacementRequest<'_>) -> String {
     let reason = cache.no_fit_reason(request);
+
     let is_full = |(_, rejection)| matches!(rejection, Rejection::Memory(_) | Rejection::Cpus(_));
     if settings::read(state).reserve_stopped_vms
         && version::active(state.state()) >= version::CLUSTER_SETTINGS
@@ -186,11 +197,12 @@ pub(crate) fn choose(
         let best = cache.best(&request).and_then(|candidate| candidate.assignment(&request));
         return best.ok_or_else(|| NoFit::new(cache.no_fit_reason(&request)));
     };
-    if let Some((_, reason)) =
-        cache.rejections(&request).find(|(candidate, _)| candidate.name == *to)
-    {
+
+    let rejection = cache.rejections(&request).find(|(candidate, _)| candidate.name == *to);
+    if let Some((_, reason)) = rejection {
         return Err(reason.into());
     }
+
     let named = cache.candidate_nodes().iter().find(|candidate| candidate.name == *to);
     let assignment = named.and_then(|candidate| candidate.assignment(&request));
     assignment.ok_or_else(|| NoFit::new("it cannot be read".to_owned()))

@@ -22,10 +22,13 @@ pub fn dry_run_node_failure(state: &Snapshot, node: &Object<Node>) -> Result<Pla
 pub(crate) fn dry_run_evacuation(state: &Snapshot, node: &Object<Node>) -> Result<PlacementDryRun> {
     dry_run_without(state, node, &|vm| {
         let mut constraints = migration_constraints(state, &ProjectRef::of(state, vm)?, vm, None)?;
-        constraints.allow_new_copies(state).map(|()| constraints)
+        constraints.allow_new_copies(state)?;
+        Ok(constraints)
     })
 }
 
+/// Places a node's VMs on the other nodes. They share one cache, so each VM finds only the room
+/// that the earlier ones have left.
 fn dry_run_without(
     state: &Snapshot,
     node: &Object<Node>,
@@ -33,13 +36,16 @@ fn dry_run_without(
 ) -> Result<PlacementDryRun> {
     let mut cache = NodeCache::of(state);
     cache.mark_unschedulable(node.name(), Rejection::AssumedDown);
+
     let mut vms = Vec::new();
     for vm in object::indexed::<Vm>(state, index::NODE, node.name()) {
         if vm.meta.deleting.is_none() {
             vms.push(dry_run_placement(&mut cache, &vm, constraints_of(&vm)?));
         }
     }
-    let (total, blocked) = (vms.len(), vms.iter().filter(|entry| entry.node.is_none()).count());
+
+    let total = vms.len();
+    let blocked = vms.iter().filter(|entry| entry.node.is_none()).count();
     let summary = match (total, blocked) {
         (0, _) => format!("no VM is on node \"{}\"", node.name()),
         (_, 0) => format!("all VMs of node \"{}\" would fit on other nodes", node.name()),
@@ -58,8 +64,9 @@ fn dry_run_placement(
 ) -> DryRunVm {
     cache.add_group_members(&mut constraints);
     let request = PlacementRequest::of(cache, vm, &constraints);
+
     let node = cache.best(&request).map(|candidate| candidate.name.clone());
-    let reason = node.is_none().then(|| reason(cache, &request));
+    let reason = node.is_none().then(|| blocked_reason(cache, &request));
     if let Some(node) = &node {
         cache.reserve(node.as_str(), vm, &request);
     }
@@ -67,7 +74,7 @@ fn dry_run_placement(
 }
 
 /// Why the VM fits nowhere. If all nodes fail because its disks are on the lost node, says so once.
-fn reason(cache: &NodeCache, request: &PlacementRequest<'_>) -> String {
+fn blocked_reason(cache: &NodeCache, request: &PlacementRequest<'_>) -> String {
     let mut others = cache
         .rejections(request)
         .map(|(_, reason)| reason)

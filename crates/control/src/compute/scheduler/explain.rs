@@ -21,21 +21,22 @@ pub fn explain(state: &Snapshot, vm: &Object<Vm>) -> Result<Explanation> {
     let mut constraints = placement_constraints(state, &project, vm)?;
     // For a stopped VM that has a node, the question is where it could start.
     constraints.released &= crate::compute::vm::node(vm).is_none();
+
     let mut cache = NodeCache::of(state);
     let request = PlacementRequest::of(&cache, vm, &constraints);
     let choice = cache.best(&request).map(|candidate| candidate.name.clone());
     let node = request.current.as_ref().map(|(name, _)| (*name).clone());
+
     let mut nodes: Vec<NodeFit> =
         cache.candidate_nodes().iter().map(|candidate| node_fit(candidate, &request)).collect();
     nodes.sort_by_key(|fit| Reverse(fit.score));
-    let summary = match &node {
-        None => match wait_reason(state, &project, vm)? {
-            Some(reason) => reason,
-            None => choice.as_ref().map_or_else(no_fit_summary, |choice| {
-                format!("it will be placed on node \"{choice}\"")
-            }),
-        },
-        Some(node) => placed_summary(node, choice.as_ref()),
+
+    let summary = if let Some(node) = &node {
+        placed_summary(node, choice.as_ref())
+    } else if let Some(reason) = wait_reason(state, &project, vm)? {
+        reason
+    } else {
+        pending_summary(choice.as_ref())
     };
     Ok(Explanation { node, choice, summary, nodes })
 }
@@ -45,13 +46,17 @@ pub fn predict_placement(state: &Snapshot, vm: &Object<Vm>) -> Result<Placement>
     let constraints = placement_constraints(state, &ProjectRef::of(state, vm)?, vm)?;
     let mut cache = NodeCache::of(state);
     let request = PlacementRequest::of(&cache, vm, &constraints);
+
     let node = cache.best(&request).map(|candidate| candidate.name.clone());
     let reason = node.is_none().then(|| pending_reason(state, &cache, &request));
     Ok(Placement { node, reason, ..Placement::default() })
 }
 
-fn no_fit_summary() -> String {
-    "no node fits; it will be placed on the first that does".to_owned()
+fn pending_summary(choice: Option<&Name>) -> String {
+    match choice {
+        Some(choice) => format!("it will be placed on node \"{choice}\""),
+        None => "no node fits; it will be placed on the first that does".to_owned(),
+    }
 }
 
 fn placed_summary(node: &Name, choice: Option<&Name>) -> String {
@@ -62,6 +67,7 @@ fn placed_summary(node: &Name, choice: Option<&Name>) -> String {
     }
 }
 
+/// All reasons against a node or, if there are none, its scores.
 fn node_fit(candidate: &CandidateNode, request: &PlacementRequest<'_>) -> NodeFit {
     let reasons: Vec<String> =
         filter::all(candidate, request).map(|reason| reason.to_string()).collect();
@@ -69,6 +75,7 @@ fn node_fit(candidate: &CandidateNode, request: &PlacementRequest<'_>) -> NodeFi
     if !reasons.is_empty() {
         return NodeFit { node, reasons, score: None, scores: Vec::new() };
     }
+
     let points = |score: &super::score::Score| Score {
         name: score.name.to_owned(),
         points: (score.points)(candidate, request),

@@ -37,6 +37,7 @@ pub(super) fn pool_without_peer<'a>(
     if !is_needed(constraints) {
         return None;
     }
+
     new_pools(constraints).find(|pool| {
         let status = &pool.status;
         let mut working = status.nodes.iter().filter(|report| report.usage.error.is_none());
@@ -46,7 +47,7 @@ pub(super) fn pool_without_peer<'a>(
 }
 
 /// The node's free space in the fullest of the pools that get new volumes.
-fn least_free(request: &PlacementRequest<'_>, candidate: &CandidateNode) -> Bytes {
+fn min_free_space(request: &PlacementRequest<'_>, candidate: &CandidateNode) -> Bytes {
     let pools = new_pools(request.constraints);
     let least = pools.map(|pool| free_space(pool, candidate.name.as_str())).min();
     least.flatten().unwrap_or_default()
@@ -60,18 +61,22 @@ pub(super) fn choose<'a>(
     vm: &Object<Vm>,
     primary: &Object<novacron_model::Node>,
 ) -> Option<&'a CandidateNode> {
+    let sector_sizes_differ = |candidate: &CandidateNode| {
+        new_pools(request.constraints)
+            .any(|pool| pool.status.sector_sizes_differ(primary.name(), candidate.name.as_str()))
+    };
+    // `max_by_key` returns the last maximum, so in reverse a tie goes to the first node by name.
     let candidates = cache.candidate_nodes().iter().rev().filter(|candidate| {
         candidate.name.as_str() != primary.name()
             && candidate.unschedulable.is_none()
-            && !new_pools(request.constraints).any(|pool| {
-                pool.status.sector_sizes_differ(primary.name(), candidate.name.as_str())
-            })
-            && least_free(request, candidate) > Bytes(0)
+            && !sector_sizes_differ(candidate)
+            && min_free_space(request, candidate) > Bytes(0)
     });
+
     let fits = |candidate: &CandidateNode| filter::check_for_failover(candidate, request);
     let best = candidates.max_by_key(|candidate| {
         let is_in_other_zone = candidate.node.spec.zone != primary.spec.zone;
-        (fits(candidate), is_in_other_zone, least_free(request, candidate))
+        (fits(candidate), is_in_other_zone, min_free_space(request, candidate))
     });
     best.filter(|best| vm.spec.ha == Ha::None || fits(best))
 }
@@ -90,7 +95,7 @@ pub(super) fn better_primary<'a>(
 
     let paired = cache.candidate_nodes().iter().rev().filter(|candidate| {
         filter::check(candidate, request).is_ok()
-            && least_free(request, candidate) > Bytes(0)
+            && min_free_space(request, candidate) > Bytes(0)
             && choose(cache, request, vm, &candidate.node).is_some()
     });
     paired.max_by_key(|candidate| score::sum(candidate, request))
@@ -130,7 +135,8 @@ pub(super) fn place_copies(
     txn: &mut Txn,
     state: &Snapshot,
     constraints: &PlacementConstraints,
-    [primary, peer]: [&Name; 2],
+    primary: &Name,
+    peer: &Name,
     now: Time,
 ) -> Result<()> {
     for (volume_key, volume) in &constraints.unplaced_volumes {

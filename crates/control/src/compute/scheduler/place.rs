@@ -24,7 +24,8 @@ pub(crate) struct Assignment {
     pub share: VmAllocation,
 }
 
-/// Places a VM on a node, or moves it there, together with its allocation and volumes.
+/// Places a VM on a node, or moves it there, together with its allocation and volumes. The
+/// transaction is empty if the node has not reported its capacity.
 pub(crate) fn place(
     state: &Snapshot,
     vm_key: &str,
@@ -39,18 +40,23 @@ pub(crate) fn place(
     if capacity::of(node).is_none() {
         return Ok(Txn::new());
     }
+
+    // The allocation and its limits were computed from these records.
     let mut txn = Txn::new();
     require_unchanged(&mut txn, Some(project.uid), vm);
     require_unchanged_record(&mut txn, state, &key::section(vm_key, PLACEMENT));
     require_unchanged(&mut txn, None, node);
     let node_key = key::object::<Node>(None, node.name());
     require_unchanged_record(&mut txn, state, &key::section(&node_key, "report"));
+
     let before = vm.status.placement.clone().unwrap_or_default();
     txn.counters.extend(capacity::release(&before));
     replicas::release_reservation(&mut txn, state, vm_key, vm);
     txn.counters.extend(capacity::allocate(node, share));
-    let (node_name, epoch) = (Some(name.clone()), before.epoch + 1);
-    let mut placement = Placement { node: node_name, epoch, ..Placement::default() };
+
+    // Operations that still carry the epoch of the earlier placement are rejected.
+    let epoch = before.epoch + 1;
+    let mut placement = Placement { node: Some(name.clone()), epoch, ..Placement::default() };
     share.clone().write(&mut placement);
     let groups = constraints.groups.iter().map(|members| &members.group);
     let rows = group::rows(groups.clone(), node);
@@ -58,6 +64,8 @@ pub(crate) fn place(
     for group in groups {
         group::enforce_rule(&mut txn, state, project, group, vm_key, node)?;
     }
+
+    // The volumes change their node in the same transaction, so they never disagree with the VM.
     for (volume_key, volume) in &constraints.unplaced_volumes {
         storage_placement::assign_node(&mut txn, state, volume, volume_key, &name)?;
     }
@@ -71,11 +79,18 @@ pub(crate) fn place(
     for local in &constraints.local {
         relocate_local_volume(&mut txn, state, project, local, &name)?;
     }
+
     if !is_only_node(state, &node_key) {
         let reference = vm.reference();
         let text = format!("{} was placed on node \"{name}\"", display_ref(&reference));
-        let (actor, kind, object) = (SCHEDULER, "vm.placed", Some(reference));
-        events::note(&mut txn, now, EventDraft { actor, level: Level::Info, kind, object, text })?;
+        let event = EventDraft {
+            actor: SCHEDULER,
+            level: Level::Info,
+            kind: "vm.placed",
+            object: Some(reference),
+            text,
+        };
+        events::note(&mut txn, now, event)?;
     }
     Ok(txn)
 }
@@ -88,17 +103,22 @@ fn relocate_local_volume(
     local: &LocalVolume,
     node: &Name,
 ) -> Result<()> {
-    let (Some(pool), volume) = (&local.into, &local.volume) else { return Ok(()) };
+    let Some(pool) = &local.into else { return Ok(()) };
+
+    let volume = &local.volume;
     let volume_key = key::object::<Volume>(Some(project.uid), volume.name());
     storage_placement::relocate(txn, state, &volume_key, node)?;
     if volume.spec.pool.as_str() == pool.name() {
         return Ok(());
     }
+
     let mut moved = volume.clone();
     moved.spec.pool = Name::new(pool.name())?;
-    let rows = state.get(&volume_key).map(|record| record.index.to_vec()).unwrap_or_default();
-    let kept = rows.into_iter().filter(|(name, _)| name != index::POOL && !is_label(name));
-    let rows = kept.chain([row(index::POOL, &moved.spec.pool)]).collect();
+
+    // `rewrite` adds the label rows itself.
+    let mut rows = state.get(&volume_key).map(|record| record.index.to_vec()).unwrap_or_default();
+    rows.retain(|(name, _)| name != index::POOL && !is_label(name));
+    rows.push(row(index::POOL, &moved.spec.pool));
     rewrite(txn, state, Some(project.uid), volume, &moved, Some(rows))
 }
 
@@ -124,20 +144,24 @@ pub(crate) fn sync_index_rows(
     vm_key: &str,
     vm: &Object<Vm>,
 ) -> Result<Option<Txn>> {
-    let placement = vm.status.placement.as_ref().filter(|placement| placement.node.is_some());
+    let Some(placement) = &vm.status.placement else { return Ok(None) };
+    let Some(name) = &placement.node else { return Ok(None) };
+
+    // Every placement has one row for its node. Any others belong to groups.
     let current = placement_rows(state, vm_key);
-    let Some(placement) = placement.filter(|_| current.len() > 1 || !vm.spec.groups.is_empty())
-    else {
+    let has_group_rows = current.len() > 1;
+    if !has_group_rows && vm.spec.groups.is_empty() {
         return Ok(None);
-    };
-    let name = placement.node.as_ref().map(Name::as_str).unwrap_or_default();
-    let Some(node) = object::get::<Node>(state, None, name)? else { return Ok(None) };
+    }
+
+    let Some(node) = object::get::<Node>(state, None, name.as_str())? else { return Ok(None) };
     let project = ProjectRef::of(state, vm)?;
     let groups = group::members_by_group(state, &project, vm)?;
     let rows = group::rows(groups.iter().map(|members| &members.group), &node);
     if current == rows {
         return Ok(None);
     }
+
     let mut txn = Txn::new();
     require_unchanged(&mut txn, Some(project.uid), vm);
     require_unchanged(&mut txn, None, &node);
@@ -160,6 +184,7 @@ pub(super) fn mark_pending(
     if before.as_ref() == Some(&placement) {
         return Ok(txn);
     }
+
     require_unchanged(&mut txn, Some(project.uid), vm);
     require_unchanged_record(&mut txn, state, &key::section(vm_key, PLACEMENT));
     let rows = vec![row(index::PENDING, OPEN)];
@@ -175,6 +200,7 @@ pub(super) fn format_rejections(
     let lines = reasons.map(|(node, reason)| format!("{node}: {reason}"));
     let shown: Vec<String> = lines.take(REASONS_SHOWN).collect();
     let shown = shown.join("; ");
+
     match nodes.saturating_sub(REASONS_SHOWN) {
         0 if nodes == 0 => "the cluster has no nodes yet".to_owned(),
         0 => format!("no node fits: {shown}"),
