@@ -44,20 +44,24 @@ struct Meter {
 
 /// Returns one transaction for each meter that needs an update.
 pub fn plan(state: &Snapshot, now: Time) -> Result<Vec<Txn>> {
-    let mut meters: BTreeMap<Uuid, Meter> = meters(state).map(|it| (it.hour.uid, it)).collect();
+    let mut meters: BTreeMap<Uuid, Meter> =
+        meters(state).map(|meter| (meter.hour.uid, meter)).collect();
     let mut txns = Vec::new();
     for project in object::list::<Project>(state, None) {
-        let (uid, project) = (project.meta.uid, ProjectName::new(project.name())?);
+        let uid = project.meta.uid;
+        let project = ProjectName::new(project.name())?;
         let holding = current_resources(state, &project, uid);
+
         let hour =
             MeterEntry { sequence: 0, time: now, project, uid, used: Consumption::default() };
         let meter =
             meters.remove(&uid).unwrap_or(Meter { hour, since: now, holding: Holding::default() });
-        txns.extend(step(state, meter, holding, now)?);
+        txns.extend(update_meter(state, meter, holding, now)?);
     }
+
     // Finish the last hour of deleted projects.
     for meter in meters.into_values() {
-        txns.extend(step(state, meter, Holding::default(), now)?);
+        txns.extend(update_meter(state, meter, Holding::default(), now)?);
     }
     Ok(txns)
 }
@@ -77,15 +81,18 @@ fn has_usage(hour: &MeterEntry) -> bool {
     hour.used != Consumption::default()
 }
 
+/// The project's storage, and the CPUs and memory of its running guests.
 fn current_resources(state: &Snapshot, project: &ProjectName, uid: Uuid) -> Holding {
     /// The hardware of the running guest, if any. The spec may have changed since it started.
     #[derive(Deserialize)]
     struct Runtime {
         hardware: Option<Holding>,
     }
+
     let storage =
         quota::used(state, &QuotaSubject::Project(project.clone())).remove(&QuotaResource::Storage);
     let mut total = Holding { storage: Bytes(storage.unwrap_or(0)), ..Holding::default() };
+
     let prefix = key::prefix::<Vm>(Some(uid));
     for record in
         state.scan(&prefix, &prefix).filter(|record| record.key.section() == Some("runtime"))
@@ -102,24 +109,37 @@ fn current_resources(state: &Snapshot, project: &ProjectName, uid: Uuid) -> Hold
 
 /// Whether a VM has no node or a lost one, whose last report may be stale.
 fn is_lost(state: &Snapshot, vm: &str) -> bool {
-    let placement = state.get(&key::section(vm, crate::compute::vm::PLACEMENT));
-    let node = placement.and_then(|it| it.index.iter().find(|(name, _)| name == index::NODE));
-    node.is_none_or(|(_, node)| {
-        let mut lost = state.index_keys(index::LOST, index::OPEN, "");
-        lost.any(|health| health.object_key().rsplit('/').next() == Some(node))
-    })
+    let Some(placement) = state.get(&key::section(vm, crate::compute::vm::PLACEMENT)) else {
+        return true;
+    };
+    let Some((_, node)) = placement.index.iter().find(|(name, _)| name == index::NODE) else {
+        return true;
+    };
+
+    let mut lost = state.index_keys(index::LOST, index::OPEN, "");
+    lost.any(|health| health.object_key().rsplit('/').next() == Some(node.as_str()))
 }
 
-fn step(state: &Snapshot, mut meter: Meter, holding: Holding, now: Time) -> Result<Option<Txn>> {
+/// The transaction that updates a meter, if an hour has ended or the resources have changed.
+fn update_meter(
+    state: &Snapshot,
+    mut meter: Meter,
+    holding: Holding,
+    now: Time,
+) -> Result<Option<Txn>> {
     let ended = meter.advance(now);
     if ended.is_empty() && meter.holding == holding {
         return Ok(None);
     }
-    let (mut txn, key) = (Txn::new(), Key::from(format!("{METERS}{}", meter.hour.uid)));
+
+    // The precondition keeps two leaders from appending the same hour.
+    let mut txn = Txn::new();
+    let key = Key::from(format!("{METERS}{}", meter.hour.uid));
     require_unchanged_record(&mut txn, state, key.as_str());
     for hour in ended.into_iter().filter(has_usage) {
         txn.append_entry(STREAM, KEEP, &hour)?;
     }
+
     if holding == Holding::default() && !has_usage(&meter.hour) {
         return Ok(Some(txn.delete(key)));
     }
@@ -134,6 +154,7 @@ impl Meter {
         if now > self.since.plus(GAP_MAX) || self.since > now.plus(GAP_MAX) {
             return vec![self.reset(now)];
         }
+
         let mut ended = Vec::new();
         loop {
             let end = UsagePeriod::Hour.start(self.since).plus(HOUR);
@@ -142,6 +163,7 @@ impl Meter {
                 self.since = self.since.max(now);
                 return ended;
             }
+
             ended.push(self.reset(end));
             // No sample for a whole hour: the volumes existed, but guests may not have run.
             if end.plus(HOUR) <= now {
@@ -153,7 +175,9 @@ impl Meter {
     /// Resets the meter at `time` and returns the previous usage.
     fn reset(&mut self, time: Time) -> MeterEntry {
         let previous = self.hour.clone();
-        (self.since, self.hour.time, self.hour.used) = (time, time, Consumption::default());
+        self.since = time;
+        self.hour.time = time;
+        self.hour.used = Consumption::default();
         previous
     }
 }

@@ -55,6 +55,7 @@ impl Resource for Organization {
                 "built-in organization \"{name}\" cannot be deleted"
             )));
         }
+
         let (key, value) = row(index::ORGANIZATION, &old.meta.uid);
         let contents = request.state.indexed(&key, &value, "");
         if !contents.is_empty() {
@@ -62,6 +63,8 @@ impl Resource for Organization {
             return Err(Error::conflict(format!("organization \"{name}\" still has {list}"))
                 .hint("delete them first"));
         }
+
+        // The precondition keeps a project or a user from being added meanwhile.
         let mut txn = Txn::new().require(Precondition::NoIndex(key, value));
         grant::forget(request.state, &mut txn, old.meta.uid);
         quota::delete_for(request.state, &mut txn, &QuotaSubject::Organization(Name::new(name)?));

@@ -10,6 +10,7 @@ use novacron_model::{
 };
 use novacron_store::version::MANAGED_NETWORKS;
 use novacron_store::{Precondition, Snapshot, Txn, object};
+use uuid::Uuid;
 
 use crate::admission::{
     Admitted, DeleteOptions, Request, Resource, check_not_deleting, display_keys,
@@ -28,39 +29,46 @@ fn require_encryption(request: &Request<'_>, spec: &project::ProjectSpec) -> Res
     crate::storage::encryption::require_version(request.state, spec.encrypt_volumes, field)
 }
 
+/// Creates the default network of a new project, with the project's owner and creation time.
+fn create_default_network(txn: &mut Txn, project: &Object<Project>, uid: Uuid) -> Result<()> {
+    let mut meta = project.meta.clone();
+    network::DEFAULT.clone_into(&mut meta.name);
+    meta.project = Some(ProjectName::new(project.name())?);
+    meta.uid = uid;
+    meta.labels.clear();
+    meta.annotations.clear();
+
+    let spec = network::NetworkSpec::default();
+    let status = network::NetworkStatus::default();
+    let network = Object::<Network> { meta, spec, status };
+    object::create(txn, Some(project.meta.uid), &network, Vec::new())
+}
+
 impl Resource for Project {
+    /// Creates a project with its default network.
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
         check_description(&draft.spec.description)?;
         require_encryption(request, &draft.spec)?;
         if draft.spec.default_network.is_some() {
             version::require(request.state, MANAGED_NETWORKS, "a default network")?;
         }
+
         let mut txn = Txn::new();
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
+
+        // The row blocks the deletion of the organization. The default one cannot be deleted.
         let rows = match project::organization_of(&meta.name) {
             organization::DEFAULT => Vec::new(),
             other => {
-                vec![organizations::kept_by(
-                    request.state,
-                    &mut txn,
-                    &Name::new(other)?,
-                    "meta.name",
-                )?]
+                let name = Name::new(other)?;
+                vec![organizations::kept_by(request.state, &mut txn, &name, "meta.name")?]
             }
         };
+
         let project =
             Object::<Self> { meta, spec: draft.spec, status: project::ProjectStatus::default() };
         request.put_new(&mut txn, &project, rows)?;
-        let mut meta = project.meta.clone();
-        network::DEFAULT.clone_into(&mut meta.name);
-        meta.project = Some(ProjectName::new(project.name())?);
-        meta.uid = (request.fresh_uid)();
-        meta.labels.clear();
-        meta.annotations.clear();
-        let spec = network::NetworkSpec::default();
-        let status = network::NetworkStatus::default();
-        let network = Object::<Network> { meta, spec, status };
-        object::create(&mut txn, Some(project.meta.uid), &network, Vec::new())?;
+        create_default_network(&mut txn, &project, (request.fresh_uid)())?;
         Ok(Admitted::done(txn))
     }
 
@@ -76,24 +84,29 @@ impl Resource for Project {
     ) -> Result<Admitted> {
         Self::check_change(old, &new)?;
         require_encryption(request, &new.spec)?;
+
         let mut txn = Txn::new();
         if let Some(name) = &new.spec.default_network
             && new.spec.default_network != old.spec.default_network
         {
             version::require(request.state, MANAGED_NETWORKS, "a default network")?;
-            let (scope, field) = (Some(old.meta.uid), "spec.default_network");
+            let scope = Some(old.meta.uid);
+            let field = "spec.default_network";
             reference::find::<Network>(request.state, &mut txn, scope, name.as_str(), field)?;
         }
+
         request.put_changed(&mut txn, old, &new, None)?;
         Ok(Admitted::done(txn))
     }
 
+    /// Deletes an empty project with its grants, its quota and its cascading objects.
     fn delete(
         request: &mut Request<'_>,
         old: &Object<Self>,
         _options: DeleteOptions,
     ) -> Result<Admitted> {
-        let (name, uid) = (old.name(), old.meta.uid);
+        let name = old.name();
+        let uid = old.meta.uid;
         if name == project::DEFAULT {
             return Err(Error::conflict(format!("built-in project \"{name}\" cannot be deleted")));
         }
@@ -103,20 +116,26 @@ impl Resource for Project {
             return Err(Error::conflict(format!("project \"{name}\" still has {list}"))
                 .hint("only an empty project can be deleted"));
         }
+
+        // The backup keys are deleted with the project, and no backup can be read without its key.
         for key in object::list::<BackupKey>(request.state, Some(uid)) {
             backup::key::check_not_only_copy(&key)?;
         }
+
+        // The project must still be empty at commit.
         let mut txn = Txn::new();
         let (key, value) = row(index::PROJECT, &uid);
         txn.preconditions.push(Precondition::NoIndex(key, value));
+
         let cascading = KindId::all()
             .filter(|kind| kind.descriptor().project_deletion == ProjectDeletion::Cascades);
         // The only remaining network is the default one, which does not block deletion.
         for kind in cascading.chain([KindId::Network]) {
             let prefix = format!("{}/{uid}/", kind.name());
-            txn.deletes
-                .extend(request.state.scan(&prefix, &prefix).map(|record| record.key.clone()));
+            let records = request.state.scan(&prefix, &prefix);
+            txn.deletes.extend(records.map(|record| record.key.clone()));
         }
+
         txn.counters.extend(crate::task::forget_all(request.state, uid));
         grant::forget(request.state, &mut txn, uid);
         quota::delete_for(request.state, &mut txn, &QuotaSubject::Project(ProjectName::new(name)?));

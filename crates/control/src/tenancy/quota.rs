@@ -19,7 +19,7 @@ use novacron_model::{
     Code, Error, Kind, KindId, Level, Meta, Name, Object, ObjectRef, Organization, Project,
     ProjectName, Quota, Result, Time, User, Vm, key,
 };
-use novacron_store::version::SSO_AND_KEY_ROTATION;
+use novacron_store::version::{HOST_DEVICES, LOAD_BALANCERS, SSO_AND_KEY_ROTATION};
 use novacron_store::{CounterAdd, Key, Precondition, Put, Snapshot, Txn, object};
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -52,7 +52,8 @@ fn amounts(kind: KindId, owner: &str, spec: &RawValue) -> Option<Amounts> {
 /// Changes in usage, per subject.
 type UsageDeltas = BTreeMap<QuotaSubject, BTreeMap<QuotaResource, i64>>;
 
-/// Adds a record's amounts for each of its subjects. Returns whether the record is counted.
+/// Adds a record's amounts for each of its subjects, or subtracts them if `sign` is -1. Returns
+/// whether the record is counted.
 fn add_usage(deltas: &mut UsageDeltas, kind: KindId, record: &RawValue, sign: i64) -> bool {
     #[derive(Deserialize)]
     struct Record<'a> {
@@ -60,8 +61,10 @@ fn add_usage(deltas: &mut UsageDeltas, kind: KindId, record: &RawValue, sign: i6
         #[serde(borrow)]
         spec: &'a RawValue,
     }
+
     let Ok(Record { meta, spec }) = serde_json::from_str(record.get()) else { return false };
     let Some(amounts) = amounts(kind, &meta.owner, spec) else { return false };
+
     for subject in meta.subjects(kind, spec) {
         let usage = deltas.entry(subject).or_default();
         for (resource, amount) in &amounts {
@@ -82,6 +85,7 @@ struct Ownership {
 }
 
 impl Ownership {
+    /// The subjects whose quotas the object counts against.
     fn subjects(&self, kind: KindId, spec: &RawValue) -> impl Iterator<Item = QuotaSubject> {
         /// The optional scope in the spec of users, grants and tokens, which belong to no project.
         #[derive(Default, Deserialize)]
@@ -89,14 +93,20 @@ impl Ownership {
             organization: Option<Name>,
             project: Option<ProjectName>,
         }
+
         let SpecScope { organization, project } = match self.project.clone() {
             None => serde_json::from_str(spec.get()).unwrap_or_default(),
             project => SpecScope { organization: None, project },
         };
-        let project_name = project.as_ref().map(ProjectName::as_str);
-        let project_name =
-            project_name.or_else(|| (kind == KindId::Project).then_some(&*self.name));
+
+        // A project's name determines its organization, also for the project object itself.
+        let project_name = match &project {
+            Some(project) => Some(project.as_str()),
+            None if kind == KindId::Project => Some(self.name.as_str()),
+            None => None,
+        };
         let organization = organization.or_else(|| Name::new(organization_of(project_name?)).ok());
+
         let subjects = [
             Some(QuotaSubject::System),
             organization.map(QuotaSubject::Organization),
@@ -111,6 +121,7 @@ impl Ownership {
 /// Adds the quota counter updates for a transaction. Fails if a quota is already exceeded; the
 /// counter limits catch concurrent requests at commit.
 pub fn charge(state: &Snapshot, txn: &mut Txn, now: Time) -> Result<()> {
+    // Each object releases its old usage, and is charged its new usage.
     let mut changes = UsageDeltas::new();
     let mut preconditions = Vec::new();
     for (key, after) in written_objects(txn) {
@@ -124,11 +135,14 @@ pub fn charge(state: &Snapshot, txn: &mut Txn, now: Time) -> Result<()> {
             add_usage(&mut changes, kind, after, 1);
         }
     }
+
+    // Without these, two concurrent changes of an object would both release its old usage.
     for precondition in preconditions {
         if !txn.preconditions.contains(&precondition) {
             txn.preconditions.push(precondition);
         }
     }
+
     for (subject, mut amounts) in changes {
         amounts.retain(|_, delta| *delta != 0);
         if !amounts.is_empty() {
@@ -144,11 +158,14 @@ pub(crate) fn count_without_limits(state: &Snapshot, txn: &mut Txn) {
     let mut changes = UsageDeltas::new();
     for (key, after) in written_objects(txn) {
         let Some(kind) = KindId::of_key(key.as_str()) else { continue };
-        let before = state.get(key.as_str()).map(|record| (&*record.value, -1));
-        for (value, sign) in before.into_iter().chain(after.map(|after| (after, 1))) {
-            add_usage(&mut changes, kind, value, sign);
+        if let Some(before) = state.get(key.as_str()) {
+            add_usage(&mut changes, kind, &before.value, -1);
+        }
+        if let Some(after) = after {
+            add_usage(&mut changes, kind, after, 1);
         }
     }
+
     for (subject, amounts) in changes {
         for (resource, delta) in amounts.into_iter().filter(|(_, delta)| *delta != 0) {
             let name = counter_name(&subject, resource);
@@ -161,12 +178,15 @@ pub(crate) fn count_without_limits(state: &Snapshot, txn: &mut Txn) {
 fn written_objects(txn: &Txn) -> BTreeMap<Key, Option<&RawValue>> {
     let is_counted_spec =
         |key: &Key| key.section().is_none() && KindId::of_key(key.as_str()).is_some_and(is_counted);
+
+    // A put replaces a deletion of the same key, as it does in the store.
     let deletes = txn.deletes.iter().map(|key| (key, None));
     let puts = txn.puts.iter().map(|put| (&put.key, Some(&*put.value)));
     let both = deletes.chain(puts).filter(|(key, _)| is_counted_spec(key));
     both.map(|(key, value)| (key.clone(), value)).collect()
 }
 
+/// Adds one subject's counter updates with their limits, and tracks its exceeded soft limits.
 fn charge_subject(
     state: &Snapshot,
     txn: &mut Txn,
@@ -176,40 +196,51 @@ fn charge_subject(
 ) -> Result<()> {
     let object_key = key::object::<Quota>(None, &subject.to_string());
     let quota = object::by_key::<Quota>(state, &object_key)?;
+
+    // Growth must not escape a quota that is created or lowered before the commit.
     let grows = amounts.values().any(|delta| *delta > 0);
     if grows {
         require_unchanged_record(txn, state, &object_key);
     }
-    let mut over = quota.as_ref().map(|quota| quota.status.over.clone()).unwrap_or_default();
+
+    // Usage is counted without a quota too, because one can be created later.
+    let Some(quota) = quota else {
+        for (resource, delta) in amounts {
+            let name = counter_name(subject, *resource);
+            txn.counters.push(CounterAdd { name, delta: *delta, min: None, max: None });
+        }
+        return Ok(());
+    };
+
+    let mut over_since = quota.status.over.clone();
     for (resource, delta) in amounts {
+        // Only growth is limited, so that a subject above its quota can still release resources.
         let name = counter_name(subject, *resource);
         let after = state.counter(&name) + delta;
-        let max = quota
-            .as_ref()
-            .filter(|_| *delta > 0)
-            .and_then(|quota| effective_limit(quota, *resource, now));
-        if let Some(max) = max.filter(|max| after > *max) {
+        let max = if *delta > 0 { effective_limit(&quota, *resource, now) } else { None };
+        if let Some(max) = max
+            && after > max
+        {
             return Err(exceeded(subject, *resource, max));
         }
-        let soft = quota.as_ref().and_then(|quota| limit(&quota.spec.soft, *resource));
+
+        // The burst period starts when the usage first exceeds the soft limit.
+        let soft = limit(&quota.spec.soft, *resource);
         if soft.is_none_or(|soft| after <= soft) {
-            over.remove(resource);
-        } else if !over.contains_key(resource) {
-            over.insert(*resource, now);
-            warn_soft_limit(
-                txn,
-                now,
-                quota.as_ref().map(Object::reference),
-                subject,
-                *resource,
-                after,
-            )?;
+            over_since.remove(resource);
+        } else if !over_since.contains_key(resource) {
+            over_since.insert(*resource, now);
+            warn_soft_limit(txn, now, quota.reference(), subject, *resource, after)?;
         }
+
         txn.counters.push(CounterAdd { name, delta: *delta, min: None, max });
     }
-    // A pure deletion must not write, so the section is updated with the next change.
-    if quota.is_some_and(|quota| quota.status.over != over) && (grows || txn.frees) {
-        object::put_section(txn, state, &object_key, OVER, &over, Vec::new())?;
+
+    // A write would get a pure deletion refused on a full disk, so the section then waits for the
+    // next change.
+    let may_write = grows || txn.frees;
+    if may_write && over_since != quota.status.over {
+        object::put_section(txn, state, &object_key, OVER, &over_since, Vec::new())?;
     }
     Ok(())
 }
@@ -218,8 +249,12 @@ fn charge_subject(
 fn effective_limit(quota: &Object<Quota>, resource: QuotaResource, now: Time) -> Option<i64> {
     let since = quota.status.over.get(&resource);
     let expired = since.is_some_and(|since| since.plus(quota.spec.burst) <= now);
-    let soft = limit(&quota.spec.soft, resource).filter(|_| expired);
-    limit(&quota.spec.hard, resource).into_iter().chain(soft).min()
+
+    let soft = if expired { limit(&quota.spec.soft, resource) } else { None };
+    match (limit(&quota.spec.hard, resource), soft) {
+        (Some(hard), Some(soft)) => Some(hard.min(soft)),
+        (hard, soft) => hard.or(soft),
+    }
 }
 
 fn limit(limits: &Amounts, resource: QuotaResource) -> Option<i64> {
@@ -229,19 +264,26 @@ fn limit(limits: &Amounts, resource: QuotaResource) -> Option<i64> {
 fn warn_soft_limit(
     txn: &mut Txn,
     now: Time,
-    mut object: Option<ObjectRef>,
+    mut quota: ObjectRef,
     subject: &QuotaSubject,
     resource: QuotaResource,
     after: i64,
 ) -> Result<()> {
     let amount = resource.amount(u64::try_from(after).unwrap_or_default());
     let text = format!("{} has {amount} now, more than its soft limit", subject.display_name());
-    if let (Some(quota), QuotaSubject::Project(name)) = (&mut object, subject) {
+    if let QuotaSubject::Project(name) = subject {
         // Make the event visible to the project's members.
         quota.project = Some(name.clone());
     }
-    let (level, kind) = (Level::Warning, "quota.exceeded");
-    events::note(txn, now, EventDraft { actor: CONTROL, level, kind, object, text })
+
+    let event = EventDraft {
+        actor: CONTROL,
+        level: Level::Warning,
+        kind: "quota.exceeded",
+        object: Some(quota),
+        text,
+    };
+    events::note(txn, now, event)
 }
 
 fn counter_name(subject: &QuotaSubject, resource: QuotaResource) -> String {
@@ -310,8 +352,6 @@ pub fn rate_limit(state: &Snapshot, subject: &QuotaSubject) -> Option<u32> {
 /// Adds corrections for quota counters that differ from the actual objects. Other transactions
 /// change objects and counters together, so the difference is still valid at commit.
 pub(crate) fn recount(state: &Snapshot, txn: &mut Txn, now: Time) -> Result<()> {
-    let mut corrections: BTreeMap<String, i64> =
-        state.counters(COUNTERS).map(|(name, counted)| (name.to_owned(), -counted)).collect();
     let mut usage = UsageDeltas::new();
     for kind in KindId::all().filter(|kind| is_counted(*kind)) {
         let prefix = format!("{}/", kind.name());
@@ -319,6 +359,10 @@ pub(crate) fn recount(state: &Snapshot, txn: &mut Txn, now: Time) -> Result<()> 
             add_usage(&mut usage, kind, &record.value, 1);
         }
     }
+
+    // A correction is the actual usage minus the counter.
+    let mut corrections: BTreeMap<String, i64> =
+        state.counters(COUNTERS).map(|(name, counted)| (name.to_owned(), -counted)).collect();
     for (subject, amounts) in &usage {
         for (resource, amount) in amounts {
             *corrections.entry(counter_name(subject, *resource)).or_default() += amount;
@@ -328,10 +372,13 @@ pub(crate) fn recount(state: &Snapshot, txn: &mut Txn, now: Time) -> Result<()> 
     if corrections.is_empty() {
         return Ok(());
     }
+
+    // Two concurrent recounts would apply each correction twice, so only one may commit.
     require_unchanged_record(txn, state, RECOUNTED);
     txn.puts.push(Put::json(Key::new(RECOUNTED), &now)?);
-    let add = |(name, delta)| CounterAdd { name, delta, min: None, max: None };
-    txn.counters.extend(corrections.into_iter().map(add));
+    for (name, delta) in corrections {
+        txn.counters.push(CounterAdd { name, delta, min: None, max: None });
+    }
     Ok(())
 }
 
@@ -347,6 +394,7 @@ impl Resource for Quota {
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
         check_spec(request.state, &draft.spec)?;
         check_units(&draft.spec, None)?;
+
         let mut txn = Txn::new();
         require_subject(request.state, &mut txn, &draft.meta.name.parse()?)?;
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
@@ -378,13 +426,11 @@ impl Resource for Quota {
 fn require_subject(state: &Snapshot, txn: &mut Txn, subject: &QuotaSubject) -> Result<()> {
     fn require<K: Kind>(state: &Snapshot, txn: &mut Txn, name: &str) -> Result<()> {
         let found = object::get::<K>(state, None, name)?;
-        require_unchanged(
-            txn,
-            None,
-            &found.ok_or_else(|| Error::not_found(K::KIND, name).at("meta.name"))?,
-        );
+        let found = found.ok_or_else(|| Error::not_found(K::KIND, name).at("meta.name"))?;
+        require_unchanged(txn, None, &found);
         Ok(())
     }
+
     match subject {
         QuotaSubject::System => Ok(()),
         QuotaSubject::Organization(name) => require::<Organization>(state, txn, name.as_str()),
@@ -413,38 +459,33 @@ fn check_units(new: &QuotaSpec, old: Option<&QuotaSpec>) -> Result<()> {
     Ok(())
 }
 
+/// Validates a quota's limits.
 fn check_spec(state: &Snapshot, spec: &QuotaSpec) -> Result<()> {
-    if spec
-        .hard
-        .keys()
-        .chain(spec.soft.keys())
-        .any(|resource| matches!(resource, QuotaResource::Users | QuotaResource::Grants))
-    {
+    // Older binaries do not know these resources.
+    let has_limit = |resource: QuotaResource| {
+        spec.hard.contains_key(&resource) || spec.soft.contains_key(&resource)
+    };
+    if has_limit(QuotaResource::Users) || has_limit(QuotaResource::Grants) {
         version::require(state, SSO_AND_KEY_ROTATION, "a quota of users or grants")?;
     }
-    if spec.hard.keys().chain(spec.soft.keys()).any(|it| *it == QuotaResource::Devices) {
-        version::require(state, novacron_store::version::HOST_DEVICES, "a quota of devices")?;
+    if has_limit(QuotaResource::Devices) {
+        version::require(state, HOST_DEVICES, "a quota of devices")?;
     }
-    if spec.hard.keys().chain(spec.soft.keys()).any(|it| *it == QuotaResource::LoadBalancers) {
-        let required = novacron_store::version::LOAD_BALANCERS;
-        version::require(state, required, "a quota of load balancers")?;
+    if has_limit(QuotaResource::LoadBalancers) {
+        version::require(state, LOAD_BALANCERS, "a quota of load balancers")?;
     }
     crate::network::check_quota_version(state, spec)?;
+
     if spec.requests == Some(0) {
-        return Err(Error::invalid(
-            "spec.requests",
-            "the rate limit must be at least 1 per second",
-        )
-        .hint("leave it out for no limit"));
+        let message = "the rate limit must be at least 1 per second";
+        return Err(Error::invalid("spec.requests", message).hint("leave it out for no limit"));
     }
-    let exceeds_hard = |(resource, soft): &(&QuotaResource, &u64)| {
-        spec.hard.get(resource).is_some_and(|hard| hard < *soft)
-    };
-    match spec.soft.iter().find(exceeds_hard) {
-        None => Ok(()),
-        Some((resource, _)) => {
+
+    for (resource, soft) in &spec.soft {
+        if spec.hard.get(resource).is_some_and(|hard| hard < soft) {
             let field = format!("spec.soft.{}", resource.as_str());
-            Err(Error::invalid(field, "a soft limit must not exceed the hard limit"))
+            return Err(Error::invalid(field, "a soft limit must not exceed the hard limit"));
         }
     }
+    Ok(())
 }
