@@ -32,6 +32,7 @@ const RETRY_SOON: Seconds = Seconds(1);
 /// Maximum number of VMs whose reason is updated in one transaction.
 const BATCH: usize = 64;
 
+/// Plans the next step for the VMs of a lost node, or clears their reasons once it is back.
 pub(crate) fn plan(
     state: &Snapshot,
     node_key: &str,
@@ -43,36 +44,64 @@ pub(crate) fn plan(
     if node.status.health.is_none() {
         return Ok(Plan::default());
     }
+
     let mut vms = object::indexed::<Vm>(state, index::NODE, node.name());
     // Exclude VMs that have left this node or are migrating to it.
     vms.retain(|vm| vm::node(vm).is_some_and(|name| name.as_str() == node.name()));
     vms.sort_by_key(|vm| vm.spec.restart_order);
+
     if !node.status.is_lost() {
         let reasons = vms.into_iter().map(|vm| (vm, None));
-        return report_reason(state, &node, reasons).map(Plan::commit);
+        return update_reasons(state, &node, reasons).map(Plan::commit);
     }
+    plan_for_lost_node(state, &node, vms, now, cache)
+}
+
+/// Fails over the first of `vms` that can move. If none can, records why each of them stays.
+fn plan_for_lost_node(
+    state: &Snapshot,
+    node: &Object<Node>,
+    vms: Vec<Object<Vm>>,
+    now: Time,
+    cache: &mut NodeCache,
+) -> Result<Plan> {
     let is_fenced = node.status.is_off();
-    let lost = format!("node \"{}\" is {}", node.name(), if is_fenced { "fenced" } else { "lost" });
-    let (mut reasons, mut wake) = (Vec::new(), None);
+    let lost = describe_loss(node);
+    let wake = vms.iter().filter_map(|vm| retry_at(vm, is_fenced, now)).min();
+
+    let mut reasons = Vec::new();
     for vm in vms {
-        let mut reason = lost.clone();
-        if is_fenced || vm.spec.ha == Ha::Restart {
-            let retry = if vm.status.migration.is_some() { RETRY_SOON } else { RETRY };
-            let due = now.plus(retry);
-            wake = Some(wake.map_or(due, |wake: Time| wake.min(due)));
-        }
-        if let Some(volume) = volume_that_needs_fencing(state, &vm, is_fenced)? {
-            reason =
-                format!("{lost}; volume \"{volume}\" is in a SAN pool, so the node must be fenced");
+        let reason = if let Some(volume) = volume_that_needs_fencing(state, &vm, is_fenced)? {
+            format!("{lost}; volume \"{volume}\" is in a SAN pool, so the node must be fenced")
         } else if may_fail_over(&vm, is_fenced) {
-            match fail_over(state, &node, &vm, now, cache) {
+            match fail_over(state, node, &vm, now, cache) {
                 Ok(txn) => return Ok(Plan::commit(txn)),
-                Err(cause) => reason = format!("{lost}; {}", cause.message),
+                // A VM that cannot move must not hold up those after it.
+                Err(cause) => format!("{lost}; {}", cause.message),
             }
-        }
+        } else {
+            lost.clone()
+        };
         reasons.push((vm, Some(reason)));
     }
-    Ok(Plan { wake, ..Plan::commit(report_reason(state, &node, reasons.into_iter())?) })
+
+    let txn = update_reasons(state, node, reasons.into_iter())?;
+    Ok(Plan { wake, ..Plan::commit(txn) })
+}
+
+fn describe_loss(node: &Object<Node>) -> String {
+    let condition = if node.status.is_off() { "fenced" } else { "lost" };
+    format!("node \"{}\" is {condition}", node.name())
+}
+
+/// When to try the VM's failover again; `None` if it has no HA and its node is not fenced.
+fn retry_at(vm: &Object<Vm>, is_fenced: bool, now: Time) -> Option<Time> {
+    if !is_fenced && vm.spec.ha != Ha::Restart {
+        return None;
+    }
+
+    let interval = if vm.status.migration.is_some() { RETRY_SOON } else { RETRY };
+    Some(now.plus(interval))
 }
 
 /// A SAN volume of an HA guest, which keeps running without a lease. Stopping it would not be
@@ -91,14 +120,15 @@ fn volume_that_needs_fencing(
 /// Whether the VM should run and its old process is known to have stopped, because the node's
 /// lease expired or the machine is off.
 fn may_fail_over(vm: &Object<Vm>, is_fenced: bool) -> bool {
-    let is_dead = |runtime: &Runtime| is_fenced || runtime.leased || !is_live(vm);
+    let is_eligible = is_fenced || vm.spec.ha == Ha::Restart;
+    let should_run =
+        vm.meta.deleting.is_none() && vm.spec.run != Run::Stopped && !stays_stopped(vm);
     // A migration is rolled back first; see `migration`.
-    (is_fenced || vm.spec.ha == Ha::Restart)
-        && vm.meta.deleting.is_none()
-        && vm.status.migration.is_none()
-        && vm.spec.run != Run::Stopped
-        && !stays_stopped(vm)
-        && vm.status.runtime.as_ref().is_none_or(is_dead)
+    let is_migrating = vm.status.migration.is_some();
+
+    // A guest that does not depend on the lease may still be writing to its disks.
+    let has_stopped = |runtime: &Runtime| is_fenced || runtime.leased || !is_live(vm);
+    is_eligible && should_run && !is_migrating && vm.status.runtime.as_ref().is_none_or(has_stopped)
 }
 
 /// Whether the guest has exited and its restart policy will not restart it.
@@ -112,31 +142,40 @@ fn stays_stopped(vm: &Object<Vm>) -> bool {
 
 /// Places the VM on another node, or fails with the reason why none fits.
 fn fail_over(
-    snapshot: &Snapshot,
+    state: &Snapshot,
     lost: &Object<Node>,
     vm: &Object<Vm>,
     now: Time,
     cache: &mut NodeCache,
 ) -> Result<Txn> {
-    if vm.spec.tpm && !super::vm::firmware_can_move(snapshot, vm)? {
+    if vm.spec.tpm && !super::vm::firmware_can_move(state, vm)? {
         return Err(Error::conflict("its TPM state is stored on that node"));
     }
-    let project = ProjectRef::of(snapshot, vm)?;
+
+    let project = ProjectRef::of(state, vm)?;
     let vm_key = key::object::<Vm>(Some(project.uid), vm.name());
-    let assigned = scheduler::assign(snapshot, &vm_key, &project, vm, now, cache)?;
+    let assigned = scheduler::assign(state, &vm_key, &project, vm, now, cache)?;
     let mut txn = assigned.map_err(Error::conflict)?;
-    require_still_lost(&mut txn, snapshot, lost.name());
-    require_unchanged_record(&mut txn, snapshot, &key::section(&vm_key, "runtime"));
-    let (reference, state) = (vm.reference(), if lost.status.is_off() { "fenced" } else { "lost" });
-    let text =
-        format!("{} is failing over: node \"{}\" is {state}", display_ref(&reference), lost.name());
-    let (actor, level, kind, object) = (CONTROL, Level::Warning, FAILED_OVER, Some(reference));
-    events::note(&mut txn, now, EventDraft { actor, level, kind, object, text })?;
+
+    // If the node returns or reports on the guest first, the guest may be running there.
+    require_still_lost(&mut txn, state, lost.name());
+    require_unchanged_record(&mut txn, state, &key::section(&vm_key, "runtime"));
+
+    let reference = vm.reference();
+    let text = format!("{} is failing over: {}", display_ref(&reference), describe_loss(lost));
+    let event = EventDraft {
+        actor: CONTROL,
+        level: Level::Warning,
+        kind: FAILED_OVER,
+        object: Some(reference),
+        text,
+    };
+    events::note(&mut txn, now, event)?;
     Ok(txn)
 }
 
 /// Updates the placement reason of the VMs whose stored reason differs.
-fn report_reason(
+fn update_reasons(
     state: &Snapshot,
     node: &Object<Node>,
     reasons: impl Iterator<Item = (Object<Vm>, Option<String>)>,
@@ -150,6 +189,8 @@ fn report_reason(
         let vm_key = key::object::<Vm>(Some(project.uid), vm.name());
         put_placement_reason(&mut txn, state, &vm_key, &vm, reason)?;
     }
+
+    // The reasons follow from the node's health, whether it is lost or back.
     if !txn.is_empty() {
         require_still_lost(&mut txn, state, node.name());
     }
