@@ -106,14 +106,13 @@ impl VmAllocation {
 
     /// Records the allocation in a placement.
     pub fn write(self, placement: &mut Placement) {
-        Self {
-            cpu: placement.cpu,
-            memory: placement.memory,
-            cells: placement.cells,
-            huge_pages: placement.huge_pages,
-            devices: placement.devices,
-            released: placement.released,
-        } = self;
+        let Self { cpu, memory, cells, huge_pages, devices, released } = self;
+        placement.cpu = cpu;
+        placement.memory = memory;
+        placement.cells = cells;
+        placement.huge_pages = huge_pages;
+        placement.devices = devices;
+        placement.released = released;
     }
 }
 
@@ -155,11 +154,14 @@ pub(crate) fn reallocate(
     // The VM may keep its current allocation, even if the node's capacity has shrunk.
     capacities.iter_mut().for_each(cells::CellCapacity::allow_current);
     cells::release_cells(&mut capacities, &placement.cells);
+
+    // A running guest's memory cannot move to the cell of its devices.
     let devices = placement.devices.clone();
-    let cells = match cells::fit_near(&capacities, request, &devices).filter(|_| !live) {
-        Some(cells) => cells,
-        None => cells::refit(&capacities, request, &placement.cells, live)?,
+    let cells = match cells::fit_near(&capacities, request, &devices) {
+        Some(cells) if !live => cells,
+        _ => cells::refit(&capacities, request, &placement.cells, live)?,
     };
+
     let huge_pages = gets_huge_pages(state, node, request, placement, live);
     let Capacity { cpu, memory } = size;
     Ok(VmAllocation { cpu, memory, cells, huge_pages, devices, released: false })
@@ -176,6 +178,7 @@ fn gets_huge_pages(
     if live {
         return placement.huge_pages;
     }
+
     let others = huge_pages::without(allocated(state, node.name()), placement);
     huge_pages::granted(node, &others, request)
 }
@@ -187,9 +190,11 @@ pub(crate) fn fits_page_size(
     from: &Placement,
     to: &VmAllocation,
 ) -> bool {
-    if to.huge_pages || !from.huge_pages && to.memory <= from.memory {
+    let needs_more_ordinary_pages = !to.huge_pages && (from.huge_pages || to.memory > from.memory);
+    if !needs_more_ordinary_pages {
         return true;
     }
+
     let others = huge_pages::without(allocated(state, node.name()), from);
     let used = others.memory.0.saturating_sub(from.memory.0) + to.memory.0;
     of(node).is_some_and(|total| used + huge_pages::unused(node, &others).0 <= total.memory.0)
@@ -211,19 +216,27 @@ pub(crate) fn corrected_allocation(
     let costs_more = (request.pinned && size.cpu > placement.cpu)
         || (node.spec.counts_overhead() && size.memory > placement.memory);
     let has_cells = node.status.report.as_ref().is_some_and(|report| report.cells.len() > 1);
-    let uncounted = has_cells && placement.cells.is_empty();
-    let repaged = gets_huge_pages(state, node, request, placement, live) != placement.huge_pages;
-    if placement.released || !(shrinks || costs_more || uncounted || repaged) {
+    let lacks_cell_shares = has_cells && placement.cells.is_empty();
+    let changes_page_size =
+        gets_huge_pages(state, node, request, placement, live) != placement.huge_pages;
+    let is_outdated = shrinks || costs_more || lacks_cell_shares || changes_page_size;
+    if placement.released || !is_outdated {
         return None;
     }
+
     let share = reallocate(state, node, request, placement, live).ok()?;
     if !fits_page_size(state, node, placement, &share) {
         return None;
     }
+
+    // A correction that exceeds a limit would fail at every commit.
     let adds = resize(node, placement, &share);
-    let is_over =
+    let exceeds_limit =
         |add: &CounterAdd| add.max.is_some_and(|max| state.counter(&add.name) + add.delta > max);
-    (!adds.is_empty() && !adds.iter().any(is_over)).then_some((share, adds))
+    if adds.is_empty() || adds.iter().any(exceeds_limit) {
+        return None;
+    }
+    Some((share, adds))
 }
 
 /// Allocates a VM's share. The commit fails if it exceeds the capacity of the node or a cell.
@@ -241,6 +254,7 @@ pub(crate) fn resize(node: &Object<Node>, from: &Placement, to: &VmAllocation) -
 /// Releases a VM's allocation.
 pub(crate) fn release(placement: &Placement) -> Vec<CounterAdd> {
     let Some(node) = &placement.node else { return Vec::new() };
+
     let mut allocated = amounts(node.as_str(), &VmAllocation::of(placement));
     allocated.insert(counter(VMS, node.as_str()), 1);
     let negate =
@@ -263,18 +277,27 @@ pub(crate) fn release_for_failover(reservation: &FailoverReservation) -> Vec<Cou
     reserved.into_iter().map(negate).collect()
 }
 
+/// The counter updates that turn one allocation on a node into another.
 fn counter_changes(node: &Object<Node>, from: &VmAllocation, to: &VmAllocation) -> Vec<CounterAdd> {
-    let (previous, limits) = (amounts(node.name(), from), limits(node));
-    let mut adds = amounts(node.name(), to);
-    for (name, amount) in previous {
-        *adds.entry(name).or_default() -= amount;
+    let mut deltas = amounts(node.name(), to);
+    for (name, amount) in amounts(node.name(), from) {
+        *deltas.entry(name).or_default() -= amount;
     }
-    let add = |(name, delta): (String, i64)| {
+
+    let limits = limits(node);
+    let mut adds = Vec::new();
+    for (name, delta) in deltas {
+        if delta == 0 {
+            continue;
+        }
+
         let is_exclusive = name.starts_with(PINNED) || name.starts_with(devices::DEVICE);
-        let max = limits.get(&name).copied().or(is_exclusive.then_some(1)).filter(|_| delta > 0);
-        CounterAdd { name, delta, min: None, max }
-    };
-    adds.into_iter().map(add).filter(|add| add.delta != 0).collect()
+        let limit = if is_exclusive { Some(1) } else { limits.get(&name).copied() };
+        // A decrease must succeed even on a node that stays over its capacity.
+        let max = if delta > 0 { limit } else { None };
+        adds.push(CounterAdd { name, delta, min: None, max });
+    }
+    adds
 }
 
 /// The amounts of an allocation, by counter name.
@@ -286,8 +309,10 @@ fn amounts(node: &str, share: &VmAllocation) -> BTreeMap<String, i64> {
     if share.huge_pages {
         amounts.insert(counter(HUGE_PAGES, node), signed(share.memory.0));
     }
+
     let addresses = share.devices.iter().flat_map(AssignedDevice::addresses);
     amounts.extend(addresses.map(|address| (devices::counter(node, address), 1)));
+
     for cell in &share.cells {
         amounts.insert(cell_counter(CELL_CPU, node, cell.cell), signed(cell.cpu.0));
         amounts.insert(cell_counter(CELL_MEMORY, node, cell.cell), signed(cell.memory.0));
@@ -298,15 +323,16 @@ fn amounts(node: &str, share: &VmAllocation) -> BTreeMap<String, i64> {
 
 /// The limits of a node's counters, except those for pinned CPUs and host devices.
 fn limits(node: &Object<Node>) -> BTreeMap<String, i64> {
-    let (Some(total), Some(report)) = (of(node), &node.status.report) else {
-        return BTreeMap::new();
-    };
+    let Some(total) = of(node) else { return BTreeMap::new() };
+    let Some(report) = &node.status.report else { return BTreeMap::new() };
+
     let name = node.name();
     let mut limits = BTreeMap::from([
         (counter(CPU, name), signed(total.cpu.0)),
         (counter(MEMORY, name), signed(total.memory.0)),
         (counter(HUGE_PAGES, name), signed(report.huge_pages.0)),
     ]);
+
     for (cell, total) in report.cells.iter().zip(cells::split_capacity(total, report)) {
         limits.insert(cell_counter(CELL_CPU, name, cell.cell), signed(total.cpu.0));
         limits.insert(cell_counter(CELL_MEMORY, name, cell.cell), signed(total.memory.0));
@@ -322,9 +348,12 @@ pub(crate) fn numa_misfit_error(node: &str, misfit: NumaMisfit) -> Error {
 
 /// The error for a capacity counter that reached its limit.
 pub(crate) fn exhausted(name: &str) -> Error {
+    // The name is `resource/node`, followed by `/part` for a cell, a CPU or a device.
     let mut parts = name.split('/');
-    let mut next = || parts.next().unwrap_or_default();
-    let (resource, node, part) = (next(), next(), next());
+    let resource = parts.next().unwrap_or_default();
+    let node = parts.next().unwrap_or_default();
+    let part = parts.next().unwrap_or_default();
+
     let message = match resource {
         CELL_CPU => format!("NUMA cell {part} of node \"{node}\" has too little free CPU"),
         CELL_MEMORY => format!("NUMA cell {part} of node \"{node}\" has too little free memory"),
@@ -340,39 +369,49 @@ pub(crate) fn exhausted(name: &str) -> Error {
 /// Returns the counters of a node that differ from the sum of its VMs' allocations, as (counter
 /// name, counter value, sum).
 pub fn recount(state: &Snapshot, node: &str) -> Vec<(String, i64, i64)> {
-    let placed = object::indexed::<Vm>(state, index::NODE, node);
+    // Every counter starts with a sum of zero, so that one that no VM accounts for is found too.
     let mut sums =
         BTreeMap::from([CPU, MEMORY, HUGE_PAGES, VMS].map(|resource| (counter(resource, node), 0)));
     for resource in [CELL_CPU, CELL_MEMORY, PINNED, devices::DEVICE] {
         let prefix = format!("{}/", counter(resource, node));
         sums.extend(state.counters(&prefix).map(|(name, _)| (name.to_owned(), 0)));
     }
+
+    let placed = object::indexed::<Vm>(state, index::NODE, node);
     for share in placed.iter().filter_map(|vm| allocation_on(vm, node)) {
         *sums.entry(counter(VMS, node)).or_default() += 1;
         for (name, amount) in amounts(node, &share) {
             *sums.entry(name).or_default() += amount;
         }
     }
+
     let standing_by = object::indexed::<Vm>(state, index::FAILOVER, node);
     for reservation in standing_by.iter().flat_map(|vm| &vm.status.failover_reservation) {
         for (name, amount) in amounts(node, &VmAllocation::for_failover(reservation)) {
             *sums.entry(name).or_default() += amount;
         }
     }
-    let compared = sums.into_iter().map(|(name, sum)| {
+
+    let mut mismatches = Vec::new();
+    for (name, sum) in sums {
         let counted = state.counter(&name);
-        (name, counted, sum)
-    });
-    compared.filter(|(_, counted, sum)| counted != sum).collect()
+        if counted != sum {
+            mismatches.push((name, counted, sum));
+        }
+    }
+    mismatches
 }
 
 /// A VM's allocation on a node, either by placement or as the target of a migration.
 fn allocation_on(vm: &Object<Vm>, node: &str) -> Option<VmAllocation> {
-    let (placement, migration) = (vm.status.placement.as_ref(), vm.status.migration.as_ref());
-    let placed =
-        placement.filter(|placement| placement.node.as_ref().is_some_and(|it| it.as_str() == node));
-    let incoming = migration.filter(|migration| migration.to.as_str() == node);
-    placed.map(VmAllocation::of).or(incoming.map(VmAllocation::reserved))
+    if let Some(placement) = &vm.status.placement
+        && placement.node.as_ref().is_some_and(|name| name.as_str() == node)
+    {
+        return Some(VmAllocation::of(placement));
+    }
+
+    let incoming = vm.status.migration.as_ref().filter(|migration| migration.to.as_str() == node);
+    incoming.map(VmAllocation::reserved)
 }
 
 const CPU: &str = "cpu";

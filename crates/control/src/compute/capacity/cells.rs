@@ -98,18 +98,21 @@ impl ResourceRequest {
     fn split(&self, parts: usize) -> impl Iterator<Item = (u32, Bytes)> + use<> {
         let parts = u64::try_from(parts).unwrap_or(1).max(1);
         let part = move |total: u64, n: u64| total / parts + u64::from(n < total % parts);
-        let (cpus, memory) = (u64::from(self.cpus), self.memory.0 / Bytes::MIB);
+
+        let total_cpus = u64::from(self.cpus);
+        let total_mib = self.memory.0 / Bytes::MIB;
         (0..parts).map(move |n| {
-            (u32::try_from(part(cpus, n)).unwrap_or(u32::MAX), Bytes::mib(part(memory, n)))
+            let cpus = u32::try_from(part(total_cpus, n)).unwrap_or(u32::MAX);
+            (cpus, Bytes::mib(part(total_mib, n)))
         })
     }
 }
 
 /// The cells of a node that have CPUs; empty if the node has reported none.
 pub(crate) fn free_capacities(state: &Snapshot, node: &Object<Node>) -> Vec<CellCapacity> {
-    let (Some(total), Some(report)) = (super::of(node), &node.status.report) else {
-        return Vec::new();
-    };
+    let Some(total) = super::of(node) else { return Vec::new() };
+    let Some(report) = &node.status.report else { return Vec::new() };
+
     let pinned_cpu_cost = super::pinned_cpu_cost(node);
     let to_capacity = |(cell, total): (&Cell, Capacity)| CellCapacity {
         cell: cell.cell,
@@ -122,6 +125,7 @@ pub(crate) fn free_capacities(state: &Snapshot, node: &Object<Node>) -> Vec<Cell
     let cells = report.cells.iter().zip(split_capacity(total, report));
     let mut capacities =
         cells.filter(|(cell, _)| !cell.cpus.is_empty()).map(to_capacity).collect::<Vec<_>>();
+
     read_allocation(state, node.name(), &mut capacities);
     capacities
 }
@@ -136,47 +140,58 @@ pub(crate) fn read_allocation(
     let pinned =
         state.counters(&prefix).filter_map(|(name, _)| name[prefix.len()..].parse::<u32>().ok());
     let pinned: CpuSet = pinned.collect();
-    let count = |what: &str, cell: u32| {
-        u64::try_from(state.counter(&cell_counter(what, node, cell))).unwrap_or(0)
-    };
+
     // With a single cell, only VMs with pinned CPUs have cell allocations.
-    let counted = capacities.len() > 1 || !pinned.is_empty();
+    let has_cell_counters = capacities.len() > 1 || !pinned.is_empty();
+    let read_counter = |resource: &str, cell: u32| {
+        u64::try_from(state.counter(&cell_counter(resource, node, cell))).unwrap_or(0)
+    };
+
     let mut changed = false;
     for capacity in capacities {
-        let allocated = if counted {
-            let (cpu, memory) = (count(CELL_CPU, capacity.cell), count(CELL_MEMORY, capacity.cell));
-            Capacity { cpu: MilliCpu(cpu), memory: Bytes(memory) }
+        let allocated = if has_cell_counters {
+            Capacity {
+                cpu: MilliCpu(read_counter(CELL_CPU, capacity.cell)),
+                memory: Bytes(read_counter(CELL_MEMORY, capacity.cell)),
+            }
         } else {
             Capacity::default()
         };
         let pinned_here =
             if pinned.is_empty() { CpuSet::new() } else { capacity.cpus.and(&pinned) };
-        changed |= (capacity.allocated, &capacity.pinned) != (allocated, &pinned_here);
-        (capacity.allocated, capacity.pinned) = (allocated, pinned_here);
+
+        changed |= capacity.allocated != allocated || capacity.pinned != pinned_here;
+        capacity.allocated = allocated;
+        capacity.pinned = pinned_here;
     }
     changed
 }
 
 /// Divides a node's capacity among its cells in proportion to their size, without rounding loss.
 pub(super) fn split_capacity(total: Capacity, report: &NodeReport) -> Vec<Capacity> {
-    let divide = |total: u64, weight: &dyn Fn(&Cell) -> u64| {
-        let whole = report.cells.iter().map(weight).sum::<u64>().max(1);
-        let up_to = |part: u64| {
-            let part = u128::from(total) * u128::from(part) / u128::from(whole);
-            u64::try_from(part).unwrap_or(u64::MAX)
-        };
-        let mut before = 0;
-        let ends = report.cells.iter().map(|cell| {
-            let from = up_to(before);
-            before += weight(cell);
-            up_to(before) - from
-        });
-        ends.collect::<Vec<_>>()
-    };
-    let cpu = divide(total.cpu.0, &|cell| u64::from(cell.cpus.count()));
-    let memory = divide(total.memory.0, &|cell| cell.memory.0);
+    let cpu = divide_by_weight(total.cpu.0, &report.cells, |cell| u64::from(cell.cpus.count()));
+    let memory = divide_by_weight(total.memory.0, &report.cells, |cell| cell.memory.0);
     let both = cpu.into_iter().zip(memory);
     both.map(|(cpu, memory)| Capacity { cpu: MilliCpu(cpu), memory: Bytes(memory) }).collect()
+}
+
+/// Divides `total` among the cells in proportion to their weights.
+fn divide_by_weight(total: u64, cells: &[Cell], weight: fn(&Cell) -> u64) -> Vec<u64> {
+    let total_weight = cells.iter().map(weight).sum::<u64>().max(1);
+    let boundary = |weight_so_far: u64| {
+        let amount = u128::from(total) * u128::from(weight_so_far) / u128::from(total_weight);
+        u64::try_from(amount).unwrap_or(u64::MAX)
+    };
+
+    // The boundaries between the parts are rounded, not the parts, so these add up to `total`.
+    let mut parts = Vec::with_capacity(cells.len());
+    let mut weight_so_far = 0;
+    for cell in cells {
+        let start = boundary(weight_so_far);
+        weight_so_far += weight(cell);
+        parts.push(boundary(weight_so_far) - start);
+    }
+    parts
 }
 
 /// The CPUs that can be pinned: all except CPU 0, which is left to the host.
@@ -190,7 +205,8 @@ pub(crate) fn used(state: &Snapshot, node: &Object<Node>) -> Vec<CellUse> {
     if capacities.len() < 2 && capacities.iter().all(|capacity| capacity.pinned.is_empty()) {
         return Vec::new();
     }
-    let used = |capacity: CellCapacity| CellUse {
+
+    let to_usage = |capacity: CellCapacity| CellUse {
         cell: capacity.cell,
         cpu: capacity.allocated.cpu,
         cpu_max: capacity.total.cpu,
@@ -198,7 +214,7 @@ pub(crate) fn used(state: &Snapshot, node: &Object<Node>) -> Vec<CellUse> {
         memory_max: capacity.total.memory,
         pinned: capacity.pinned,
     };
-    capacities.into_iter().map(used).collect()
+    capacities.into_iter().map(to_usage).collect()
 }
 
 /// Subtracts a VM's allocation from the cells.
@@ -238,13 +254,18 @@ pub(crate) fn fit(
     if capacities.is_empty() {
         return Err(NumaMisfit::Pinned(request.cpus));
     }
+
     match request.numa {
         NumaPolicy::Strict => split_evenly(capacities, request, min_cells(capacities, request)),
         NumaPolicy::Interleave => split_evenly(capacities, request, capacities.len()),
         NumaPolicy::Preferred => {
-            let mut parts = 1..=capacities.len();
-            let even = parts.find_map(|parts| split_evenly(capacities, request, parts).ok());
-            even.map_or_else(|| fill_in_order(&by_free_capacity(capacities), request), Ok)
+            // As few cells as possible, and uneven parts only as a last resort.
+            for parts in 1..=capacities.len() {
+                if let Ok(shares) = split_evenly(capacities, request, parts) {
+                    return Ok(shares);
+                }
+            }
+            fill_in_order(&by_free_capacity(capacities), request)
         }
     }
 }
@@ -267,9 +288,11 @@ pub(crate) fn fit_in_cell(
     if capacities.len() < 2 || request.numa == NumaPolicy::Interleave {
         return None;
     }
-    let only =
-        capacities.iter().find(|it| it.cell == cell && request.cpus <= it.max_vcpus(request))?;
-    split_evenly(std::slice::from_ref(only), request, 1).ok()
+
+    let capacity = capacities
+        .iter()
+        .find(|capacity| capacity.cell == cell && request.cpus <= capacity.max_vcpus(request))?;
+    split_evenly(std::slice::from_ref(capacity), request, 1).ok()
 }
 
 /// Chooses cells for a VM that already has an allocation. A running guest's memory cannot move to
@@ -283,28 +306,33 @@ pub(crate) fn refit(
     if !live || current.is_empty() {
         return fit(capacities, request);
     }
+
     let (occupied, others): (Vec<&CellCapacity>, Vec<&CellCapacity>) = by_free_capacity(capacities)
         .into_iter()
-        .partition(|capacity| current.iter().any(|it| it.cell == capacity.cell));
-    let same: Vec<CellCapacity> = occupied.iter().copied().cloned().collect();
-    let in_place = split_evenly(&same, request, current.len());
+        .partition(|capacity| current.iter().any(|share| share.cell == capacity.cell));
+    let own_cells: Vec<CellCapacity> = occupied.iter().copied().cloned().collect();
+    let in_place = split_evenly(&own_cells, request, current.len());
     if in_place.is_ok() || request.numa != NumaPolicy::Preferred {
         return in_place;
     }
+
     fill_in_order(&[occupied, others].concat(), request)
 }
 
 /// The minimum number of cells that the VM would need if all were empty.
 fn min_cells(capacities: &[CellCapacity], request: &ResourceRequest) -> usize {
     let fits = |parts: usize| {
+        // The first part is the largest.
         let Some((cpus, memory)) = request.split(parts).next() else { return false };
         let is_large_enough = |capacity: &&CellCapacity| {
-            let cpus = cpus <= capacity.max_vcpus(request)
-                && capacity.vcpu_cost(request) * u64::from(cpus) <= capacity.total.cpu.0;
-            cpus && memory <= capacity.total.memory
+            let cpu_cost = capacity.vcpu_cost(request) * u64::from(cpus);
+            cpus <= capacity.max_vcpus(request)
+                && cpu_cost <= capacity.total.cpu.0
+                && memory <= capacity.total.memory
         };
         capacities.iter().filter(is_large_enough).count() >= parts
     };
+
     (1..capacities.len()).find(|parts| fits(*parts)).unwrap_or(capacities.len())
 }
 
@@ -317,27 +345,34 @@ fn split_evenly(
 ) -> Result<Vec<CellShare>, NumaMisfit> {
     // Allow more vCPUs than physical CPUs per cell only if the VM already spans all cells.
     let spans_subset = parts < capacities.len();
+
     let mut shares: Vec<CellShare> = Vec::with_capacity(parts);
     for (cpus, memory) in request.split(parts) {
-        let others = || {
-            capacities.iter().filter(|capacity| shares.iter().all(|it| it.cell != capacity.cell))
+        let unused_cells = || {
+            capacities
+                .iter()
+                .filter(|capacity| shares.iter().all(|share| share.cell != capacity.cell))
         };
         let has_cpus = |capacity: &&CellCapacity| {
             cpus <= capacity.cpus_left(request)
                 && (!spans_subset || cpus <= capacity.max_vcpus(request))
         };
-        let fitting =
-            others().filter(|capacity| has_cpus(capacity) && memory <= capacity.memory_left());
-        let Some(found) = fitting.min_by_key(|capacity| capacity.rank()) else {
-            let lacks_memory = others().all(|capacity| capacity.memory_left() < memory);
-            return Err(match (lacks_memory, request.pinned) {
-                (true, _) => NumaMisfit::Memory(parts, memory),
-                (false, true) => NumaMisfit::Pinned(request.cpus),
-                (false, false) => NumaMisfit::Cpus(parts, cpus),
+        let fitting = unused_cells()
+            .filter(|capacity| has_cpus(capacity) && memory <= capacity.memory_left());
+
+        let Some(best) = fitting.min_by_key(|capacity| capacity.rank()) else {
+            let lacks_memory = unused_cells().all(|capacity| capacity.memory_left() < memory);
+            return Err(if lacks_memory {
+                NumaMisfit::Memory(parts, memory)
+            } else if request.pinned {
+                NumaMisfit::Pinned(request.cpus)
+            } else {
+                NumaMisfit::Cpus(parts, cpus)
             });
         };
-        shares.push(found.allocate(request, cpus, memory));
+        shares.push(best.allocate(request, cpus, memory));
     }
+
     shares.sort_by_key(|share| share.cell);
     Ok(shares)
 }
@@ -347,25 +382,31 @@ fn fill_in_order(
     capacities: &[&CellCapacity],
     request: &ResourceRequest,
 ) -> Result<Vec<CellShare>, NumaMisfit> {
-    let (mut cpus, mut memory) = (request.cpus, request.memory.0);
+    let mut missing_cpus = request.cpus;
+    let mut missing_memory = request.memory.0;
     let mut shares = Vec::new();
     for capacity in capacities {
-        let (taken_cpus, taken_memory) =
-            (cpus.min(capacity.cpus_left(request)), memory.min(capacity.memory_left().0));
-        if taken_cpus > 0 || taken_memory > 0 {
-            shares.push(capacity.allocate(request, taken_cpus, Bytes(taken_memory)));
+        let cpus = missing_cpus.min(capacity.cpus_left(request));
+        let memory = missing_memory.min(capacity.memory_left().0);
+        if cpus > 0 || memory > 0 {
+            shares.push(capacity.allocate(request, cpus, Bytes(memory)));
         }
-        (cpus, memory) = (cpus - taken_cpus, memory - taken_memory);
+        missing_cpus -= cpus;
+        missing_memory -= memory;
     }
-    match (cpus, memory) {
-        (0, 0) => {
-            shares.sort_by_key(|share| share.cell);
-            Ok(shares)
-        }
-        (0, _) => Err(NumaMisfit::Memory(capacities.len(), request.memory)),
-        _ if request.pinned => Err(NumaMisfit::Pinned(request.cpus)),
-        _ => Err(NumaMisfit::Cpus(capacities.len(), request.cpus)),
+
+    if missing_cpus > 0 && request.pinned {
+        return Err(NumaMisfit::Pinned(request.cpus));
     }
+    if missing_cpus > 0 {
+        return Err(NumaMisfit::Cpus(capacities.len(), request.cpus));
+    }
+    if missing_memory > 0 {
+        return Err(NumaMisfit::Memory(capacities.len(), request.memory));
+    }
+
+    shares.sort_by_key(|share| share.cell);
+    Ok(shares)
 }
 
 fn by_free_capacity(capacities: &[CellCapacity]) -> Vec<&CellCapacity> {

@@ -44,22 +44,27 @@ pub(crate) fn choose<'a>(
 ) -> Result<Vec<AssignedDevice>, &'a DeviceNeed> {
     let own: BTreeSet<&str> = holds.iter().flat_map(AssignedDevice::addresses).collect();
     let is_taken = |address: &str| reserved.contains(address) && !own.contains(address);
+
     let mut chosen = holds.to_vec();
     for need in needs {
-        while chosen.iter().filter(|it| it.class == need.name).count() < need.count as usize {
+        let wanted = need.count as usize;
+        while chosen.iter().filter(|device| device.class == need.name).count() < wanted {
             let candidates = of(node).iter().filter(|device| {
                 need.class.spec.matches(device)
                     && device.unavailable.is_none()
                     && cell.is_none_or(|cell| device.cell == Some(cell))
-                    && chosen.iter().all(|it| it.address != device.address)
+                    && chosen.iter().all(|other| other.address != device.address)
             });
             let free = candidates
                 .map(|device| assign(node, device, &need.name))
                 .filter(|device| !device.addresses().any(is_taken));
-            // First the groups that the VM has already, such as the audio function of its GPU.
+
+            // Prefer an IOMMU group that the VM has already, as for the audio function of its GPU,
+            // and then a cell in which it has a device.
             let best = free.min_by_key(|device| {
-                let same_group = chosen.iter().any(|it| it.group_members.contains(&device.address));
-                let same_cell = chosen.iter().any(|it| it.cell == device.cell);
+                let same_group =
+                    chosen.iter().any(|other| other.group_members.contains(&device.address));
+                let same_cell = chosen.iter().any(|other| other.cell == device.cell);
                 (!same_group, !same_cell)
             });
             chosen.push(best.ok_or(need)?);
@@ -68,12 +73,14 @@ pub(crate) fn choose<'a>(
     Ok(chosen)
 }
 
+/// Describes a device for a placement, with the other devices of its IOMMU group.
 fn assign(node: &Object<Node>, device: &HostDevice, class: &Name) -> AssignedDevice {
     let members = of(node).iter().filter(|other| {
         other.iommu_group.is_some()
             && other.iommu_group == device.iommu_group
             && other.address != device.address
     });
+
     AssignedDevice {
         class: class.clone(),
         bus: device.bus,
