@@ -27,6 +27,7 @@ impl Resource for DeviceClass {
         let mut txn = Txn::new();
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
         draft.spec.normalize()?;
+
         let class = Object::<Self> { meta, spec: draft.spec, status: DeviceClassStatus::default() };
         request.put_new(&mut txn, &class, Vec::new())?;
         Ok(Admitted::done(txn))
@@ -42,6 +43,7 @@ impl Resource for DeviceClass {
             let message = "a class cannot change between USB and other devices";
             return Err(Error::invalid("spec.match", message).hint("create another class"));
         }
+
         let mut txn = Txn::new();
         request.put_changed(&mut txn, old, &new, None)?;
         Ok(Admitted::done(txn))
@@ -55,10 +57,17 @@ impl Resource for DeviceClass {
         let (key, value) = row(index::DEVICE_CLASS, &old.meta.uid);
         let users = request.state.indexed(&key, &value, "");
         if !users.is_empty() {
-            let (name, list) = (old.name(), display_keys(&users));
-            return Err(Error::conflict(format!("device class \"{name}\" is used by {list}"))
-                .hint(format!("remove their devices first, as with `novacron set {} --no-devices` in the VM's project", first_name(&users))));
+            let message =
+                format!("device class \"{}\" is used by {}", old.name(), display_keys(&users));
+            let hint = format!(
+                "remove their devices first, as with `novacron set {} --no-devices` in the VM's \
+                 project",
+                first_name(&users)
+            );
+            return Err(Error::conflict(message).hint(hint));
         }
+
+        // A VM may request the class before this commits.
         let mut txn = Txn::new().require(Precondition::NoIndex(key, value));
         request.remove(&mut txn, old)?;
         Ok(Admitted::done(txn))
@@ -70,8 +79,9 @@ impl Resource for DeviceClass {
             let reserved = devices::reserved(state, node.name());
             for device in devices::of(&node).iter().filter(|device| class.spec.matches(device)) {
                 status.total += 1;
-                status.free +=
-                    u32::from(device.unavailable.is_none() && !reserved.contains(&device.address));
+                if device.unavailable.is_none() && !reserved.contains(&device.address) {
+                    status.free += 1;
+                }
             }
         }
         class.status = status;

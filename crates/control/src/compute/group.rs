@@ -44,6 +44,7 @@ impl GroupMembers {
     pub fn add(&mut self, vm: &str, node: &Object<Node>) {
         let location = location_of(node, self.group.spec.over);
         let Some(location) = location.and_then(|location| Name::new(location).ok()) else { return };
+
         let members = self.others.entry(location);
         let members =
             members.or_insert_with(|| MembersAtLocation { count: 0, first: vm.to_owned() });
@@ -77,24 +78,25 @@ fn members_by_location(
     group: &Object<Group>,
     excluded: &str,
 ) -> BTreeMap<Name, MembersAtLocation> {
-    let name = location_index(group.meta.uid);
+    let index_name = location_index(group.meta.uid);
     let mut locations: BTreeMap<Name, MembersAtLocation> = BTreeMap::new();
     for member_key in state.indexed(index::GROUP, &group.meta.uid.to_string(), "") {
-        let placement = state.get(&key::section(member_key.as_str(), PLACEMENT));
-        let rows = placement.into_iter().flat_map(|record| record.index.iter());
-        let mut candidates = rows.filter(|(row, _)| *row == name).map(|(_, location)| location);
-        let Some(location) =
-            candidates.find_map(|location| parse_location(location, group.spec.over))
-        else {
+        let member_key = member_key.as_str();
+        if member_key == excluded {
             continue;
-        };
-        if member_key.as_str() != excluded {
-            let first = member_key.as_str().rsplit('/').next().unwrap_or_default();
-            let members = locations.entry(location);
-            members
-                .or_insert_with(|| MembersAtLocation { count: 0, first: first.to_owned() })
-                .count += 1;
         }
+
+        let Some(placement) = state.get(&key::section(member_key, PLACEMENT)) else { continue };
+        let mut rows = placement.index.iter().filter(|(name, _)| *name == index_name);
+        let location = rows.find_map(|(_, value)| parse_location(value, group.spec.over));
+        let Some(location) = location else { continue };
+
+        // The keys are sorted, so the first VM found at a location is the alphabetically first.
+        let vm_name = member_key.rsplit('/').next().unwrap_or_default();
+        let members = locations
+            .entry(location)
+            .or_insert_with(|| MembersAtLocation { count: 0, first: vm_name.to_owned() });
+        members.count += 1;
     }
     locations
 }
@@ -109,6 +111,11 @@ fn domain_name(over: GroupTopology) -> &'static str {
         GroupTopology::Node => "node",
         GroupTopology::Zone => "zone",
     }
+}
+
+/// The value of a location's index row, such as `zone/east`.
+fn format_location(location: &str, over: GroupTopology) -> String {
+    format!("{}/{location}", domain_name(over))
 }
 
 fn parse_location(location: &str, over: GroupTopology) -> Option<Name> {
@@ -131,15 +138,12 @@ pub(crate) fn rows<'a>(
 ) -> Vec<Row> {
     let mut rows = vec![row(index::NODE, node.name())];
     for group in groups {
-        let locations = [GroupTopology::Node, GroupTopology::Zone];
-        let locations =
-            locations.into_iter().filter_map(|over| Some((over, location_of(node, over)?)));
-        let name = location_index(group.meta.uid);
-        rows.extend(
-            locations.map(|(over, location)| {
-                (name.clone(), format!("{}/{location}", domain_name(over)))
-            }),
-        );
+        let index_name = location_index(group.meta.uid);
+        for over in [GroupTopology::Node, GroupTopology::Zone] {
+            if let Some(location) = location_of(node, over) {
+                rows.push((index_name.clone(), format_location(location, over)));
+            }
+        }
     }
     rows
 }
@@ -156,15 +160,23 @@ pub(crate) fn enforce_rule(
     if group.spec.preferred {
         return Ok(());
     }
+
     require_unchanged(txn, Some(project.uid), group);
     match (group.spec.policy, location_of(node, group.spec.over)) {
         (GroupPolicy::AntiAffinity, Some(location)) => {
-            let location = format!("{}/{location}", domain_name(group.spec.over));
-            let (name, own_key) = (location_index(group.meta.uid), Key::new(vm_key));
-            txn.preconditions.push(Precondition::NoIndexBeside(name, location, own_key));
+            // The commit fails if another member has been placed at this location meanwhile.
+            let index_name = location_index(group.meta.uid);
+            let location = format_location(location, group.spec.over);
+            txn.preconditions.push(Precondition::NoIndexBeside(
+                index_name,
+                location,
+                Key::new(vm_key),
+            ));
         }
         (GroupPolicy::AntiAffinity, None) => {}
         (GroupPolicy::Affinity, _) => {
+            // Every member's placement writes this section, so two members cannot choose different
+            // locations from the same snapshot.
             let group = key::object::<Group>(Some(project.uid), group.name());
             require_unchanged_record(txn, state, &key::section(&group, AFFINITY_LOCK));
             object::put_section(txn, state, &group, AFFINITY_LOCK, &vm_key.to_owned(), Vec::new())?;
@@ -195,6 +207,8 @@ impl Resource for Group {
                 first_name(&users)
             )));
         }
+
+        // A VM may join the group before this commits.
         let (key, value) = row(index::GROUP, &old.meta.uid);
         let mut txn = Txn::new().require(Precondition::NoIndex(key, value));
         request.remove(&mut txn, old)?;
@@ -218,10 +232,11 @@ fn violation(
     let over = domain_name(group.spec.over);
     match group.spec.policy {
         GroupPolicy::Affinity => {
-            let candidates: Vec<String> =
-                locations.keys().map(|name| format!("\"{name}\"")).collect();
-            (candidates.len() > 1)
-                .then(|| format!("its VMs are on {over}s {}", candidates.join(", ")))
+            if locations.len() < 2 {
+                return None;
+            }
+            let names: Vec<String> = locations.keys().map(|name| format!("\"{name}\"")).collect();
+            Some(format!("its VMs are on {over}s {}", names.join(", ")))
         }
         GroupPolicy::AntiAffinity => {
             let (location, members) = locations.iter().find(|(_, members)| members.count > 1)?;

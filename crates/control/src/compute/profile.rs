@@ -37,6 +37,7 @@ impl Resource for Profile {
         let mut txn = Txn::new();
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
         draft.spec.check()?;
+
         let created = Object::<Self> { meta, spec: draft.spec, status: ProfileStatus::default() };
         reject_built_in(&created)?;
         request.put_new(&mut txn, &created, Vec::new())?;
@@ -85,23 +86,25 @@ pub(crate) fn create_built_in(txn: &mut Txn, state: &Snapshot, now: Time) -> Res
     Ok(())
 }
 
-fn find(state: &Snapshot, name: &str) -> Result<ProfileSpec> {
+fn find_profile(state: &Snapshot, name: &str) -> Result<ProfileSpec> {
     require_version(state)?;
     if let Some(spec) = profile::built_in(name) {
         return Ok(spec);
     }
-    let missing = || {
-        Error::invalid("spec.profile", format!("profile \"{name}\" does not exist"))
-            .hint("`novacron profile list` shows the available profiles")
+
+    let Some(stored) = object::get::<Profile>(state, None, name)? else {
+        return Err(Error::invalid("spec.profile", format!("profile \"{name}\" does not exist"))
+            .hint("`novacron profile list` shows the available profiles"));
     };
-    Ok(object::get::<Profile>(state, None, name)?.ok_or_else(missing)?.spec)
+    Ok(stored.spec)
 }
 
 /// Fills the omitted `pinned` and `numa` of a VM's draft from its profile.
 pub(crate) fn fill_draft(state: &Snapshot, draft: &mut Value) -> Result<()> {
     let name = draft["spec"]["profile"].as_str().and_then(|name| Name::new(name).ok());
     let Some(name) = name else { return Ok(()) };
-    let tuning = find(state, name.as_str())?;
+
+    let tuning = find_profile(state, name.as_str())?;
     for (field, value) in [("pinned", json!(tuning.pinned)), ("numa", json!(tuning.numa))] {
         if draft["spec"][field].is_null() {
             draft["spec"][field] = value;
@@ -116,7 +119,11 @@ pub(crate) fn assign_to_new(state: &Snapshot, spec: &mut VmSpec) -> Result<()> {
     if spec.profile.is_none() && require_version(state).is_ok() {
         spec.profile = Some(Name::new(profile::DEFAULT)?);
     }
-    spec.tuning = spec.profile.as_ref().map(|name| find(state, name.as_str())).transpose()?;
+
+    spec.tuning = match &spec.profile {
+        Some(name) => Some(find_profile(state, name.as_str())?),
+        None => None,
+    };
     Ok(())
 }
 
@@ -124,20 +131,24 @@ pub(crate) fn assign_to_new(state: &Snapshot, spec: &mut VmSpec) -> Result<()> {
 /// omitted profile is kept. `pinned` and `numa` follow unless the request changes them itself.
 pub(crate) fn assign_to_changed(state: &Snapshot, old: &VmSpec, new: &mut VmSpec) -> Result<()> {
     let Some(name) = &new.profile else {
-        (new.profile, new.tuning) = (old.profile.clone(), old.tuning);
+        new.profile.clone_from(&old.profile);
+        new.tuning = old.tuning;
         return Ok(());
     };
+
     if new.tuning.is_some() && new.tuning != old.tuning {
-        return Err(Error::invalid(
-            "spec.tuning",
-            "the tuning options are set by the VM's profile",
-        )
-        .hint("choose another profile, or remove spec.tuning to copy them again"));
+        let message = "the tuning options are set by the VM's profile";
+        return Err(Error::invalid("spec.tuning", message)
+            .hint("choose another profile, or remove spec.tuning to copy them again"));
     }
     if new.tuning.is_some() && new.profile == old.profile {
         return Ok(());
     }
-    let (before, after) = (old.tuning.unwrap_or_default(), find(state, name.as_str())?);
+
+    // A setting on which both profiles agree is left alone, because the user may have overridden
+    // it.
+    let before = old.tuning.unwrap_or_default();
+    let after = find_profile(state, name.as_str())?;
     if new.pinned == old.pinned && after.pinned != before.pinned {
         new.pinned = after.pinned;
     }

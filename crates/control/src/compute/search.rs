@@ -18,6 +18,7 @@ pub fn search(
     limit: usize,
 ) -> SearchResults {
     let words: Vec<String> = query.split_whitespace().map(str::to_lowercase).collect();
+
     let mut hits = Vec::new();
     for project in projects {
         let floating = floating_ips(state, project);
@@ -27,6 +28,8 @@ pub fn search(
             hits.extend(match_vm(&vm, floating, &words));
         }
     }
+
+    // Exact matches come first, so that the limit drops partial ones.
     hits.sort_by_key(|(is_exact, _)| !is_exact);
     let total = u64::try_from(hits.len()).unwrap_or(u64::MAX);
     SearchResults { items: hits.into_iter().take(limit).map(|(_, hit)| hit).collect(), total }
@@ -47,24 +50,42 @@ fn floating_ips(state: &Snapshot, project: &Object<Project>) -> BTreeMap<String,
 /// The hit, and whether the first word is a whole value.
 fn match_vm(vm: &Object<Vm>, floating: &[String], words: &[String]) -> Option<(bool, SearchHit)> {
     let values = searchable_values(vm, floating);
-    let find = |word: &String| {
-        let matches = values.iter().filter_map(|(field, value)| {
-            let text = value.to_lowercase();
-            let word = if *field == SearchField::Mac { as_mac(word)? } else { word.clone() };
-            text.contains(&word).then(|| (text == word, *field, value))
-        });
-        matches.min_by_key(|(is_exact, ..)| !is_exact)
-    };
-    let found: Vec<_> = words.iter().map(find).collect::<Option<_>>()?;
-    let (is_exact, field, value) = *found.first()?;
+    let (first_word, other_words) = words.split_first()?;
+    let WordMatch { is_exact, field, value } = match_word(&values, first_word)?;
+    if other_words.iter().any(|word| match_word(&values, word).is_none()) {
+        return None;
+    }
+
     let hit = SearchHit {
         vm: vm.reference(),
         state: vm.status.state,
         node: super::vm::node(vm).cloned(),
         field,
-        value: if field == SearchField::Notes { excerpt(value) } else { value.clone() },
+        value: if field == SearchField::Notes { excerpt(value) } else { value.to_owned() },
     };
     Some((is_exact, hit))
+}
+
+/// A value that contains a word of the query.
+struct WordMatch<'a> {
+    /// The word is the whole value.
+    is_exact: bool,
+    field: SearchField,
+    value: &'a str,
+}
+
+/// The first value that equals a lower-case word, or else the first that contains it.
+fn match_word<'a>(values: &'a [(SearchField, String)], word: &str) -> Option<WordMatch<'a>> {
+    let mac = as_mac(word);
+    let matches = values.iter().filter_map(|(field, value)| {
+        let wanted = if *field == SearchField::Mac { mac.as_deref()? } else { word };
+        let text = value.to_lowercase();
+        if !text.contains(wanted) {
+            return None;
+        }
+        Some(WordMatch { is_exact: text == wanted, field: *field, value })
+    });
+    matches.min_by_key(|found| !found.is_exact)
 }
 
 fn searchable_values(vm: &Object<Vm>, floating: &[String]) -> Vec<(SearchField, String)> {
@@ -73,6 +94,7 @@ fn searchable_values(vm: &Object<Vm>, floating: &[String]) -> Vec<(SearchField, 
     let reported = agent.into_iter().flat_map(|agent| &agent.addresses);
     let addresses = status.addresses.iter().chain(&status.host_addresses);
     let addresses = addresses.chain(reported).chain(floating);
+
     let macs = vm.spec.nics.iter().flatten().enumerate().map(|(index, nic)| {
         nic.mac.unwrap_or_else(|| MacAddress::derived(vm.meta.uid, index)).to_string()
     });
