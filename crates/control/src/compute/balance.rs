@@ -54,33 +54,38 @@ pub fn propose_for(
     if body.max_moves == Some(0) {
         return Err(Error::invalid("max_moves", "the limit must be at least 1 move"));
     }
-    let limit = body.max_moves.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(MOVES_MAX);
-    let load = body.load.filter(|load| *load != BalanceLoad::Allocated);
     if body.gain.is_some_and(|gain| !(1..=100).contains(&gain)) {
         return Err(Error::invalid("gain", "the gain must be between 1 and 100 percentage points"));
     }
-    let gain = body.gain.map(|gain| gain * 10);
+
+    let limit = body.max_moves.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(MOVES_MAX);
+    let gain_thousandths = body.gain.map(|percent| percent * 10);
     let mut context = BalanceContext::of(state, usage);
     let before = context.imbalance();
-    let (mut moves, mut predicted) = (Vec::new(), before);
-    let enough = |predicted: u32| gain.is_some_and(|gain| predicted + gain <= before);
-    while moves.len() < limit.min(MOVES_MAX) && !enough(predicted) {
-        let Some(next) = context.step(now)? else { break };
+    let gains_enough =
+        |predicted: u32| gain_thousandths.is_some_and(|gain| predicted + gain <= before);
+
+    let mut moves = Vec::new();
+    let mut predicted = before;
+    while moves.len() < limit.min(MOVES_MAX) && !gains_enough(predicted) {
+        let Some(next) = context.take_best_move(now)? else { break };
         predicted = next.predicted;
         moves.push(next);
     }
-    let reached = gain.is_none() || enough(predicted) || moves.len() == limit;
-    let summary = summary(moves.len(), before, predicted, reached);
+
+    let is_as_requested = body.gain.is_none() || gains_enough(predicted) || moves.len() == limit;
+    let summary = summary(moves.len(), before, predicted, is_as_requested);
+    let load = body.load.filter(|load| *load != BalanceLoad::Allocated);
     Ok(Balance { summary, before, predicted, load, measured: None, moves })
 }
 
-fn summary(moves: usize, before: u32, after: u32, reached: bool) -> String {
+fn summary(moves: usize, before: u32, after: u32, is_as_requested: bool) -> String {
     let subject = match moves {
         0 => return format!("the imbalance is {}; no move would help", percent(before)),
         1 => "1 move brings".to_owned(),
         count => format!("{count} moves bring"),
     };
-    let suffix = if reached { "" } else { "; no further improvement is possible" };
+    let suffix = if is_as_requested { "" } else { "; no further improvement is possible" };
     format!("{subject} the imbalance from {} to {}{suffix}", percent(before), percent(after))
 }
 
@@ -106,6 +111,19 @@ struct Load {
 }
 
 impl Load {
+    /// The node with its allocations as its load; `None` if it cannot run VMs. With `usage`, its
+    /// capacity is the physical one, because measured usage cannot be overcommitted.
+    fn of(state: &Snapshot, node: &Object<Node>, usage: Option<&VmUsage>) -> Option<Self> {
+        let report = node.status.report.as_ref()?;
+        if report.hypervisors.is_empty() {
+            return None;
+        }
+
+        let capacity = if usage.is_some() { physical_size(node)? } else { capacity::of(node)? };
+        let allocated = allocated_on(state, node.name());
+        Some(Self { node: Name::new(node.name()).ok()?, capacity, allocated })
+    }
+
     fn add(&mut self, size: Capacity) {
         self.allocated.cpu.0 = self.allocated.cpu.0.saturating_add(size.cpu.0);
         self.allocated.memory.0 = self.allocated.memory.0.saturating_add(size.memory.0);
@@ -125,81 +143,101 @@ impl Load {
     }
 }
 
+/// A VM that may be moved.
+struct MovableVm {
+    vm: Object<Vm>,
+    /// The index of its node in the context's `loads`.
+    from: usize,
+    /// The load that it puts on a node.
+    size: Capacity,
+}
+
 struct BalanceContext {
     /// The state with all moves found so far applied.
     state: Snapshot,
     loads: Vec<Load>,
-    /// VMs that can still be moved, each with the index of its node in `loads` and its own load.
-    vms: Vec<(Object<Vm>, usize, Capacity)>,
-    /// Whether the loads are allocations.
-    allocations: bool,
+    /// The VMs that have not been moved yet.
+    vms: Vec<MovableVm>,
+    /// Whether the loads are allocations, as opposed to measured usage.
+    balances_allocations: bool,
 }
 
 impl BalanceContext {
+    /// Reads the loads of the ready nodes, and finds the VMs that may be moved.
     fn of(state: &Snapshot, usage: Option<&VmUsage>) -> Self {
-        let load = |node: Object<Node>| {
-            let has_hypervisor =
-                node.status.report.as_ref().is_some_and(|it| !it.hypervisors.is_empty());
-            let allocated = capacity::allocated(state, node.name());
-            let size = if usage.is_some() { physical_size(&node) } else { capacity::of(&node) };
-            Some(Load {
-                node: Name::new(node.name()).ok()?,
-                capacity: size.filter(|_| has_hypervisor)?,
-                allocated: Capacity { cpu: allocated.cpu, memory: allocated.memory },
-            })
-        };
+        let nodes = storage_placement::ready_nodes(state);
         let mut loads: Vec<Load> =
-            storage_placement::ready_nodes(state).into_iter().filter_map(load).collect();
+            nodes.iter().filter_map(|node| Load::of(state, node, usage)).collect();
+
         let mut vms = Vec::new();
-        for (number, load) in loads.iter_mut().enumerate() {
+        for (from, load) in loads.iter_mut().enumerate() {
+            // The index also lists VMs that have left the node or are migrating to it.
             let mut node_vms = object::indexed::<Vm>(state, index::NODE, load.node.as_str());
             node_vms.retain(|vm| node_of(vm) == Some(&load.node));
+
             if usage.is_some() {
                 load.allocated = Capacity::default();
                 for vm in &node_vms {
                     load.add(load_of(vm, usage));
                 }
             }
+
             for vm in node_vms.into_iter().filter(|vm| may_move(state, vm)) {
                 let size = load_of(&vm, usage);
-                vms.push((vm, number, size));
+                vms.push(MovableVm { vm, from, size });
             }
         }
-        Self { state: state.clone(), loads, vms, allocations: usage.is_none() }
+
+        Self { state: state.clone(), loads, vms, balances_allocations: usage.is_none() }
     }
 
     fn imbalance(&self) -> u32 {
         mean_deviation(&self.loads.iter().map(Load::utilization).collect::<Vec<_>>())
     }
 
-    /// Applies the best move, if any gains enough.
-    fn step(&mut self, now: Time) -> Result<Option<Move>> {
-        for Candidate { predicted, vm, to } in self.candidates().into_iter().take(DRY_RUNS_MAX) {
-            let ((vm, from, size), target) = (&self.vms[vm], self.loads[to].node.clone());
-            let Ok((_, next)) = requests::dry_run_move(&self.state, vm, Some(&target), now) else {
+    /// Applies the best permitted move to the context, if any gains enough.
+    fn take_best_move(&mut self, now: Time) -> Result<Option<Move>> {
+        for candidate in self.candidates().into_iter().take(DRY_RUNS_MAX) {
+            let vm = &self.vms[candidate.vm].vm;
+            let target = &self.loads[candidate.to].node;
+            let Ok((_, next_state)) = requests::dry_run_move(&self.state, vm, Some(target), now)
+            else {
                 continue;
             };
-            // Balance is not worth the time in which a moving copy leaves only one current.
+
+            // While a replica moves, its volume has only one current copy. Balance is not worth
+            // that risk.
             let volumes = ReplicatedVolume::of_vm(&self.state, vm)?;
-            let has_copies = volumes.iter().all(|volume| volume.set.contains(&target));
-            if !has_copies || !keeps_preferences(&self.state, vm, &target)? {
-                continue;
+            let has_copies = volumes.iter().all(|volume| volume.set.contains(target));
+            if has_copies && keeps_preferences(&self.state, vm, target)? {
+                return Ok(Some(self.apply_move(&candidate, next_state)));
             }
-            self.loads[*from].remove(*size);
-            self.loads[to].add(*size);
-            let (from, vm) = (self.loads[*from].node.clone(), vm.reference());
-            self.vms.retain(|(other, ..)| other.meta.uid != vm.uid);
-            self.state = next;
-            // A VM's allocation can differ between nodes.
-            if self.allocations {
-                for load in &mut self.loads {
-                    let allocated = capacity::allocated(&self.state, load.node.as_str());
-                    load.allocated = Capacity { cpu: allocated.cpu, memory: allocated.memory };
-                }
-            }
-            return Ok(Some(Move { vm, from, to: target, predicted, task: None, refused: None }));
         }
         Ok(None)
+    }
+
+    /// Continues from the state after a move. Its VM is not moved again.
+    fn apply_move(&mut self, candidate: &Candidate, next_state: Snapshot) -> Move {
+        let MovableVm { vm, from, size } = self.vms.remove(candidate.vm);
+        self.loads[from].remove(size);
+        self.loads[candidate.to].add(size);
+        self.state = next_state;
+
+        // A VM's allocation can differ between nodes.
+        if self.balances_allocations {
+            for load in &mut self.loads {
+                load.allocated = allocated_on(&self.state, load.node.as_str());
+            }
+        }
+
+        Move {
+            vm: vm.reference(),
+            from: self.loads[from].node.clone(),
+            to: self.loads[candidate.to].node.clone(),
+            predicted: candidate.predicted,
+            task: None,
+            refused: None,
+        }
     }
 
     /// The moves that gain enough, best first. Ties go to the emptier target node, then to the
@@ -207,25 +245,30 @@ impl BalanceContext {
     fn candidates(&self) -> Vec<Candidate> {
         let utilizations: Vec<u64> = self.loads.iter().map(Load::utilization).collect();
         let before = mean_deviation(&utilizations);
-        let mut found = Vec::new();
-        for (vm, (_, from, size)) in self.vms.iter().enumerate() {
+
+        let mut candidates = Vec::new();
+        for (vm, MovableVm { from, size, .. }) in self.vms.iter().enumerate() {
             let mut source = self.loads[*from].clone();
             source.remove(*size);
             for (to, load) in self.loads.iter().enumerate().filter(|(to, _)| to != from) {
                 let mut target = load.clone();
                 target.add(*size);
+
                 let mut after = utilizations.clone();
-                (after[*from], after[to]) = (source.utilization(), target.utilization());
+                after[*from] = source.utilization();
+                after[to] = target.utilization();
                 let predicted = mean_deviation(&after);
                 if predicted + GAIN_MIN <= before {
-                    found.push(Candidate { predicted, vm, to });
+                    candidates.push(Candidate { predicted, vm, to });
                 }
             }
         }
-        found.sort_by_key(|it| {
-            (it.predicted, utilizations[it.to], self.vms[it.vm].0.spec.memory, it.vm, it.to)
+
+        candidates.sort_by_key(|&Candidate { predicted, vm, to }| {
+            let memory = self.vms[vm].vm.spec.memory;
+            (predicted, utilizations[to], memory, vm, to)
         });
-        found
+        candidates
     }
 }
 
@@ -243,6 +286,11 @@ fn physical_size(node: &Object<Node>) -> Option<Capacity> {
     Some(Capacity { cpu: MilliCpu(u64::from(report.cpus) * 1000), memory })
 }
 
+fn allocated_on(state: &Snapshot, node: &str) -> Capacity {
+    let allocated = capacity::allocated(state, node);
+    Capacity { cpu: allocated.cpu, memory: allocated.memory }
+}
+
 /// A VM's allocation, or with `usage` its measured usage.
 fn load_of(vm: &Object<Vm>, usage: Option<&VmUsage>) -> Capacity {
     let size = match usage {
@@ -256,7 +304,7 @@ fn may_move(state: &Snapshot, vm: &Object<Vm>) -> bool {
     let is_excluded = vm.meta.deleting.is_some() || vm.status.away.is_some();
     let project = ProjectRef::of(state, vm)
         .and_then(|project_ref| object::expect::<Project>(state, None, project_ref.name.as_str()));
-    let spreads = project.is_ok_and(|it| it.spec.placement == PlacementPolicy::Spread);
+    let spreads = project.is_ok_and(|project| project.spec.placement == PlacementPolicy::Spread);
     let can_migrate = vm.spec.driver.supports(Capability::Migration);
     can_migrate && spreads && !is_excluded && vm.status.migration.is_none()
 }
@@ -267,11 +315,12 @@ fn keeps_preferences(state: &Snapshot, vm: &Object<Vm>, to: &Name) -> Result<boo
     if vm.spec.on.is_none() && vm.spec.groups.is_empty() {
         return Ok(true);
     }
+
     let nodes = scheduler::explain(state, vm)?.nodes;
     let points = |node: Option<&Name>| {
-        let fit = nodes.iter().find(|fit| Some(&fit.node) == node);
-        let scores = fit.into_iter().flat_map(|fit| &fit.scores);
-        scores.filter(|it| PREFERENCES.contains(&&*it.name)).map(|it| it.points).sum::<u32>()
+        let Some(fit) = nodes.iter().find(|fit| Some(&fit.node) == node) else { return 0 };
+        let scores = fit.scores.iter().filter(|score| PREFERENCES.contains(&score.name.as_str()));
+        scores.map(|score| score.points).sum::<u32>()
     };
     Ok(points(Some(to)) >= points(node_of(vm)))
 }

@@ -37,6 +37,7 @@ fn spent_moves(state: &Snapshot, settings: RebalancerSettings, now: Time) -> Res
 /// Replaces the settings.
 pub fn configure(request: &Request<'_>, settings: RebalancerSettings) -> Result<Admitted> {
     version::require(request.state, LEARNED_MODELS, "automatic rebalancing")?;
+
     if settings.moves > 1000 {
         return Err(Error::invalid("moves", "the budget must be at most 1000 moves"));
     }
@@ -47,6 +48,7 @@ pub fn configure(request: &Request<'_>, settings: RebalancerSettings) -> Result<
         let message = "the threshold must be between 1 and 50 percentage points";
         return Err(Error::invalid("threshold", message));
     }
+
     let mut txn = Txn::new();
     txn.puts.push(Put::json(Key::new(SETTINGS), &settings)?);
     Ok(Admitted::done(txn))
@@ -54,14 +56,18 @@ pub fn configure(request: &Request<'_>, settings: RebalancerSettings) -> Result<
 
 /// Whether a run may start: the budget has a move left, and no VMs are being moved.
 pub fn may_run(state: &Snapshot, now: Time) -> Result<bool> {
+    if status(state, now)?.moves_left == 0 {
+        return Ok(false);
+    }
+
     let moves_vms = |task: &Object<Task>| {
         matches!(
             task.spec.action,
             Action::Balance | Action::Drain | Action::Migrate | Action::Update | Action::Shutdown
         )
     };
-    Ok(status(state, now)?.moves_left > 0
-        && !object::indexed::<Task>(state, index::TASK, index::OPEN).iter().any(moves_vms))
+    let open_tasks = object::indexed::<Task>(state, index::TASK, index::OPEN);
+    Ok(!open_tasks.iter().any(moves_vms))
 }
 
 /// Starts a balance task with the UID `uid` if the imbalance has reached the threshold.
@@ -69,19 +75,25 @@ pub fn run(state: &Snapshot, usage: Option<&VmUsage>, now: Time, uid: Uuid) -> R
     if !may_run(state, now)? {
         return Ok(Txn::new());
     }
+
     let Rebalancer { settings, moves_left } = status(state, now)?;
     let body =
         BalanceRequest { gain: None, load: Some(settings.load), max_moves: Some(moves_left) };
     let balance = propose_for(state, &body, usage, now)?;
-    if balance.moves.is_empty() || balance.before < settings.threshold * 10 {
+    let threshold_thousandths = settings.threshold * 10;
+    if balance.moves.is_empty() || balance.before < threshold_thousandths {
         return Ok(Txn::new());
     }
+
     let mut times = spent_moves(state, settings, now)?;
     times.extend(std::iter::repeat_n(now, balance.moves.len()));
+
     let default = object::expect::<Project>(state, None, project::DEFAULT)?;
     let mut fresh_uid = || uid;
     let mut request = Request::for_controller(ACTOR, state, now, &default, &mut fresh_uid);
     let mut txn = execute::start(&mut request, balance)?.txn;
+
+    // Two runs must not spend the same budget.
     require_unchanged_record(&mut txn, state, SETTINGS);
     require_unchanged_record(&mut txn, state, SPENT);
     txn.puts.push(Put::json(Key::new(SPENT), &times)?);

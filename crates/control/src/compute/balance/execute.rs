@@ -37,18 +37,22 @@ pub fn apply_for(
     start(request, balance)
 }
 
+/// Creates the task for a proposal, and asks the target nodes to fetch the VMs' images.
 pub(super) fn start(request: &mut Request<'_>, balance: Balance) -> Result<Admitted> {
     let state = request.state;
     if balance.moves.is_empty() {
         return Err(Error::conflict(balance.summary));
     }
+
     let target = ObjectRef::cluster();
     let spec = TaskSpec { action: Action::Balance, target, generation: 0, order: 0, cancel: false };
     let mut txn = Txn::new();
     let watched = balance.moves.iter().filter_map(|vm_move| vm_key_of(state, &vm_move.vm));
     let task = task::create(request, &mut txn, spec, watched)?;
+
     let moves = balance.moves.iter().map(|vm_move| (&vm_move.vm, &vm_move.to));
     crate::storage::image_prefetch::request(request, &mut txn, task, moves)?;
+
     let task_key = key::object::<Task>(request.scope::<Task>(), &task.to_string());
     object::put_section(&mut txn, state, &task_key, SECTION, &balance, Vec::new())?;
     Ok(Admitted::task(txn, task))
@@ -72,14 +76,17 @@ pub(crate) fn plan(
     now: Time,
 ) -> Result<Plan> {
     let Some(mut balance) = task.status.balance.clone() else { return Ok(Plan::default()) };
+
     let in_progress = balance.moves.iter().filter(|vm_move| is_in_progress(state, vm_move)).count();
     let is_queued = |vm_move: &&mut Move| vm_move.task.is_none() && vm_move.refused.is_none();
-    let next = balance.moves.iter_mut().find(is_queued).filter(|_| !task.spec.cancel);
+    // A cancelled task starts no more moves, but waits for those that have begun.
+    let next = if task.spec.cancel { None } else { balance.moves.iter_mut().find(is_queued) };
     let mut txn = match next {
         Some(next) if in_progress < CONCURRENCY_MAX => start_move(state, next, now),
         None if in_progress == 0 => finish_task(state, task_key, task, &mut balance, now)?,
         _ => return Ok(Plan::default()),
     };
+
     require_unchanged_record(&mut txn, state, &key::section(task_key, SECTION));
     object::put_section(&mut txn, state, task_key, SECTION, &balance, Vec::new())?;
     Ok(Plan::commit(txn))
@@ -94,12 +101,13 @@ fn is_in_progress(state: &Snapshot, vm_move: &Move) -> bool {
 fn start_move(state: &Snapshot, vm_move: &mut Move, now: Time) -> Txn {
     let vm = find_vm(state, &vm_move.vm)
         .filter(|vm| crate::compute::vm::node(vm) == Some(&vm_move.from));
-    let moved_away =
-        || Error::conflict(format!("the VM is no longer on node \"{}\"", vm_move.from));
-    match vm
-        .ok_or_else(moved_away)
-        .and_then(|vm| requests::migrate(state, &vm, Some(&vm_move.to), now))
-    {
+    let Some(vm) = vm else {
+        let message = format!("the VM is no longer on node \"{}\"", vm_move.from);
+        vm_move.refused = Some(Error::conflict(message));
+        return Txn::new();
+    };
+
+    match requests::migrate(state, &vm, Some(&vm_move.to), now) {
         Ok(admitted) => {
             vm_move.task = admitted.task;
             admitted.txn
@@ -111,6 +119,7 @@ fn start_move(state: &Snapshot, vm_move: &mut Move, now: Time) -> Txn {
     }
 }
 
+/// Records the result in `balance` and ends the task, which fails only if every move was refused.
 fn finish_task(
     snapshot: &Snapshot,
     task_key: &str,
@@ -118,21 +127,10 @@ fn finish_task(
     balance: &mut Balance,
     now: Time,
 ) -> Result<Txn> {
-    let (before, predicted) = (percent(balance.before), percent(balance.predicted));
-    // The metrics show the effect on any other load only minutes later.
+    // Only allocations can be measured now. The metrics show the effect on usage minutes later.
     balance.measured = balance.load.is_none().then(|| imbalance(snapshot));
-    balance.summary = if let Some(actual) = balance.measured.map(percent) {
-        format!("the imbalance went from {before} to {actual}; expected: {predicted}")
-    } else {
-        let arrived = |vm_move: &&Move| {
-            find_vm(snapshot, &vm_move.vm)
-                .is_some_and(|vm| crate::compute::vm::node(&vm) == Some(&vm_move.to))
-        };
-        let (moved, planned) = (balance.moves.iter().filter(arrived).count(), balance.moves.len());
-        format!(
-            "{moved} of {planned} VMs moved to bring the imbalance from {before} to {predicted}"
-        )
-    };
+    balance.summary = final_summary(snapshot, balance);
+
     let any_started = balance.moves.iter().any(|vm_move| vm_move.task.is_some());
     let refused = balance.moves.iter().find_map(|vm_move| vm_move.refused.clone());
     let (state, error) = match refused {
@@ -140,13 +138,26 @@ fn finish_task(
         Some(error) if !any_started => (TaskState::Failed, Some(error)),
         _ => (TaskState::Succeeded, None),
     };
+
     let mut task = task.clone();
     task.status.balance = Some(balance.clone());
-    task::finish(
-        snapshot,
-        &ProjectRef::of(snapshot, &task)?,
-        task_key,
-        &task,
-        &Outcome { state, finished: now, error },
-    )
+    let project = ProjectRef::of(snapshot, &task)?;
+    task::finish(snapshot, &project, task_key, &task, &Outcome { state, finished: now, error })
+}
+
+/// Describes the measured imbalance or, without one, how many VMs have reached their targets.
+fn final_summary(state: &Snapshot, balance: &Balance) -> String {
+    let before = percent(balance.before);
+    let predicted = percent(balance.predicted);
+    if let Some(actual) = balance.measured.map(percent) {
+        return format!("the imbalance went from {before} to {actual}; expected: {predicted}");
+    }
+
+    let has_arrived = |vm_move: &&Move| {
+        find_vm(state, &vm_move.vm)
+            .is_some_and(|vm| crate::compute::vm::node(&vm) == Some(&vm_move.to))
+    };
+    let moved = balance.moves.iter().filter(has_arrived).count();
+    let planned = balance.moves.len();
+    format!("{moved} of {planned} VMs moved to bring the imbalance from {before} to {predicted}")
 }
