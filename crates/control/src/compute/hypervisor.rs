@@ -51,7 +51,8 @@ impl Resource for Hypervisor {
         let mut txn = Txn::new();
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
         let mut spec = draft.spec;
-        check_spec(request, &mut spec, None)?;
+        resolve_spec(request, &mut spec, None)?;
+
         let hypervisor = Object::<Self> { meta, spec, status: HypervisorStatus::default() };
         request.put_new(&mut txn, &hypervisor, Vec::new())?;
         Ok(Admitted::done(txn))
@@ -63,7 +64,8 @@ impl Resource for Hypervisor {
         mut new: Object<Self>,
     ) -> Result<Admitted> {
         check_immutable(old, &new)?;
-        check_spec(request, &mut new.spec, Some(&old.spec))?;
+        resolve_spec(request, &mut new.spec, Some(&old.spec))?;
+
         let mut txn = Txn::new();
         request.put_changed(&mut txn, old, &new, None)?;
         Ok(Admitted::done(txn))
@@ -75,17 +77,24 @@ impl Resource for Hypervisor {
         old: &Object<Self>,
         _options: DeleteOptions,
     ) -> Result<Admitted> {
-        let (state, name) = (request.state, old.name());
+        let state = request.state;
+        let name = old.name();
         let managed = state.indexed(VMS_INDEX, name, "");
         if !managed.is_empty() {
             let message = format!("hypervisor \"{name}\" still runs {}", display_keys(&managed));
-            return Err(Error::conflict(message)
-                .hint(format!("delete them, or keep them there, as with `novacron hypervisor release {name} {}` in the VM's project", first_name(&managed))));
+            let hint = format!(
+                "delete them, or keep them there, as with `novacron hypervisor release {name} {}` \
+                 in the VM's project",
+                first_name(&managed)
+            );
+            return Err(Error::conflict(message).hint(hint));
         }
+
         let unused = Precondition::NoIndex(VMS_INDEX.to_owned(), name.to_owned());
         let mut txn = Txn::new().require(unused);
         // The gateway writes this section with every change of the inventory.
         require_unchanged_record(&mut txn, state, &section_key(name, CONNECTION));
+
         let prefix = discovered_prefix(name);
         txn.deletes.extend(state.scan(&prefix, &prefix).map(|record| record.key.clone()));
         for (node, _) in hosts(state, name) {
@@ -107,7 +116,7 @@ impl Resource for DiscoveredVm {
 }
 
 /// Validates the spec and encrypts its password.
-fn check_spec(
+fn resolve_spec(
     request: &Request<'_>,
     spec: &mut HypervisorSpec,
     old: Option<&HypervisorSpec>,
@@ -117,34 +126,54 @@ fn check_spec(
     }
     check_url(&spec.url)?;
     check_text("spec.user", &spec.user)?;
-    spec.datastore.iter().try_for_each(|name| check_text("spec.datastore", name))?;
-    spec.networks.iter().try_for_each(|name| check_text("spec.networks", name))?;
+
+    if let Some(datastore) = &spec.datastore {
+        check_text("spec.datastore", datastore)?;
+    }
+    for network in &spec.networks {
+        check_text("spec.networks", network)?;
+    }
     if spec.networks.len().max(spec.projects.len()) > LIST_MAX {
         let message = format!("a hypervisor has at most {LIST_MAX} networks and projects");
         return Err(Error::invalid("spec", message));
     }
+
     tls_trust::check(spec.fingerprint.as_mut(), spec.ca.as_deref())?;
-    // Otherwise a stored password could be sent to another server.
-    let same_server = |old: &&HypervisorSpec| {
-        (&old.url, &old.fingerprint, &old.ca) == (&spec.url, &spec.fingerprint, &spec.ca)
+    encrypt_password(request, spec, old)
+}
+
+/// Encrypts a new password, or keeps the stored one if the server is the same.
+fn encrypt_password(
+    request: &Request<'_>,
+    spec: &mut HypervisorSpec,
+    old: Option<&HypervisorSpec>,
+) -> Result<()> {
+    // Whoever may edit the spec must not be able to send the stored password to another server.
+    let is_same_server = |old: &&HypervisorSpec| {
+        old.url == spec.url && old.fingerprint == spec.fingerprint && old.ca == spec.ca
     };
-    let existing = old.filter(same_server).and_then(|old| old.password.clone());
+    let existing = old.filter(is_same_server).and_then(|old| old.password.clone());
+
     let field = "spec.password";
     let hint = "give it with --password-stdin, also when the URL or the certificate changes";
-    let password = request.secret(field, spec.password.take(), existing);
-    let missing = || Error::invalid(field, "the password is required").hint(hint);
-    spec.password = Some(password.map_err(|error| error.hint(hint))?.ok_or_else(missing)?);
+    spec.password =
+        request.secret(field, spec.password.take(), existing).map_err(|error| error.hint(hint))?;
+    if spec.password.is_none() {
+        return Err(Error::invalid(field, "the password is required").hint(hint));
+    }
     Ok(())
 }
 
 fn check_url(url: &str) -> Result<()> {
-    let only = |text: &str, extra: &str| {
+    let is_alphanumeric_or = |text: &str, extra: &str| {
         text.chars().all(|c| c.is_ascii_alphanumeric() || extra.contains(c))
     };
     let rest = url.strip_prefix("https://").unwrap_or_default();
     let (host, path) = rest.split_once('/').unwrap_or((rest, ""));
-    if url.len() <= TEXT_BYTES_MAX && !host.is_empty() && only(host, ".-_:[]") && only(path, "-_/")
-    {
+
+    let is_valid_host = !host.is_empty() && is_alphanumeric_or(host, ".-_:[]");
+    let is_valid_path = is_alphanumeric_or(path, "-_/");
+    if url.len() <= TEXT_BYTES_MAX && is_valid_host && is_valid_path {
         return Ok(());
     }
     Err(Error::invalid("spec.url", "the URL must have the form https://HOST[:PORT][/PATH]")
@@ -203,13 +232,19 @@ pub(crate) fn plan(state: &Snapshot, hypervisor_key: &str, now: Time) -> Result<
     let Some(hypervisor) = object::by_key::<Hypervisor>(state, hypervisor_key)? else {
         return Ok(Plan::default());
     };
-    let (candidates, old) = (gateway_candidates(state), hypervisor.status.gateway.as_ref());
-    if old.is_some_and(|old| candidates.iter().any(|(name, _)| *name == old.node)) {
+
+    let candidates = gateway_candidates(state);
+    let old = hypervisor.status.gateway.as_ref();
+    if old.is_some_and(|old| candidates.iter().any(|candidate| candidate.node == old.node)) {
         return Ok(Plan::default());
     }
-    let Some((node, _)) = candidates.into_iter().min_by_key(|(_, is_ready)| !*is_ready) else {
+
+    // The first node that is ready, or else the first of all.
+    let best = candidates.into_iter().min_by_key(|candidate| !candidate.is_ready);
+    let Some(GatewayCandidate { node, .. }) = best else {
         return Ok(Plan::wake(now.plus(NO_NODE_RETRY)));
     };
+
     let mut txn = Txn::new();
     require_unchanged(&mut txn, None, &hypervisor);
     require_unchanged_record(&mut txn, state, &key::section(hypervisor_key, GATEWAY));
@@ -217,25 +252,40 @@ pub(crate) fn plan(state: &Snapshot, hypervisor_key: &str, now: Time) -> Result<
         // The old gateway gets no new lease while this record says that it is lost.
         let node_key = key::object::<Node>(None, old.node.as_str());
         require_unchanged_record(&mut txn, state, &key::section(&node_key, HEALTH));
+
         let name = hypervisor.name();
         let text = format!("node \"{node}\" took over hypervisor \"{name}\" from \"{}\"", old.node);
-        let (level, kind) = (Level::Warning, "hypervisor.taken_over");
-        let object = Some(hypervisor.reference());
-        events::note(&mut txn, now, EventDraft { actor: CONTROL, level, kind, object, text })?;
+        let event = EventDraft {
+            actor: CONTROL,
+            level: Level::Warning,
+            kind: "hypervisor.taken_over",
+            object: Some(hypervisor.reference()),
+            text,
+        };
+        events::note(&mut txn, now, event)?;
     }
+
     let gateway = HypervisorGateway { node, epoch: old.map_or(1, |old| old.epoch + 1) };
     object::put_section(&mut txn, state, hypervisor_key, GATEWAY, &gateway, Vec::new())?;
     Ok(Plan::commit(txn))
 }
 
-/// The members that can be gateways, and whether each one's node is ready.
-fn gateway_candidates(state: &Snapshot) -> Vec<(Name, bool)> {
+struct GatewayCandidate {
+    node: Name,
+    is_ready: bool,
+}
+
+/// The members that can be gateways.
+fn gateway_candidates(state: &Snapshot) -> Vec<GatewayCandidate> {
     let candidate = |name: &str| {
         let node = object::get::<Node>(state, None, name).ok()?;
         let is_lost = node.as_ref().is_some_and(|node| node.status.is_lost());
+        if is_lost || is_witness(state, name) || is_awaited(state, name) {
+            return None;
+        }
+
         let is_ready = node.is_some_and(|node| node.status.state == NodeState::Ready);
-        let is_usable = !is_lost && !is_witness(state, name) && !is_awaited(state, name);
-        is_usable.then_some((Name::new(name).ok()?, is_ready))
+        Some(GatewayCandidate { node: Name::new(name).ok()?, is_ready })
     };
     key_holders(state).iter().filter_map(|member| candidate(member.name())).collect()
 }

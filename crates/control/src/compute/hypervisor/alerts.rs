@@ -2,7 +2,7 @@
 
 use novacron_model::compute::hypervisor::HypervisorState;
 use novacron_model::monitoring::alert::Severity;
-use novacron_model::{Hypervisor, Object, Seconds, Time};
+use novacron_model::{Hypervisor, Seconds, Time};
 use novacron_store::{Snapshot, object};
 
 use crate::monitoring::Finding;
@@ -17,12 +17,14 @@ pub(crate) const UNREACHABLE: BuiltIn = BuiltIn {
 };
 
 fn unreachable(state: &Snapshot, _: Time) -> Vec<Finding> {
-    let finding = |hypervisor: &Object<Hypervisor>| {
-        let (name, reason) = (hypervisor.name(), hypervisor.status.reason.as_deref());
-        let reason = reason.unwrap_or_default();
-        Finding::new(format!("hypervisor \"{name}\" is unreachable: {reason}"))
-            .label("hypervisor", name)
-    };
-    let all = object::list::<Hypervisor>(state, None);
-    all.iter().filter(|it| it.status.state == HypervisorState::Unreachable).map(finding).collect()
+    let mut findings = Vec::new();
+    for hypervisor in object::list::<Hypervisor>(state, None) {
+        if hypervisor.status.state == HypervisorState::Unreachable {
+            let name = hypervisor.name();
+            let reason = hypervisor.status.reason.as_deref().unwrap_or_default();
+            let finding = Finding::new(format!("hypervisor \"{name}\" is unreachable: {reason}"));
+            findings.push(finding.label("hypervisor", name));
+        }
+    }
+    findings
 }

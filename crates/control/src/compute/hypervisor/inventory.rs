@@ -47,12 +47,14 @@ pub struct Mirror<'a> {
 impl Mirror<'_> {
     /// Creates, updates or removes the discovered VMs with these IDs.
     pub fn vms(&self, inventory: &Inventory, ids: &[String]) -> Result<Txn> {
-        let (mut txn, hypervisor) = (Txn::new(), Name::new(self.hypervisor.name())?);
+        let hypervisor = Name::new(self.hypervisor.name())?;
+        let spec =
+            |vm: &VmInfo| DiscoveredVmSpec { hypervisor: hypervisor.clone(), vm: vm.clone() };
+
+        let mut txn = Txn::new();
         for id in ids {
             let name = object_name(hypervisor.as_str(), id);
             let old = object::get::<DiscoveredVm>(self.state, None, &name)?;
-            let spec =
-                |vm: &VmInfo| DiscoveredVmSpec { hypervisor: hypervisor.clone(), vm: vm.clone() };
             match (old, inventory.vms.get(id)) {
                 (Some(old), Some(vm)) if old.spec.vm != *vm => {
                     let new = Object { spec: spec(vm), ..old.clone() };
@@ -61,13 +63,19 @@ impl Mirror<'_> {
                 }
                 (Some(old), None) => object::remove(&mut txn, self.state, None, &old),
                 (None, Some(vm)) => {
-                    let (meta, status) = (self.meta(name)?, DiscoveredVmStatus::default());
-                    let new = Object::<DiscoveredVm> { meta, spec: spec(vm), status };
+                    let new = Object::<DiscoveredVm> {
+                        meta: self.meta(name)?,
+                        spec: spec(vm),
+                        status: DiscoveredVmStatus::default(),
+                    };
                     object::create(&mut txn, None, &new, object::label_rows(&new.meta))?;
                 }
                 _ => {}
             }
         }
+
+        // The hypervisor's deletion requires that the connection section is unchanged. Rewriting it
+        // keeps a concurrent deletion from leaving discovered VMs behind.
         if !txn.is_empty() {
             let unchanged = self.stored_connection()?.unwrap_or_default();
             self.put_connection(&mut txn, &unchanged)?;
@@ -81,30 +89,19 @@ impl Mirror<'_> {
         let mut txn = Txn::new();
         let known = hosts(self.state, self.hypervisor.name());
         for (node, remote) in &known {
-            let host = match inventory.hosts.get(&remote.host.id) {
-                Some(host) => host.clone(),
-                None if self.state.indexed(index::NODE, node.name(), "").is_empty() => {
-                    let (name, value) = row(index::NODE, node.name());
-                    txn.preconditions.push(Precondition::NoIndex(name, value));
-                    object::remove(&mut txn, self.state, None, node);
-                    continue;
-                }
-                None => HostInfo { state: HostState::Disconnected, ..remote.host.clone() },
-            };
-            let new = RemoteHost { reachable: true, host, ..remote.clone() };
-            if new != *remote {
-                self.put_host(&mut txn, node.name(), &new)?;
-            }
+            self.update_host(&mut txn, node, remote, inventory.hosts.get(&remote.host.id))?;
         }
+
         let mut taken = BTreeSet::new();
         for host in inventory.hosts.values() {
             if known.iter().all(|(_, remote)| remote.host.id != host.id) {
                 self.add_host(&mut txn, host, &mut taken)?;
             }
         }
-        let is_stored = version::active(self.state.state()) >= version::DATASTORE_CHECK;
+
+        let may_store_error = version::active(self.state.state()) >= version::DATASTORE_CHECK;
         let connection = HypervisorConnection {
-            datastore_error: inventory.datastore_error.clone().filter(|_| is_stored),
+            datastore_error: if may_store_error { inventory.datastore_error.clone() } else { None },
             product: inventory.product.clone(),
             hosts: inventory.hosts.len() as u64,
             vms: inventory.vms.len() as u64,
@@ -122,18 +119,26 @@ impl Mirror<'_> {
                 self.put_host(&mut txn, node.name(), &RemoteHost { reachable: false, ..remote })?;
             }
         }
+
         let old = self.stored_connection()?.unwrap_or_default();
         self.record_contact(&mut txn, HypervisorConnection { error: Some(error.clone()), ..old })?;
         Ok(txn)
     }
 
+    /// Stores the result of a connection attempt, with an event if the reachability has changed.
     fn record_contact(&self, txn: &mut Txn, mut new: HypervisorConnection) -> Result<()> {
         let old = self.stored_connection()?;
-        let contacted = old.as_ref().filter(|old| old.generation > 0);
-        let same = contacted.filter(|old| old.error.is_some() == new.error.is_some());
+        // Generation 0 marks the empty section that `vms` writes before the first contact is
+        // recorded.
+        let previous = old.as_ref().filter(|old| old.generation > 0);
         new.generation = self.hypervisor.meta.generation;
-        new.since = same.map_or(self.now, |old| old.since);
-        if same.is_none() {
+
+        if let Some(previous) = previous
+            && previous.error.is_some() == new.error.is_some()
+        {
+            new.since = previous.since;
+        } else {
+            new.since = self.now;
             let name = self.hypervisor.name();
             let (level, kind, text) = match &new.error {
                 None => (Level::Info, "hypervisor.ready", "is connected".to_owned()),
@@ -145,6 +150,8 @@ impl Mirror<'_> {
             let object = Some(self.hypervisor.reference());
             events::note(txn, self.now, EventDraft { actor: CONTROL, level, kind, object, text })?;
         }
+
+        // As in `vms`, every change of the inventory also writes this section.
         if txn.is_empty() && old.as_ref() == Some(&new) {
             return Ok(());
         }
@@ -159,26 +166,47 @@ impl Mirror<'_> {
         object::put_section(txn, self.state, &self.key(), CONNECTION, connection, Vec::new())
     }
 
-    /// Names the node `HYPERVISOR-HOST`, without the host's domain if that is unambiguous.
-    fn add_host(&self, txn: &mut Txn, host: &HostInfo, taken: &mut BTreeSet<String>) -> Result<()> {
-        let hypervisor = self.hypervisor.name();
-        let is_address = host.name.starts_with(|c: char| c.is_ascii_digit());
-        let short = host.name.split('.').next().filter(|_| !is_address).unwrap_or(&host.name);
-        let names = [
-            format!("{hypervisor}-{short}"),
-            format!("{hypervisor}-{}", host.name),
-            format!("{}-{hypervisor}", host.id),
-            format!("host-{}", (self.fresh_uid)()),
-        ];
-        let is_free = |name: &String| {
-            !taken.contains(name) && self.state.get(&key::object::<Node>(None, name)).is_none()
+    /// Updates the node of a known host. If the host is no longer `reported`, its node is removed,
+    /// or is shown as disconnected while VMs are still placed on it.
+    fn update_host(
+        &self,
+        txn: &mut Txn,
+        node: &Object<Node>,
+        stored: &RemoteHost,
+        reported: Option<&HostInfo>,
+    ) -> Result<()> {
+        if reported.is_none() && self.state.indexed(index::NODE, node.name(), "").is_empty() {
+            // A VM may be placed there before this commits.
+            let (name, value) = row(index::NODE, node.name());
+            txn.preconditions.push(Precondition::NoIndex(name, value));
+            object::remove(txn, self.state, None, node);
+            return Ok(());
+        }
+
+        let host = match reported {
+            Some(host) => host.clone(),
+            None => HostInfo { state: HostState::Disconnected, ..stored.host.clone() },
         };
-        let name = names.iter().map(|name| to_label(name)).find(is_free).unwrap_or_default();
-        let (spec, status) = (NodeSpec::default(), NodeStatus::default());
-        let node = Object::<Node> { meta: self.meta(name.clone())?, spec, status };
+        let new = RemoteHost { reachable: true, host, ..stored.clone() };
+        if new != *stored {
+            self.put_host(txn, node.name(), &new)?;
+        }
+        Ok(())
+    }
+
+    /// Creates the node of a new host. `taken` holds the names of the nodes that `txn` creates,
+    /// which the snapshot lacks.
+    fn add_host(&self, txn: &mut Txn, host: &HostInfo, taken: &mut BTreeSet<String>) -> Result<()> {
+        let name = self.choose_node_name(host, taken);
+        let node = Object::<Node> {
+            meta: self.meta(name.clone())?,
+            spec: NodeSpec::default(),
+            status: NodeStatus::default(),
+        };
         object::create(txn, None, &node, object::label_rows(&node.meta))?;
+
         let remote = RemoteHost {
-            hypervisor: Name::new(hypervisor)?,
+            hypervisor: Name::new(self.hypervisor.name())?,
             driver: self.hypervisor.spec.kind,
             reachable: true,
             host: host.clone(),
@@ -186,6 +214,27 @@ impl Mirror<'_> {
         self.put_host(txn, &name, &remote)?;
         taken.insert(name);
         Ok(())
+    }
+
+    /// Names a node `HYPERVISOR-HOST`, without the host's domain if that is unambiguous.
+    fn choose_node_name(&self, host: &HostInfo, taken: &BTreeSet<String>) -> String {
+        let is_address = host.name.starts_with(|c: char| c.is_ascii_digit());
+        let short_name = match host.name.split_once('.') {
+            Some((first_label, _)) if !is_address => first_label,
+            _ => host.name.as_str(),
+        };
+
+        let hypervisor = self.hypervisor.name();
+        let names = [
+            format!("{hypervisor}-{short_name}"),
+            format!("{hypervisor}-{}", host.name),
+            format!("{}-{hypervisor}", host.id),
+            format!("host-{}", (self.fresh_uid)()),
+        ];
+        let is_free = |name: &String| {
+            !taken.contains(name) && self.state.get(&key::object::<Node>(None, name)).is_none()
+        };
+        names.iter().map(|name| to_label(name)).find(is_free).unwrap_or_default()
     }
 
     fn put_host(&self, txn: &mut Txn, node: &str, remote: &RemoteHost) -> Result<()> {
