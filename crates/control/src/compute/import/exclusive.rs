@@ -17,7 +17,8 @@ use crate::compute::vm;
 pub(super) fn find_source(state: &Snapshot, source: &ImportSource) -> Option<VmInfo> {
     let name = object_name(source.hypervisor.as_str(), &source.id);
     let found = object::get::<DiscoveredVm>(state, None, &name).ok()??.spec.vm;
-    (found.uuid == source.uuid).then_some(found)
+    // The hypervisor may have reused the ID for another VM.
+    if found.uuid == source.uuid { Some(found) } else { None }
 }
 
 /// The VMs of all projects that were imported from the VM with this UUID.
@@ -42,9 +43,12 @@ pub(crate) fn check_start(state: &Snapshot, vm: &Object<Vm>) -> Result<()> {
     if vm.spec.run != Run::Running {
         return Ok(());
     }
+
+    // A VM on a remote hypervisor can be a source, and any other VM can be a copy.
     if let Some(remote) = vm.status.remote.as_ref().and_then(|remote| remote.vm.as_ref()) {
         return check_copies_stopped(state, vm, remote);
     }
+
     let Some(source) = running_source(state, vm) else { return Ok(()) };
     let name = vm.name();
     let message = format!("VM \"{name}\" cannot be connected while its source {source} may run");
@@ -54,13 +58,16 @@ pub(crate) fn check_start(state: &Snapshot, vm: &Object<Vm>) -> Result<()> {
     )))
 }
 
+/// Refuses to start a source while one of its copies is, or is about to be, on a network.
 fn check_copies_stopped(state: &Snapshot, source: &Object<Vm>, info: &VmInfo) -> Result<()> {
     let copies = copies_of(state, &info.uuid);
     if copies.iter().any(|copy| is_changing_over(state, copy)) {
         let message = format!("VM \"{}\" is being cut over or rolled back", source.name());
         return Err(Error::conflict(message).hint("roll its import back to start it"));
     }
+
     let is_connected = |copy: &Object<Vm>| {
+        // A test boots the copy with disconnected NICs, whatever its spec says.
         let boot = copy.status.import.as_ref().map(|lock| lock.boot);
         let is_tested = matches!(boot, Some(ImportBoot::Test | ImportBoot::TestUnconverted));
         !is_tested && !vm::is_stopped(copy) && has_connected_nic(&copy.spec)
@@ -74,18 +81,32 @@ fn check_copies_stopped(state: &Snapshot, source: &Object<Vm>, info: &VmInfo) ->
 
 /// Says so if someone has started the source of a connected VM on its hypervisor.
 pub(crate) fn warning(state: &Snapshot, vm: &Object<Vm>) -> Option<String> {
-    let source = vm::is_live(vm).then(|| running_source(state, vm))??;
+    if !vm::is_live(vm) {
+        return None;
+    }
+
+    let source = running_source(state, vm)?;
     Some(format!("its source {source} may be running too, with the same addresses"))
 }
 
-/// Describes the source of a VM with a connected NIC, unless that source is off. An import plan
-/// asks the hypervisor itself, because the inventory lags.
+/// Describes the source of a VM with a connected NIC, unless that source is off.
 fn running_source(state: &Snapshot, vm: &Object<Vm>) -> Option<String> {
-    let source = vm.spec.import_source.as_ref().filter(|_| has_connected_nic(&vm.spec))?;
+    let source = vm.spec.import_source.as_ref()?;
+    if !has_connected_nic(&vm.spec) {
+        return None;
+    }
+
     let info = find_source(state, source)?;
+    if !matches!(info.power, PowerState::Running | PowerState::Unknown) {
+        return None;
+    }
+
+    // The plan that locks a copy asks the hypervisor itself, because the inventory lags. The lock
+    // is read from the store, because the plan removes it from the `vm` that it submits.
     let project = ProjectRef::of(state, vm).ok()?;
     let lock = key::section(&key::object::<Vm>(Some(project.uid), vm.name()), ImportLock::SECTION);
-    let may_run = matches!(info.power, PowerState::Running | PowerState::Unknown);
-    (may_run && state.get(&lock).is_none())
-        .then(|| format!("\"{}\" on hypervisor \"{}\"", info.name, source.hypervisor))
+    if state.get(&lock).is_some() {
+        return None;
+    }
+    Some(format!("\"{}\" on hypervisor \"{}\"", info.name, source.hypervisor))
 }

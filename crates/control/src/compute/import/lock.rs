@@ -13,8 +13,9 @@ pub(crate) fn check_update(state: &Snapshot, old: &Object<Vm>, new: &Object<Vm>)
         && old.spec.ha == new.spec.ha
         && old.spec.snapshots == new.spec.snapshots
         && old.spec.import_source == new.spec.import_source;
-    if old.spec == new.spec || is_stopped && is_harmless {
+    if old.spec == new.spec || (is_stopped && is_harmless) {
         return Ok(());
     }
+
     Subject::vm(state, old)?.check_no(Activity::Import)
 }

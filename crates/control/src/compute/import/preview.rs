@@ -18,29 +18,29 @@ pub struct Preview<'a> {
     state: Snapshot,
     project: &'a Object<Project>,
     now: Time,
-    uids: u128,
+    last_uid: u128,
     /// The space that the added VMs take, by pool and, unless that is shared, by node.
     taken: BTreeMap<(Name, Option<Name>), u64>,
 }
 
 impl<'a> Preview<'a> {
     pub fn new(state: &Snapshot, project: &'a Object<Project>, now: Time) -> Self {
-        Self { state: state.clone(), project, now, uids: 0, taken: BTreeMap::new() }
+        Self { state: state.clone(), project, now, last_uid: 0, taken: BTreeMap::new() }
     }
 
     /// Creates and places a VM, and returns its node. A failure changes nothing. Its code is
     /// `Exhausted` if no node fits.
     pub fn add(&mut self, name: &Name, spec: VmSpec) -> Result<Name> {
-        let uids = &mut self.uids;
+        let last_uid = &mut self.last_uid;
         let mut fresh_uid = || {
-            *uids += 1;
-            Uuid::from_u128(*uids)
+            *last_uid += 1;
+            Uuid::from_u128(*last_uid)
         };
         let mut request =
             Request::for_controller("preview", &self.state, self.now, self.project, &mut fresh_uid);
         let meta = DraftMeta { name: name.to_string(), ..DraftMeta::default() };
-        let created =
-            apply(&self.state, Vm::create(&mut request, Draft { meta, spec })?.txn, self.now)?;
+        let admitted = Vm::create(&mut request, Draft { meta, spec })?;
+        let created = apply(&self.state, admitted.txn, self.now)?;
 
         let scope = Some(self.project.meta.uid);
         let vm = object::expect::<Vm>(&created, scope, name.as_str())?;
@@ -50,6 +50,7 @@ impl<'a> Preview<'a> {
         let placement = scheduler::assign(&created, &vm_key, &project, &vm, self.now, &mut cache)?;
         let placement = placement.map_err(|reason| Error::new(Code::Exhausted, reason))?;
         let placed = apply(&created, placement, self.now)?;
+
         let vm = object::expect::<Vm>(&placed, scope, name.as_str())?;
         let node = vm::node(&vm).cloned();
         self.state = placed;
@@ -61,11 +62,17 @@ impl<'a> Preview<'a> {
         let Some(found) = object::get::<Pool>(&self.state, None, pool.as_str())? else {
             return Ok(());
         };
-        let place = (pool.clone(), (!found.spec.shared).then(|| node.clone()));
-        let taken = self.taken.entry(place).or_default();
+
+        let owner = if found.spec.shared { None } else { Some(node.clone()) };
+        let taken = self.taken.entry((pool.clone(), owner)).or_default();
         *taken = taken.saturating_add(amount.0);
-        let usage = found.status.on(node.as_str()).filter(|usage| usage.error.is_none());
-        let Some(usage) = usage.filter(|usage| usage.free.0 < *taken) else { return Ok(()) };
+
+        // Without a valid report, the free space is unknown.
+        let Some(usage) = found.status.on(node.as_str()) else { return Ok(()) };
+        if usage.error.is_some() || *taken <= usage.free.0 {
+            return Ok(());
+        }
+
         let message = format!(
             "pool \"{pool}\" has {} free on node \"{node}\", but the import may need {}",
             usage.free,

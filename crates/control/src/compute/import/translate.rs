@@ -23,56 +23,82 @@ pub fn translate(
     project: &Object<Project>,
     request: &ImportRequest,
 ) -> Result<ImportPlan> {
-    let vm = source::read(&request.definition, &options(request)).map_err(|error| Error {
-        hint: error.hint,
-        ..Error::invalid("definition", error.message)
+    let vm = source::read(&request.definition, &reader_options(request)).map_err(|error| {
+        Error { hint: error.hint, ..Error::invalid("definition", error.message) }
     })?;
     let name = match &request.name {
         Some(name) => name.clone(),
-        None => Name::new(source::valid_name(&vm.name).ok_or_else(|| {
-            let message = format!("no name can be derived from \"{}\"", excerpt(&vm.name));
-            Error::invalid("name", message).hint("name the VM")
-        })?)?,
+        None => derive_name(&vm.name)?,
     };
-    let mut changes: Vec<_> = vm.changes.iter().map(change).collect();
-    let nics = nics(state, project, request, &vm.nics, &mut changes)?;
-    let mut spec = VmSpec { nics: Some(nics), ..machine(&vm) };
+
+    let mut changes: Vec<_> = vm.changes.iter().map(translate_change).collect();
+    let nics = translate_nics(state, project, request, &vm.nics, &mut changes)?;
+    let mut spec = VmSpec { nics: Some(nics), ..machine_spec(&vm) };
     keep_identity(state, request, &vm, &mut spec, &mut changes);
+
     let mut disks = Vec::new();
     for disk in &vm.disks {
-        let (name, size) = (Name::new(disk.name.as_str())?, disk.size.map(Bytes));
-        spec.disks.push(Disk {
-            name: name.clone(),
-            volume: None,
-            size: size.filter(|_| disk.source.is_none()),
-            pool: request.pool.clone(),
-            image: None,
-            owned: true,
-            bus: Some(if disk.bus == source::Bus::Virtio {
-                DiskBus::Virtio
-            } else {
-                DiskBus::Sata
-            }),
-            encrypted: None,
-        });
-        let (slot, file) = (disk.slot.clone(), disk.file_name().map(str::to_owned));
-        let stated = disk.format.as_deref().and_then(ImageFormat::of_disk);
-        let format = stated.or_else(|| ImageFormat::of_file_name(file.as_deref()?));
-        disks.push(ImportDisk { name, slot, source: disk.source.clone(), file, size, format });
+        let imported = describe_disk(disk)?;
+        spec.disks.push(disk_spec(&imported, disk.bus, request));
+        disks.push(imported);
     }
     for drive in &vm.cdroms {
         spec.cdroms.push(Cdrom { name: Name::new(drive.name.as_str())?, image: None });
     }
+
     let format = match vm.format {
         source::Format::Ovf => ImportFormat::Ovf,
         source::Format::Vmx => ImportFormat::Vmx,
         source::Format::Libvirt => ImportFormat::Libvirt,
         source::Format::Proxmox => ImportFormat::Proxmox,
     };
-    let named: BTreeSet<_> = vm.nics.iter().filter_map(|nic| nic.network.clone()).collect();
-    let source_networks = named.into_iter().collect();
-    let warnings = Vec::new();
-    Ok(ImportPlan { format, name, spec, disks, source_networks, changes, warnings, refusal: None })
+    let networks: BTreeSet<_> = vm.nics.iter().filter_map(|nic| nic.network.clone()).collect();
+    Ok(ImportPlan {
+        format,
+        name,
+        spec,
+        disks,
+        source_networks: networks.into_iter().collect(),
+        changes,
+        warnings: Vec::new(),
+        refusal: None,
+    })
+}
+
+fn derive_name(source_name: &str) -> Result<Name> {
+    let Some(name) = source::valid_name(source_name) else {
+        let message = format!("no name can be derived from \"{}\"", excerpt(source_name));
+        return Err(Error::invalid("name", message).hint("name the VM"));
+    };
+    Name::new(name)
+}
+
+/// Describes where a disk's data comes from. A declared format wins over the file's extension.
+fn describe_disk(disk: &source::Disk) -> Result<ImportDisk> {
+    let file = disk.file_name();
+    let declared_format = disk.format.as_deref().and_then(ImageFormat::of_disk);
+    Ok(ImportDisk {
+        name: Name::new(disk.name.as_str())?,
+        slot: disk.slot.clone(),
+        source: disk.source.clone(),
+        file: file.map(str::to_owned),
+        size: disk.size.map(Bytes),
+        format: declared_format.or_else(|| ImageFormat::of_file_name(file?)),
+    })
+}
+
+/// The disk in the new VM's spec. Only an empty disk takes its size from the definition.
+fn disk_spec(disk: &ImportDisk, bus: source::Bus, request: &ImportRequest) -> Disk {
+    Disk {
+        name: disk.name.clone(),
+        volume: None,
+        size: if disk.source.is_none() { disk.size } else { None },
+        pool: request.pool.clone(),
+        image: None,
+        owned: true,
+        bus: Some(if bus == source::Bus::Virtio { DiskBus::Virtio } else { DiskBus::Sata }),
+        encrypted: None,
+    }
 }
 
 /// Keeps the SMBIOS UUID and the slots of the NICs, if the cluster version allows that.
@@ -88,12 +114,15 @@ fn keep_identity(
         let action = ImportAction::Changed;
         changes.push(ImportChange { setting: setting.to_owned(), action, detail });
     };
+
     let uuid = vm.uuid.map(Uuid::from_u128);
     if is_supported && !request.new_uuid {
         spec.smbios_uuid = uuid;
     } else if let Some(uuid) = uuid {
         note("UUID", format!("{uuid} → a new one, which may affect licences and activation"));
     }
+
+    // Linux names an interface after its slot, and the guest's network settings use that name.
     for (nic, imported) in spec.nics.iter_mut().flatten().zip(&vm.nics) {
         let Some(slot) = imported.pci_slot else { continue };
         if is_supported {
@@ -104,7 +133,7 @@ fn keep_identity(
     }
 }
 
-fn options(request: &ImportRequest) -> source::Options {
+fn reader_options(request: &ImportRequest) -> source::Options {
     source::Options {
         system: request.system.clone(),
         configuration: request.configuration.clone(),
@@ -120,7 +149,7 @@ fn options(request: &ImportRequest) -> source::Options {
 }
 
 /// The spec without its drives and NICs.
-fn machine(vm: &source::Definition) -> VmSpec {
+fn machine_spec(vm: &source::Definition) -> VmSpec {
     VmSpec {
         cpus: vm.cpus,
         max_cpus: vm.max_cpus,
@@ -140,7 +169,7 @@ fn machine(vm: &source::Definition) -> VmSpec {
     }
 }
 
-fn change(change: &source::Change) -> ImportChange {
+fn translate_change(change: &source::Change) -> ImportChange {
     let action = match change.kind {
         source::ChangeKind::Changed => ImportAction::Changed,
         source::ChangeKind::Dropped => ImportAction::Dropped,
@@ -148,7 +177,9 @@ fn change(change: &source::Change) -> ImportChange {
     ImportChange { setting: change.setting.clone(), action, detail: change.detail.clone() }
 }
 
-fn nics(
+/// Connects each NIC to a network of the project, and adds to `changes` what differs from the
+/// source.
+fn translate_nics(
     state: &Snapshot,
     project: &Object<Project>,
     request: &ImportRequest,
@@ -156,20 +187,9 @@ fn nics(
     changes: &mut Vec<ImportChange>,
 ) -> Result<Vec<Nic>> {
     check_mappings(request, imported)?;
-    let find =
-        |name: &str| object::get::<Network>(state, Some(project.meta.uid), name).ok().flatten();
-    let default = project.spec.default_network.as_ref().map_or(network::DEFAULT, Name::as_str);
+
     let mut nics = Vec::new();
     for nic in imported {
-        let mapped = |from: Option<&String>| {
-            request.networks.iter().find(|mapping| mapping.from.as_ref() == from)
-        };
-        let mapped = mapped(nic.network.as_ref())
-            .or_else(|| mapped(None))
-            .map(|mapping| mapping.to.to_string());
-        let namesake = nic.network.as_deref().and_then(source::valid_name);
-        let namesake = namesake.filter(|name| find(name).is_some());
-        let name = mapped.or(namesake).unwrap_or_else(|| default.to_owned());
         let mut note = |detail: String| {
             changes.push(ImportChange {
                 setting: nic.slot.clone(),
@@ -177,16 +197,24 @@ fn nics(
                 detail,
             });
         };
-        if let Some(from) = nic.network.as_ref().filter(|from| **from != name) {
+
+        let name = choose_network(state, project, request, nic);
+        if let Some(from) = &nic.network
+            && *from != name
+        {
             note(format!("network \"{from}\" → \"{name}\""));
         }
-        let is_filtered = find(&name).is_some_and(|network| network.spec.filter);
-        let mut mac = nic.mac.as_deref();
-        if let Some(old) = mac.take_if(|_| request.new_macs || is_filtered) {
+
+        let is_filtered =
+            find_network(state, project, &name).is_some_and(|network| network.spec.filter);
+        let needs_new_mac = request.new_macs || is_filtered;
+        let mac = if needs_new_mac { None } else { nic.mac.as_deref() };
+        if needs_new_mac && let Some(old) = &nic.mac {
             let reason =
                 if request.new_macs { "" } else { ", because the network blocks spoofing" };
             note(format!("MAC address {old} → a new one{reason}"));
         }
+
         let is_virtio = nic.model == source::NicModel::Virtio;
         nics.push(Nic {
             network: Some(Name::new(name)?),
@@ -198,7 +226,39 @@ fn nics(
     Ok(nics)
 }
 
-/// A mapping that matches no NIC is probably misspelled.
+/// The network for a NIC. In order of precedence: the mapping of its source network, the mapping
+/// for all others, a network of the same name, and the project's default.
+fn choose_network(
+    state: &Snapshot,
+    project: &Object<Project>,
+    request: &ImportRequest,
+    nic: &source::Nic,
+) -> String {
+    let mapping_from = |from: Option<&String>| {
+        request.networks.iter().find(|mapping| mapping.from.as_ref() == from)
+    };
+    if let Some(mapping) = mapping_from(nic.network.as_ref()).or_else(|| mapping_from(None)) {
+        return mapping.to.to_string();
+    }
+
+    if let Some(name) = nic.network.as_deref().and_then(source::valid_name)
+        && find_network(state, project, &name).is_some()
+    {
+        return name;
+    }
+
+    project.spec.default_network.as_ref().map_or(network::DEFAULT, Name::as_str).to_owned()
+}
+
+fn find_network(
+    state: &Snapshot,
+    project: &Object<Project>,
+    name: &str,
+) -> Option<Object<Network>> {
+    object::get::<Network>(state, Some(project.meta.uid), name).ok().flatten()
+}
+
+/// Refuses too many mappings, and one that matches no NIC, which is probably misspelled.
 fn check_mappings(request: &ImportRequest, nics: &[source::Nic]) -> Result<()> {
     if request.networks.len() > MAPPINGS_MAX {
         return Err(Error::invalid(
@@ -206,6 +266,7 @@ fn check_mappings(request: &ImportRequest, nics: &[source::Nic]) -> Result<()> {
             format!("at most {MAPPINGS_MAX} networks are mapped"),
         ));
     }
+
     let used: Vec<&str> = nics.iter().filter_map(|nic| nic.network.as_deref()).collect();
     let mut named = request.networks.iter().filter_map(|mapping| mapping.from.as_deref());
     let Some(unknown) = named.find(|from| !used.contains(from)) else { return Ok(()) };
