@@ -57,6 +57,7 @@ impl Resource for BulkImport {
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
         check_count::<Self>(request)?;
         resolve_spec(request, &mut txn, &draft.spec)?;
+
         let plan = Object::<Self> { meta, spec: draft.spec, status: BulkImportStatus::default() };
         request.put_new(&mut txn, &plan, Vec::new())?;
         Ok(Admitted::done(txn))
@@ -69,6 +70,7 @@ impl Resource for BulkImport {
     ) -> Result<Admitted> {
         check_not_deleting(old)?;
         check_immutable(old, &new)?;
+
         let mut txn = Txn::new();
         resolve_spec(request, &mut txn, &new.spec)?;
         request.put_changed(&mut txn, old, &new, None)?;
@@ -90,6 +92,7 @@ impl Resource for BulkImport {
             let task = storage_placement::start_deletion(request, &mut txn, old)?;
             Admitted::task(txn, task)
         };
+
         if options.force {
             forget_snapshots(request, &mut admitted.txn, old)?;
         }
@@ -99,6 +102,7 @@ impl Resource for BulkImport {
     fn preview_delete(state: &Snapshot, plan: &Object<Self>) -> DeletePreview {
         let mut preview = DeletePreview::default();
         let Ok(project) = ProjectRef::of(state, plan) else { return preview };
+
         for entry in &plan.status.vms {
             let Some(copy) = find_copy(state, &project, entry) else { continue };
             let list = if entry.may_have_run { &mut preview.stays } else { &mut preview.goes };
@@ -108,6 +112,7 @@ impl Resource for BulkImport {
     }
 }
 
+/// Fails if a VM is being cut over or rolled back, and makes the commit fail if that begins first.
 fn require_no_cutover(
     request: &Request<'_>,
     txn: &mut Txn,
@@ -119,7 +124,11 @@ fn require_no_cutover(
             let message = format!("VM \"{}\" is being cut over or rolled back", entry.name);
             return Err(Error::conflict(message).hint("wait until that has ended"));
         }
-        require_unchanged_record(txn, request.state, &key::section(&plan_key, &section(entry)));
+        require_unchanged_record(
+            txn,
+            request.state,
+            &key::section(&plan_key, &section_name(entry)),
+        );
     }
     Ok(())
 }
@@ -139,15 +148,18 @@ fn forget_snapshots(request: &Request<'_>, txn: &mut Txn, plan: &Object<BulkImpo
         if !has_snapshot || can_be_removed || entry.may_have_run {
             continue;
         }
+
         txn.deletes.push(Key::from(key::section(&plan_key, &format!("{REPORTS}/{}", entry.name))));
         let idle = ImportedVm { step: ImportStep::Idle, job: None, ..entry.clone() };
         store_entry(txn, request.state, &request.project_ref()?, plan, &idle)?;
+
         let text = format!("a snapshot may be left on source \"{}\"", entry.source_name);
         request.record_event(txn, "bulk-import.snapshot_left", &plan.reference(), text)?;
     }
     Ok(())
 }
 
+/// Validates the spec, and resolves its references to a hypervisor, pools and networks.
 fn resolve_spec(request: &Request<'_>, txn: &mut Txn, spec: &BulkImportSpec) -> Result<()> {
     check_selection(spec)?;
     check_limits(spec)?;
@@ -156,13 +168,15 @@ fn resolve_spec(request: &Request<'_>, txn: &mut Txn, spec: &BulkImportSpec) -> 
             .map_err(|error| error.at("spec.export_snapshot"))?;
     }
 
-    let (state, project) = (request.state, request.project_ref()?);
+    let state = request.state;
+    let project = request.project_ref()?;
     let name = spec.hypervisor.as_str();
     let hypervisor = reference::find::<Hypervisor>(state, txn, None, name, "spec.hypervisor")?;
     if hypervisor.spec.kind != Driver::Vsphere {
         let message = format!("driver {} cannot read disks", hypervisor.spec.kind);
         return Err(Error::unsupported(message).at("spec.hypervisor"));
     }
+
     if let Some(pool) = &spec.pool {
         reference::pool(state, txn, pool, "spec.pool")?;
     }
@@ -180,12 +194,14 @@ fn check_selection(spec: &BulkImportSpec) -> Result<()> {
         let message = "an import plan must select VMs by name, by pattern or by folder";
         return Err(Error::invalid("spec.vms", message));
     }
+
     check_list("vms", spec.vms.iter().map(|vm| vm.source.as_str()), VMS_MAX)?;
     check_list("patterns", spec.patterns.iter().map(String::as_str), SELECTORS_MAX)?;
     check_list("folders", spec.folders.iter().map(String::as_str), SELECTORS_MAX)?;
     check_list("pools", spec.pools.iter().map(|mapping| mapping.from.as_str()), MAPPINGS_MAX)?;
     let networks = spec.networks.iter().map(|mapping| mapping.from.as_deref().unwrap_or("*"));
     check_list("networks", networks, MAPPINGS_MAX)?;
+
     if spec.vms.iter().any(|vm| vm.order > ORDER_MAX) {
         return Err(Error::invalid("spec.vms", format!("order must be at most {ORDER_MAX}")));
     }
@@ -218,6 +234,7 @@ fn check_limits(spec: &BulkImportSpec) -> Result<()> {
         let message = format!("the bandwidth must be at least {BANDWIDTH_MIN} per second");
         return Err(Error::invalid("spec.bandwidth", message));
     }
+
     let durations = [
         ("sync_interval", spec.sync_interval, 60..=30 * DAY, "1 minute and 30 days"),
         ("shutdown_timeout", spec.shutdown_timeout, 1..=DAY, "1 second and 1 day"),
@@ -266,7 +283,7 @@ pub(crate) fn is_changing_over(state: &Snapshot, copy: &Object<Vm>) -> bool {
     matches!(step(), Some(ShutDown | FinalCopy | Convert | Start | StopCopy))
 }
 
-fn section(entry: &ImportedVm) -> String {
+fn section_name(entry: &ImportedVm) -> String {
     format!("{VMS}/{}", entry.name)
 }
 
@@ -281,24 +298,38 @@ fn store_entry(
 ) -> Result<()> {
     let scope = Some(project.uid);
     let plan_key = key::object::<BulkImport>(scope, plan.name());
+
     let mut rows = vec![row(index::WAITS_ON, &key::object::<Vm>(scope, entry.name.as_str()))];
-    let tasks = entry.requests.iter().map(|request| request.task.to_string());
-    rows.extend(tasks.map(|task| row(index::WAITS_ON, &key::object::<Task>(scope, &task))));
-    rows.extend(entry.job.iter().map(|job| row(index::NODE, &job.node)));
-    require_unchanged_record(txn, state, &key::section(&plan_key, &section(entry)));
-    object::put_section(txn, state, &plan_key, &section(entry), entry, rows)
+    for request in &entry.requests {
+        let task_key = key::object::<Task>(scope, &request.task.to_string());
+        rows.push(row(index::WAITS_ON, &task_key));
+    }
+    if let Some(job) = &entry.job {
+        rows.push(row(index::NODE, &job.node));
+    }
+
+    require_unchanged_record(txn, state, &key::section(&plan_key, &section_name(entry)));
+    object::put_section(txn, state, &plan_key, &section_name(entry), entry, rows)
 }
 
 /// The copy of a plan's VM. After its cutover, it may have been renamed.
 fn find_copy(state: &Snapshot, project: &ProjectRef, entry: &ImportedVm) -> Option<Object<Vm>> {
     let uid = entry.vm_uid?;
     let named = object::get::<Vm>(state, Some(project.uid), entry.name.as_str()).ok().flatten();
-    named.filter(|vm| vm.meta.uid == uid).or_else(|| {
-        let all = entry.may_have_run.then(|| object::list::<Vm>(state, Some(project.uid)))?;
-        all.into_iter().find(|vm| vm.meta.uid == uid)
-    })
+    if let Some(vm) = named
+        && vm.meta.uid == uid
+    {
+        return Some(vm);
+    }
+
+    if !entry.may_have_run {
+        return None;
+    }
+    object::list::<Vm>(state, Some(project.uid)).into_iter().find(|vm| vm.meta.uid == uid)
 }
 
+/// Decides whether a plan's task has ended. A verb's task waits for the requests of all its VMs,
+/// and fails if any of them has failed.
 pub(crate) fn goal(state: &Snapshot, project: &ProjectRef, task: &Object<Task>) -> Result<Verdict> {
     let target = &task.spec.target;
     let plan = object::get::<BulkImport>(state, Some(project.uid), &target.name)?;
@@ -310,20 +341,26 @@ pub(crate) fn goal(state: &Snapshot, project: &ProjectRef, task: &Object<Task>) 
         let message = format!("import plan \"{}\" was deleted", target.name);
         return Ok(Verdict::Failed(Error::conflict(message)));
     };
-    let (entries, id) = (&plan.status.vms, task.meta.uid);
+
+    let entries = &plan.status.vms;
+    let id = task.meta.uid;
     if entries.iter().flat_map(|entry| &entry.requests).any(|request| request.task == id) {
         return Ok(Verdict::Wait);
     }
+
     let mut failures = entries.iter().filter_map(|entry| {
         let request = entry.finished.iter().find(|request| request.task == id)?;
         Some(format!("VM \"{}\": {}", entry.name, request.error.as_ref()?))
     });
     let Some(first) = failures.next() else { return Ok(Verdict::Done) };
+    if task.spec.cancel {
+        return Ok(Verdict::Cancelled(None));
+    }
+
     let message = match failures.count() {
         0 => first,
         others => format!("{first}; {} failed too", count(others, "other VM")),
     };
     let hint = format!("`novacron import-plan show {}` lists every VM", target.name);
-    let error = Error::unavailable(message).hint(hint);
-    Ok(if task.spec.cancel { Verdict::Cancelled(None) } else { Verdict::Failed(error) })
+    Ok(Verdict::Failed(Error::unavailable(message).hint(hint)))
 }

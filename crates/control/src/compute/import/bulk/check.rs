@@ -40,16 +40,20 @@ pub struct Inspection {
     pub sources: BTreeMap<String, Result<SourceVm>>,
 }
 
+/// Lists the problems of a plan and of each of its VMs. Nothing changes.
 pub fn check(
     state: &Snapshot,
     plan: &Object<BulkImport>,
     inspection: &Inspection,
     now: Time,
 ) -> Result<BulkImportCheck> {
-    Ok(evaluate(state, plan, inspection, false, now)?.0)
+    let ignore_capacity = false;
+    let (report, _) = evaluate(state, plan, inspection, ignore_capacity, now)?;
+    Ok(report)
 }
 
-/// Also returns the sections of the VMs that are new to the plan.
+/// Checks the selected VMs that await their cutover. Returns the report, and the sections of the
+/// VMs that are new to the plan.
 pub(super) fn evaluate(
     state: &Snapshot,
     plan: &Object<BulkImport>,
@@ -71,7 +75,9 @@ pub(super) fn evaluate(
         now,
         entries: Vec::new(),
     };
+
     for selected in &selection.vms {
+        // A VM whose import has been given up counts as new once its copy is deleted.
         let is_current = |entry: &&ImportedVm| {
             let can_begin_again =
                 matches!(entry.step, ImportStep::RolledBack | ImportStep::Abandoned)
@@ -82,17 +88,22 @@ pub(super) fn evaluate(
         if known.is_some_and(|entry| !awaits_cutover(entry)) {
             continue;
         }
+
         let known = known.map(|entry| restarted(&plan.spec, entry));
         let source = inspection.sources.get(&selected.vm.id);
         report.vms.push(checker.check_vm(selected, known.as_ref(), source));
     }
+
     let is_deselected = |entry: &&ImportedVm| {
         awaits_cutover(entry)
             && selection.vms.iter().all(|selected| selected.vm.uuid != entry.source_uuid)
     };
     report.vms.extend(plan.status.vms.iter().filter(is_deselected).map(deselected));
+
+    // A VM that begins again under the same name replaces its old section.
     let is_added = |entry: &&ImportedVm| plan.status.vm(entry.name.as_str()).is_none();
-    if plan.status.vms.len() + checker.entries.iter().filter(is_added).count() > VMS_MAX {
+    let total = plan.status.vms.len() + checker.entries.iter().filter(is_added).count();
+    if total > VMS_MAX {
         report.errors.push(Error::conflict(format!("the plan would have over {VMS_MAX} VMs")));
     }
     Ok((report, checker.entries))
@@ -151,6 +162,7 @@ struct Checker<'a> {
 }
 
 impl Checker<'_> {
+    /// Checks one VM's source and its copy. `known` is its section, if the plan has one already.
     fn check_vm(
         &mut self,
         selected: &Selected,
@@ -165,42 +177,20 @@ impl Checker<'_> {
             order: known.map_or(selected.order, |entry| entry.order),
             ..CheckedVm::default()
         };
+
         let source = match source {
             Some(Ok(source)) if source.uuid == selected.vm.uuid => source,
-            other => {
-                let changed = || Error::conflict("it has just been changed").hint("try again");
-                let error = other.and_then(|result| result.as_ref().err().cloned());
-                checked.errors.push(error.unwrap_or_else(changed));
+            Some(Err(error)) => {
+                checked.errors.push(error.clone());
+                return checked;
+            }
+            // The inventory and the inspection disagree, so one of them is out of date.
+            _ => {
+                checked.errors.push(Error::conflict("it has just been changed").hint("try again"));
                 return checked;
             }
         };
-        (checked.power, checked.used) = (source.power, source.used);
-        let spec = &self.plan.spec;
-        let cold_reason = source.cold_reason().filter(|_| !spec.cold);
-        checked.cold = known.map_or(spec.cold || cold_reason.is_some(), |entry| entry.cold);
-        let own_snapshot = known.and_then(|entry| entry.vm_uid).map(snapshot_name);
-        checked.errors = source.obstacles(!checked.cold, own_snapshot.as_deref());
-        let exports =
-            !checked.cold && known.map_or(spec.export_snapshot, |entry| entry.export_snapshot);
-        checked.errors.extend(source.access_errors(!checked.cold, exports, false));
-        let report = known.and_then(|entry| self.plan.status.report(entry));
-        if exports && report.is_none_or(|report| report.last_pass.is_none()) {
-            checked.errors.extend(source.check_space_before_export().err());
-        }
-
-        checked.warnings = warnings(spec, source, cold_reason);
-        if checked.errors.is_empty() {
-            let at_cutover = source.access_errors(!checked.cold, exports, true).into_iter();
-            checked.warnings.extend(
-                at_cutover.map(|error| {
-                    format!("{error}; shut the source down by hand before the cutover")
-                }),
-            );
-        }
-        let is_trusted = report.is_some_and(|report| report.tracking_trusted);
-        if !is_trusted && source.tracks_changes && !checked.cold && !spec.verify {
-            checked.warnings.push(INHERITED_TRACKING.to_owned());
-        }
+        self.check_source(source, known, &mut checked);
 
         let error = match known {
             None => self.check_copy(selected, source, &mut checked).err(),
@@ -210,35 +200,85 @@ impl Checker<'_> {
         checked
     }
 
-    /// Counts what is still to be copied of a VM that the plan has already.
+    /// Decides how the source is copied, and records what would keep its disks from being read.
+    fn check_source(&self, source: &SourceVm, known: Option<&ImportedVm>, checked: &mut CheckedVm) {
+        checked.power = source.power;
+        checked.used = source.used;
+
+        // A VM that the plan has already keeps its way of copying.
+        let spec = &self.plan.spec;
+        let cold_reason = if spec.cold { None } else { source.cold_reason() };
+        checked.cold = match known {
+            Some(entry) => entry.cold,
+            None => spec.cold || cold_reason.is_some(),
+        };
+        let is_warm = !checked.cold;
+        let exports = is_warm && known.map_or(spec.export_snapshot, |entry| entry.export_snapshot);
+
+        let own_snapshot = known.and_then(|entry| entry.vm_uid).map(snapshot_name);
+        checked.errors = source.obstacles(is_warm, own_snapshot.as_deref());
+        let at_cutover = false;
+        checked.errors.extend(source.access_errors(is_warm, exports, at_cutover));
+
+        let report = known.and_then(|entry| self.plan.status.report(entry));
+        let awaits_first_pass = report.is_none_or(|report| report.last_pass.is_none());
+        if exports && awaits_first_pass {
+            checked.errors.extend(source.check_space_before_export().err());
+        }
+
+        checked.warnings = warnings(spec, source, cold_reason);
+        // What only the shutdown needs is a warning, because the owner can do that by hand.
+        if checked.errors.is_empty() {
+            let at_cutover = true;
+            for error in source.access_errors(is_warm, exports, at_cutover) {
+                let warning = format!("{error}; shut the source down by hand before the cutover");
+                checked.warnings.push(warning);
+            }
+        }
+
+        let is_trusted = report.is_some_and(|report| report.tracking_trusted);
+        let has_inherited_tracking = source.tracks_changes && !is_trusted;
+        if has_inherited_tracking && is_warm && !spec.verify {
+            checked.warnings.push(INHERITED_TRACKING.to_owned());
+        }
+    }
+
+    /// Counts what is still to be copied of a VM that the plan has already. Returns an error if a
+    /// pool has too little space for that.
     fn check_remaining_space(
         &mut self,
         entry: &ImportedVm,
         source: &SourceVm,
         checked: &mut CheckedVm,
     ) -> Option<Error> {
-        let copy = find_copy(self.state, &ProjectRef::of(self.state, self.plan).ok()?, entry);
+        // Until the copy has been created and placed, its draft and its initial node stand in.
+        let project = ProjectRef::of(self.state, self.plan).ok()?;
+        let copy = find_copy(self.state, &project, entry);
         let spec = copy.as_ref().map(|copy| &copy.spec).or(entry.draft.as_deref())?;
         let node = copy.as_ref().and_then(vm::node).or(spec.initial_node.as_ref())?;
         checked.node = Some(node.clone());
+
         let report = self.plan.status.report(entry);
         let checkpoints = report.map_or(&[][..], |report| &report.disks);
         let scope = Some(self.project.meta.uid);
         let mut remaining = spec.clone();
         for disk in &mut remaining.disks {
-            let size = entry.disks.iter().find(|imported| imported.name == disk.name);
-            let done = checkpoints.iter().find(|checkpoint| checkpoint.name == disk.name);
-            let done = done.map_or(0, |checkpoint| checkpoint.copied.0);
-            disk.size = size.map(|imported| Bytes(imported.size.0.saturating_sub(done)));
+            let imported = entry.disks.iter().find(|imported| imported.name == disk.name);
+            let checkpoint = checkpoints.iter().find(|checkpoint| checkpoint.name == disk.name);
+            let copied = checkpoint.map_or(0, |checkpoint| checkpoint.copied.0);
+            disk.size = imported.map(|imported| Bytes(imported.size.0.saturating_sub(copied)));
+
             if let Some(volume) = &disk.volume {
                 let volume = object::get::<Volume>(self.state, scope, volume.as_str()).ok()??;
                 disk.pool = Some(volume.spec.pool);
             }
         }
+
         self.take_space(source, &remaining, node)
     }
 
-    /// Tries to create the copy, and prepares its section.
+    /// Dry-runs the creation of the copy, and prepares its section. A problem that prevents further
+    /// checks is returned, and the others are added to `checked`.
     fn check_copy(
         &mut self,
         selected: &Selected,
@@ -250,23 +290,30 @@ impl Checker<'_> {
             return Err(Error::conflict(format!("it has been imported already, as {copy}"))
                 .hint("delete that VM first"));
         }
-        let mut translated = translate(self.state, self.project, &request(spec, selected, source))?;
+
+        let request = import_request(spec, selected, source);
+        let mut translated = translate(self.state, self.project, &request)?;
         checked.name = Some(translated.name.clone());
         checked.changes = std::mem::take(&mut translated.changes);
         checked.errors.extend(self.unmapped_networks(&translated));
         let disks = map_disks(spec, source, &mut translated)?;
         let ImportPlan { name, spec: mut draft, .. } = translated;
+
+        // Sections are named after their copies, so this one would replace the other VM's.
         let other = self.plan.status.vm(name.as_str());
         if other.is_some_and(|other| other.source_uuid != source.uuid) {
             return Err(Error::conflict(format!("the plan has another VM named \"{name}\""))
                 .hint("give this one another name"));
         }
+
         let node = self.place(&name, &draft)?;
         checked.errors.extend(self.take_space(source, &draft, &node));
         if spec.convert {
             checked.errors.extend(self.check_conversion(&draft, &node).err());
         }
         checked.node = Some(node.clone());
+
+        // The checks hold only for this node, so the scheduler must not choose another.
         draft.initial_node = Some(node);
         draft.import_source = Some(ImportSource {
             hypervisor: spec.hypervisor.clone(),
@@ -286,24 +333,26 @@ impl Checker<'_> {
         Ok(())
     }
 
-    /// A copy on the wrong network is found only after its source is off, so nothing is guessed.
+    /// An error for each source network that has neither a mapping nor a network of its name. A
+    /// copy on the wrong network is noticed only after its source is off, so nothing is guessed.
     fn unmapped_networks(&self, translated: &ImportPlan) -> Vec<Error> {
         let mappings = &self.plan.spec.networks;
         let scope = Some(self.project.meta.uid);
-        let is_mapped = |network: &&String| {
+
+        let mut errors = Vec::new();
+        for network in &translated.source_networks {
+            let is_mapped = mappings
+                .iter()
+                .any(|mapping| mapping.from.as_ref().is_none_or(|from| from == network));
             let namesake = novacron_import::valid_name(network)
                 .and_then(|name| object::get::<Network>(self.state, scope, &name).ok()?);
-            namesake.is_some()
-                || mappings
-                    .iter()
-                    .any(|mapping| mapping.from.as_ref().is_none_or(|from| from == *network))
-        };
-        let unmapped = translated.source_networks.iter().filter(|network| !is_mapped(network));
-        let error = |network: &String| {
-            Error::conflict(format!("its network \"{}\" is not mapped", excerpt(network)))
-                .hint("map it with --network 'SOURCE=NETWORK'")
-        };
-        unmapped.map(error).collect()
+            if !is_mapped && namesake.is_none() {
+                let message = format!("its network \"{}\" is not mapped", excerpt(network));
+                errors
+                    .push(Error::conflict(message).hint("map it with --network 'SOURCE=NETWORK'"));
+            }
+        }
+        errors
     }
 
     /// Places the copy as if it were running, or else as a stopped VM if capacity is ignored.
@@ -320,27 +369,36 @@ impl Checker<'_> {
     fn place_as(&mut self, name: &Name, spec: &VmSpec) -> Result<Name> {
         let nodes = job_nodes(self.state);
         let wanted = self.plan.spec.node.clone();
-        if let Some(node) = wanted.as_ref().filter(|node| !nodes.contains(node)) {
+        if let Some(node) = &wanted
+            && !nodes.contains(node)
+        {
             return Err(Error::conflict(format!("node \"{node}\" cannot receive copies"))
                 .hint("choose a ready node that is not a worker"));
         }
+
+        // The attempt is made on a clone, so that a placement on a worker can be discarded.
         let mut attempt = self.preview.clone();
         let best = attempt.add(name, VmSpec { initial_node: wanted, ..spec.clone() })?;
         if nodes.contains(&best) {
             self.preview = attempt;
             return Ok(best);
         }
-        let mut add_on = |node: Name| {
-            self.preview.add(name, VmSpec { initial_node: Some(node), ..spec.clone() }).ok()
-        };
-        nodes.into_iter().find_map(&mut add_on).ok_or_else(|| {
-            Error::new(Code::Exhausted, "it fits only on workers, which cannot receive copies")
-        })
+
+        for node in nodes {
+            let spec = VmSpec { initial_node: Some(node), ..spec.clone() };
+            if let Ok(node) = self.preview.add(name, spec) {
+                return Ok(node);
+            }
+        }
+        Err(Error::new(Code::Exhausted, "it fits only on workers, which cannot receive copies"))
     }
 
-    /// Divides the source's used space among its disks by their sizes.
+    /// Counts the source's used space against the copy's pools, divided among its disks by their
+    /// sizes. Returns the error of the first pool with too little space.
     fn take_space(&mut self, source: &SourceVm, draft: &VmSpec, node: &Name) -> Option<Error> {
         let total: u128 = source.disks.iter().map(|disk| u128::from(disk.size.0)).sum();
+
+        // All disks are counted even after an error, because later VMs share the pools.
         let mut first_error = None;
         for disk in draft.disks.iter().filter(|disk| disk.size.is_some_and(|size| size.0 > 0)) {
             let size = u128::from(disk.size.unwrap_or_default().0);
@@ -349,17 +407,23 @@ impl Checker<'_> {
             let taken = self.preview.take_space(disk.pool.as_ref()?, node, share);
             first_error = first_error.or(taken.err());
         }
+
+        if self.ignore_capacity {
+            return None;
+        }
         let hint = "free some space, or start with --ignore-capacity if the disks are mostly zeros";
-        first_error.filter(|_| !self.ignore_capacity).map(|error| error.hint(hint))
+        first_error.map(|error| error.hint(hint))
     }
 
+    /// Checks that virt-v2v is installed on the node, and can open the copy's volumes.
     fn check_conversion(&self, draft: &VmSpec, node: &Name) -> Result<()> {
         let report = object::expect::<Node>(self.state, None, node.as_str())?.status.report;
-        if report.iter().flat_map(|report| &report.hypervisors).any(|driver| !driver.has(VIRT_V2V))
-        {
+        let mut drivers = report.iter().flat_map(|report| &report.hypervisors);
+        if drivers.any(|driver| !driver.has(VIRT_V2V)) {
             return Err(Error::unsupported(format!("node \"{node}\" has no virt-v2v"))
                 .hint("install the packages virt-v2v and nbdkit there, and restart NovaCron"));
         }
+
         for name in draft.disks.iter().filter_map(|disk| disk.pool.as_ref()) {
             let pool = object::expect::<Pool>(self.state, None, name.as_str())?.spec;
             if pool.encrypt_volumes || self.project.spec.encrypt_volumes {
@@ -378,28 +442,37 @@ impl Checker<'_> {
 }
 
 fn warnings(spec: &BulkImportSpec, source: &SourceVm, cold_reason: Option<String>) -> Vec<String> {
-    let is_running = source.power == PowerState::Running;
-    let without_tools = if spec.force_shutdown {
-        "VMware Tools are not running, so the cutover cuts its power"
-    } else {
-        "VMware Tools are not running, so it must be shut down by hand before the cutover"
-    };
-    let warnings = [
-        cold_reason.map(|reason| format!("it is copied while it is off, because {reason}")),
-        (is_running && !source.can_shut_down).then(|| without_tools.to_owned()),
-        (source.power == PowerState::Stopped)
-            .then(|| "it is powered off, but the cutover starts its copy".to_owned()),
-    ];
-    warnings.into_iter().flatten().chain(source.access.warnings.iter().cloned()).collect()
+    let mut warnings = Vec::new();
+    if let Some(reason) = cold_reason {
+        warnings.push(format!("it is copied while it is off, because {reason}"));
+    }
+
+    if source.power == PowerState::Running && !source.can_shut_down {
+        let warning = if spec.force_shutdown {
+            "VMware Tools are not running, so the cutover cuts its power"
+        } else {
+            "VMware Tools are not running, so it must be shut down by hand before the cutover"
+        };
+        warnings.push(warning.to_owned());
+    }
+    if source.power == PowerState::Stopped {
+        warnings.push("it is powered off, but the cutover starts its copy".to_owned());
+    }
+
+    warnings.extend_from_slice(&source.access.warnings);
+    warnings
 }
 
-fn request(spec: &BulkImportSpec, selected: &Selected, source: &SourceVm) -> ImportRequest {
+fn import_request(spec: &BulkImportSpec, selected: &Selected, source: &SourceVm) -> ImportRequest {
+    // The translation refuses a mapping that none of the VM's NICs uses.
     let is_used = |from: &String| selected.vm.nics.iter().any(|nic| nic.network == *from);
     let networks = spec.networks.iter().filter(|mapping| mapping.from.as_ref().is_none_or(is_used));
+
     ImportRequest {
         definition: source.definition.clone(),
         name: selected.name.clone(),
         networks: networks.cloned().collect(),
+        // A conversion adds the virtio drivers to the guest.
         disk_bus: spec.disk_bus.or(spec.convert.then_some(DiskBus::Virtio)),
         nic_model: spec.nic_model.or(spec.convert.then_some(NicModel::Virtio)),
         ..ImportRequest::default()
@@ -419,10 +492,15 @@ fn map_disks(
         let position = position.ok_or_else(|| {
             Error::unsupported(format!("disk \"{}\" cannot be imported", excerpt(&original.path)))
         })?;
+
         let mapping = spec.pools.iter().find(|mapping| mapping.from == original.datastore);
-        let pool = mapping.map(|mapping| &mapping.to).or(spec.pool.as_ref());
+        let pool = match mapping.map(|mapping| &mapping.to).or(spec.pool.as_ref()) {
+            Some(pool) => pool.clone(),
+            None => Name::new(pool::DEFAULT)?,
+        };
+
         let disk = &mut translated.spec.disks[position];
-        disk.pool = Some(pool.cloned().map_or_else(|| Name::new(pool::DEFAULT), Ok)?);
+        disk.pool = Some(pool);
         disk.size = Some(original.size.max(crate::storage::volume::SIZE_MIN));
         let key = original.key.clone();
         disks.push(ImportedDisk { name: disk.name.clone(), key, size: original.size });
@@ -430,6 +508,7 @@ fn map_disks(
     Ok(disks)
 }
 
+/// The section of a VM for which nothing has been done yet.
 fn new_entry(name: Name, source: &SourceVm, now: Time) -> ImportedVm {
     ImportedVm {
         name,

@@ -33,10 +33,12 @@ pub fn wanted_sources(state: &Snapshot, spec: &BulkImportSpec, folders: &Folders
     select(state, spec, folders).vms.into_iter().map(|selected| selected.vm.id).collect()
 }
 
+/// Resolves the plan's names, patterns and folders to VMs, in the order of their cutovers.
 pub(super) fn select(state: &Snapshot, spec: &BulkImportSpec, folders: &Folders) -> Selection {
     let hypervisor = spec.hypervisor.as_str();
     let mut inventory = stored_vms(state, hypervisor);
     inventory.sort_by(|left, right| (&left.name, &left.id).cmp(&(&right.name, &right.id)));
+
     let mut selection = Selection::default();
     for listed in &spec.vms {
         match discovered::find(&inventory, hypervisor, &listed.source) {
@@ -44,26 +46,31 @@ pub(super) fn select(state: &Snapshot, spec: &BulkImportSpec, folders: &Folders)
             Err(error) => selection.errors.push(error),
         }
     }
-    let last = spec.vms.iter().map(|listed| listed.order + 1).max().unwrap_or(0);
-    let mut add_all = |what: String, is_selected: &dyn Fn(&VmInfo) -> bool| {
+
+    // A VM that only a pattern or a folder selects comes after all named ones.
+    let last_order = spec.vms.iter().map(|listed| listed.order + 1).max().unwrap_or(0);
+    let mut add_all = |criterion: String, is_selected: &dyn Fn(&VmInfo) -> bool| {
         let found: Vec<_> = inventory.iter().filter(|vm| !vm.template && is_selected(vm)).collect();
         if found.is_empty() {
             let hint = format!("see `novacron hypervisor vms {hypervisor}`");
-            selection.errors.push(Error::conflict(format!("no VM {what}")).hint(hint));
+            selection.errors.push(Error::conflict(format!("no VM {criterion}")).hint(hint));
         }
         for vm in found {
-            selection.add(vm, None, last);
+            selection.add(vm, None, last_order);
         }
     };
+
     for pattern in &spec.patterns {
         add_all(format!("matches \"{}\"", excerpt(pattern)), &|vm| matches(pattern, &vm.name));
     }
     for folder in &spec.folders {
         let contains = |vm: &VmInfo| {
-            folders.get(&vm.id).into_iter().flatten().any(|path| is_within(path, folder))
+            let Some(paths) = folders.get(&vm.id) else { return false };
+            paths.iter().any(|path| is_within(path, folder))
         };
         add_all(format!("is in folder \"{}\"", excerpt(folder)), &contains);
     }
+
     if selection.vms.len() > VMS_MAX {
         let message = format!("the plan selects more than {VMS_MAX} VMs");
         selection.errors.push(Error::conflict(message).hint("split it into several plans"));
@@ -74,6 +81,8 @@ pub(super) fn select(state: &Snapshot, spec: &BulkImportSpec, folders: &Folders)
 }
 
 impl Selection {
+    /// Adds a VM unless it is selected already. The list stops growing one past the limit, which is
+    /// enough to tell that the limit is exceeded.
     fn add(&mut self, vm: &VmInfo, name: Option<Name>, order: u32) {
         let is_new = || self.vms.iter().all(|selected| selected.vm.id != vm.id);
         if self.vms.len() <= VMS_MAX && is_new() {
@@ -91,7 +100,10 @@ fn is_within(path: &str, folder: &str) -> bool {
 fn matches(pattern: &str, name: &str) -> bool {
     let pattern: Vec<char> = pattern.chars().collect();
     let name: Vec<char> = name.chars().collect();
-    let (mut in_pattern, mut in_name) = (0, 0);
+
+    let mut in_pattern = 0;
+    let mut in_name = 0;
+    // The positions after the latest `*`, and after the text that it has taken so far.
     let mut latest_star = None;
     while in_name < name.len() {
         match (pattern.get(in_pattern), latest_star) {
@@ -104,12 +116,14 @@ fn matches(pattern: &str, name: &str) -> bool {
                 in_name += 1;
             }
             (_, Some((after_star, taken))) => {
-                (in_pattern, in_name) = (after_star, taken + 1);
+                in_pattern = after_star;
+                in_name = taken + 1;
                 latest_star = Some((in_pattern, in_name));
             }
             (_, None) => return false,
         }
     }
+
     pattern[in_pattern..].iter().all(|rest| *rest == '*')
 }
 

@@ -29,6 +29,7 @@ pub fn start(
 ) -> Result<Admitted> {
     let (check, mut entries) =
         evaluate(request.state, plan, inspection, body.ignore_capacity, request.now)?;
+
     let mut errors = check.all_errors();
     if let Some(first) = errors.next() {
         let hint = match errors.count() {
@@ -41,46 +42,46 @@ pub fn start(
         };
         return Err(Error { hint, field: None, ..first });
     }
-    let is_idle = |entry: &&ImportedVm| {
-        awaits_cutover(entry) && entry.request(BulkImportAction::Start).is_none()
-    };
-    entries
-        .extend(plan.status.vms.iter().filter(is_idle).map(|entry| restarted(&plan.spec, entry)));
-    if entries.is_empty() {
-        return Err(Error::conflict(format!(
-            "import plan \"{}\" has nothing to start",
-            plan.name()
-        ))
-        .hint(
-            "its VMs are being copied or have been cut over; to import one again after a \
-                   rollback, delete its copy",
-        ));
+
+    for entry in &plan.status.vms {
+        if awaits_cutover(entry) && entry.request(BulkImportAction::Start).is_none() {
+            entries.push(restarted(&plan.spec, entry));
+        }
     }
+    if entries.is_empty() {
+        let message = format!("import plan \"{}\" has nothing to start", plan.name());
+        let hint = "its VMs are being copied or have been cut over; to import one again after a \
+                    rollback, delete its copy";
+        return Err(Error::conflict(message).hint(hint));
+    }
+
     add_requests(request, plan, entries, |task| {
         BulkImportRequest::new(BulkImportAction::Start, task)
     })
 }
 
+/// Requests a test boot of the copies.
 pub fn test(
     request: &mut Request<'_>,
     plan: &Object<BulkImport>,
     body: &ImportTestRequest,
 ) -> Result<Admitted> {
-    let entries = choose(plan, &body.vms, "tested", |entry| {
+    let entries = choose_vms(plan, &body.vms, "tested", |entry| {
         if entry.cold && awaits_cutover(entry) {
             Some("it is copied only at its cutover")
         } else if entry.request(BulkImportAction::Test).is_some() {
             Some("it is being tested")
         } else {
-            past_copying(entry)
+            why_not_awaiting_cutover(entry)
         }
     })?;
+
     add_requests(request, plan, entries, |task| {
         BulkImportRequest::new(BulkImportAction::Test, task)
     })
 }
 
-/// A new request replaces a cutover that has not begun.
+/// Requests the cutover of VMs. It replaces a cutover that has not begun.
 pub fn cutover(
     request: &mut Request<'_>,
     plan: &Object<BulkImport>,
@@ -90,7 +91,8 @@ pub fn cutover(
     if body.deadline_at.is_some_and(|deadline| deadline <= begins) {
         return Err(Error::invalid("deadline_at", "the deadline must be after the cutover begins"));
     }
-    let entries = choose(plan, &body.vms, "cut over", past_copying)?;
+
+    let entries = choose_vms(plan, &body.vms, "cut over", why_not_awaiting_cutover)?;
     add_requests(request, plan, entries, |task| BulkImportRequest {
         start_at: body.start_at,
         deadline_at: body.deadline_at,
@@ -99,37 +101,45 @@ pub fn cutover(
     })
 }
 
-/// Also withdraws a cutover that has not begun.
+/// Requests the rollback of VMs. It also withdraws a cutover that has not begun.
 pub fn rollback(
     request: &mut Request<'_>,
     plan: &Object<BulkImport>,
     body: &RollbackRequest,
 ) -> Result<Admitted> {
-    let entries = choose(plan, &body.vms, "rolled back", |entry| {
-        let left_source_off = plan.status.report(entry).is_some_and(|report| report.stopped_source);
-        let has_begun = entry.step == ImportStep::Completed
-            || entry.request(BulkImportAction::Cutover).is_some()
-            || left_source_off;
-        if entry.state == ImportState::RollingBack
-            || entry.request(BulkImportAction::Rollback).is_some()
-        {
-            Some("it is being rolled back")
-        } else {
-            (!has_begun).then_some("it has not been cut over")
-        }
-    })?;
+    let entries =
+        choose_vms(plan, &body.vms, "rolled back", |entry| rollback_obstacle(plan, entry))?;
     for entry in entries.iter().filter(|entry| entry.may_have_run) {
         check_source_can_start(request, plan, entry)?;
     }
+
     add_requests(request, plan, entries, |task| BulkImportRequest {
         force: body.force,
         ..BulkImportRequest::new(BulkImportAction::Rollback, task)
     })
 }
 
+/// Why a VM cannot be rolled back.
+fn rollback_obstacle(plan: &Object<BulkImport>, entry: &ImportedVm) -> Option<&'static str> {
+    let is_requested = entry.request(BulkImportAction::Rollback).is_some();
+    if is_requested || entry.state == ImportState::RollingBack {
+        return Some("it is being rolled back");
+    }
+
+    // A source that was too slow for its cutover may have shut down after that failed.
+    let left_source_off = plan.status.report(entry).is_some_and(|report| report.stopped_source);
+    let has_cutover =
+        entry.step == ImportStep::Completed || entry.request(BulkImportAction::Cutover).is_some();
+    if has_cutover || left_source_off { None } else { Some("it has not been cut over") }
+}
+
 /// Why a VM no longer awaits its cutover.
-fn past_copying(entry: &ImportedVm) -> Option<&'static str> {
-    (!awaits_cutover(entry)).then_some(match entry.state {
+fn why_not_awaiting_cutover(entry: &ImportedVm) -> Option<&'static str> {
+    if awaits_cutover(entry) {
+        return None;
+    }
+
+    Some(match entry.state {
         ImportState::CuttingOver => "its cutover has begun",
         ImportState::RollingBack => "it is being rolled back",
         ImportState::RolledBack => "it has been rolled back",
@@ -138,7 +148,8 @@ fn past_copying(entry: &ImportedVm) -> Option<&'static str> {
     })
 }
 
-/// A copy is not stopped for a source that cannot replace it.
+/// Checks that the source exists and can be reached, so that no copy is stopped for a source that
+/// cannot replace it.
 fn check_source_can_start(
     request: &Request<'_>,
     plan: &Object<BulkImport>,
@@ -150,6 +161,7 @@ fn check_source_can_start(
         return Err(Error::unavailable(format!("hypervisor \"{name}\" is not reachable"))
             .hint(format!("see `novacron hypervisor show {name}`")));
     }
+
     let source = ImportSource {
         hypervisor: name.clone(),
         id: entry.source_id.clone(),
@@ -162,8 +174,9 @@ fn check_source_can_start(
     Ok(())
 }
 
-/// The named VMs, or all that have no `obstacle`.
-fn choose(
+/// The named VMs, or all that have no `obstacle`. A named VM with an obstacle is an error, in whose
+/// message `participle` completes "cannot be".
+fn choose_vms(
     plan: &Object<BulkImport>,
     names: &[Name],
     participle: &str,
@@ -174,6 +187,7 @@ fn choose(
         return Err(Error::conflict(format!("import plan \"{plan_name}\" has not been started"))
             .hint(format!("run `novacron import-plan start {plan_name}`")));
     }
+
     let hint = format!("see `novacron import-plan show {plan_name}`");
     for name in names {
         let Some(entry) = plan.status.vm(name.as_str()) else {
@@ -185,6 +199,7 @@ fn choose(
             return Err(Error::conflict(message).hint(hint));
         }
     }
+
     let is_chosen = |entry: &&ImportedVm| {
         (names.is_empty() || names.contains(&entry.name)) && obstacle(entry).is_none()
     };
@@ -196,6 +211,8 @@ fn choose(
     Ok(chosen)
 }
 
+/// Starts one task, and gives each of the VMs a request for it. `new_request` builds that request
+/// from the task's UID.
 fn add_requests(
     request: &mut Request<'_>,
     plan: &Object<BulkImport>,
@@ -206,6 +223,8 @@ fn add_requests(
     let project = request.project_ref()?;
     let mut txn = Txn::new();
     require_unchanged(&mut txn, Some(project.uid), plan);
+
+    // The task does not exist yet, so a request without one is built to learn the action.
     let (action, verb) = match new_request(Uuid::nil()).action {
         BulkImportAction::Start => (Action::Import, "start"),
         BulkImportAction::Test => (Action::Test, "test"),
@@ -213,6 +232,7 @@ fn add_requests(
         BulkImportAction::Rollback => (Action::Rollback, "rollback"),
     };
     let task = task::start(request, &mut txn, action, plan, 0)?;
+
     let noun = if action == Action::Import { "copy" } else { verb };
     let text = format!(
         "the {noun} of {} of import plan \"{}\" was requested",
@@ -220,6 +240,8 @@ fn add_requests(
         plan.name()
     );
     request.record_event(&mut txn, &format!("bulk-import.{verb}"), &plan.reference(), text)?;
+
+    // A VM has at most one request of each action.
     for mut entry in entries {
         let added = new_request(task);
         let replaced = Some("a later request has replaced this one".to_owned());
