@@ -25,7 +25,7 @@ fn has_never_run(runtime: &Runtime) -> bool {
 }
 
 impl VmReconciler<'_, '_> {
-    fn cutover(&self) -> Option<&BulkImportRequest> {
+    fn cutover_request(&self) -> Option<&BulkImportRequest> {
         self.entry.request(Action::Cutover)
     }
 
@@ -33,8 +33,9 @@ impl VmReconciler<'_, '_> {
         self.plan.status.vms.iter().filter(|other| other.order < self.entry.order)
     }
 
+    /// Whether the cutover's time has come, and its task has finished with the earlier VMs.
     pub(super) fn is_cutover_due(&self) -> bool {
-        let Some(request) = self.cutover() else { return false };
+        let Some(request) = self.cutover_request() else { return false };
         let is_unfinished = |other: &ImportedVm| {
             other.request(Action::Cutover).is_some_and(|theirs| theirs.task == request.task)
         };
@@ -44,10 +45,11 @@ impl VmReconciler<'_, '_> {
 
     /// Why the requested cutover must not shut the source down any more.
     pub(super) fn cutover_obstacle(&self) -> Option<String> {
-        let request = self.cutover()?;
+        let request = self.cutover_request()?;
         if request.deadline_at.is_some_and(|deadline| deadline <= self.now()) {
             return Some("its deadline passed before the source was shut down".to_owned());
         }
+
         let has_failed = |other: &&ImportedVm| {
             other
                 .finished
@@ -59,31 +61,40 @@ impl VmReconciler<'_, '_> {
     }
 
     pub(super) fn begin_cutover(&mut self) -> Result<()> {
-        (self.entry.source_stopped_at, self.entry.downtime_ms) = (None, None);
+        self.entry.source_stopped_at = None;
+        self.entry.downtime_ms = None;
         self.enter_on_copy(Step::Prepare).or_else(|error| self.fail_cutover(&error))
     }
 
-    /// The steps that a node carries out.
+    /// Advances the steps of a cutover that a node carries out. Any error fails the cutover.
     pub(super) fn cut_over(&mut self) -> Result<()> {
         self.next_cutover_step().or_else(|error| self.fail_cutover(&error))
     }
 
+    /// Waits for the job of the current step, and then begins the next step.
     fn next_cutover_step(&mut self) -> Result<()> {
         self.check_node_responds()?;
-        // A shutdown cannot be taken back. A source that is started before it is off stays off.
+
+        // A shutdown cannot be taken back, so even a cancelled cutover waits for it. Starting the
+        // source before it is off would do nothing, and it would then stay off.
         if self.entry.step == Step::ShutDown && self.result().is_none() {
             self.note_silent_node();
             return Ok(());
         }
+
         if self.is_cancelled(Action::Cutover) || self.entry.request(Action::Rollback).is_some() {
             return Err(Error::conflict(CANCELLED).with_reason(Reason::Cancelled));
         }
+        // Fails if the copy has been deleted.
         self.copy()?;
+
         let step = self.entry.step;
         let is_pass = matches!(step, Step::Prepare | Step::FinalCopy);
-        if !(if is_pass { self.await_pass()? } else { self.await_job()? }) {
+        let is_done = if is_pass { self.await_pass()? } else { self.await_job()? };
+        if !is_done {
             return Ok(());
         }
+
         match step {
             Step::Prepare => self.begin_shutdown(),
             Step::ShutDown => {
@@ -102,34 +113,43 @@ impl VmReconciler<'_, '_> {
         }
     }
 
+    /// Whether the step's job has ended. Fails with the job's error.
     fn await_job(&mut self) -> Result<bool> {
         self.note_silent_node();
         let Some(result) = self.result() else { return Ok(false) };
-        result.error.clone().map_or(Ok(true), Err)
+        match &result.error {
+            Some(error) => Err(error.clone()),
+            None => Ok(true),
+        }
     }
 
     fn keeps_stopped(&self) -> bool {
-        self.cutover().is_some_and(|request| request.keep_stopped)
+        self.cutover_request().is_some_and(|request| request.keep_stopped)
     }
 
     fn begin_shutdown(&mut self) -> Result<()> {
         if let Some(reason) = self.cutover_obstacle() {
             return Err(Error::conflict(reason));
         }
+
+        // The source must not be stopped for a copy that could not replace it.
         if !self.keeps_stopped() {
             self.check_can_start()?;
         }
         self.enter_on_copy(Step::ShutDown)
     }
 
+    /// Warns about data that the comparison has corrected, and about settings that the copy lacks.
     fn note_differences(&mut self) -> Result<()> {
         let Some(report) = self.report else { return Ok(()) };
+
         let corrected = report.last_pass.and_then(|pass| pass.corrected);
         if let Some(amount) = corrected.filter(|amount| amount.0 > 0) {
             let text =
                 format!("the comparison corrected {amount} that the source had not reported");
             self.note(Level::Warning, "corrected", &text)?;
         }
+
         if report.settings_changed {
             let text = "the source's CPUs, memory, firmware or NICs have changed since the plan \
                         started; the copy has the earlier ones";
@@ -147,15 +167,20 @@ impl VmReconciler<'_, '_> {
         Ok(())
     }
 
+    /// Waits until the copy's node reports the result of the start. The cutover is undone
+    /// automatically only if no guest has run, because a guest's writes never reach the source.
     pub(super) fn await_start(&mut self) -> Result<()> {
         let Ok(copy) = self.copy() else {
             return self.complete(Some("its copy was deleted while it started".to_owned()));
         };
+        // The guest may be running already, so the rollback begins from a completed cutover.
         if self.entry.request(Action::Rollback).is_some() {
             return self.complete(Some("it was rolled back".to_owned()));
         }
+
         self.entry.wait_reason = self.controller.check_node(&copy).err().map(|error| error.message);
         let Some(runtime) = current_runtime(&copy) else { return Ok(()) };
+
         let reason = runtime.reason.as_deref().unwrap_or("its node reported no reason");
         match runtime.state {
             VmState::Running => {
@@ -183,6 +208,7 @@ impl VmReconciler<'_, '_> {
     fn complete(&mut self, error: Option<String>) -> Result<()> {
         self.hand_over()?;
         self.enter(Step::Completed);
+
         match &error {
             Some(reason) => self.note(Level::Error, "failed", reason)?,
             None => self.note(Level::Info, "completed", "it has been cut over")?,
@@ -192,16 +218,23 @@ impl VmReconciler<'_, '_> {
         Ok(())
     }
 
+    /// Unlocks the copy, and marks it so that the plan never writes to its disks again.
     fn hand_over(&mut self) -> Result<()> {
         self.entry.may_have_run = true;
         for action in [Action::Start, Action::Test] {
             self.finish(action, Some("it was cut over first".to_owned()));
         }
-        self.any_copy().map_or(Ok(()), |copy| self.set_lock(copy.name(), None))
+
+        let Some(copy) = self.any_copy() else { return Ok(()) };
+        self.set_lock(copy.name(), None)
     }
 
+    /// Ends a cutover whose copy has not started. If the shutdown has begun, the request stays open
+    /// until the source has been started again.
     fn fail_cutover(&mut self, error: &Error) -> Result<()> {
         let reason = error.with_hint();
+        // A pass or a conversion may have left the disks half written. A shutdown does not touch
+        // them.
         if self.entry.step != Step::ShutDown {
             self.entry.synced_at = None;
         }
@@ -209,6 +242,7 @@ impl VmReconciler<'_, '_> {
             self.entry.error = Some(reason.clone());
             self.note(Level::Error, "failed", &format!("its cutover failed: {reason}"))?;
         }
+
         if matches!(self.entry.step, Step::Idle | Step::Prepare) {
             self.enter(Step::Idle);
             self.finish(Action::Cutover, Some(reason));
@@ -234,6 +268,7 @@ impl VmReconciler<'_, '_> {
         if self.entry.request(Action::Rollback).is_none() {
             return;
         }
+
         if self.is_deleting() {
             self.finish(Action::Rollback, Some(CANCELLED.to_owned()));
         } else {
@@ -242,21 +277,27 @@ impl VmReconciler<'_, '_> {
         }
     }
 
+    /// Stops the copy, and turns to the source once the copy is known to be off.
     pub(super) fn stop_for_rollback(&mut self) -> Result<()> {
         let is_graceful =
             self.entry.request(Action::Rollback).is_some_and(|request| !request.force);
-        if !self.stop_copy(if is_graceful { STOP_TIMEOUT } else { Seconds(0) })? {
+        let timeout = if is_graceful { STOP_TIMEOUT } else { Seconds(0) };
+        if !self.stop_copy(timeout)? {
             return Ok(());
         }
-        // Its node may have tried again, and succeeded, before the stop reached it.
+
+        // After a refused start, the node may have tried again and succeeded before the stop
+        // reached it.
         let runtime = self.any_copy().and_then(|copy| copy.status.runtime);
         let exit = runtime.and_then(|runtime| runtime.exit);
         self.entry.may_have_run |= exit.is_none_or(|exit| exit.refused.is_none());
+
         self.enter(Step::StartSource);
         self.keep_job_assigned();
         Ok(())
     }
 
+    /// Waits for the job that starts the source, and then ends the rollback.
     pub(super) fn start_source(&mut self) -> Result<()> {
         let Some(result) = self.result() else {
             self.keep_job_assigned();
@@ -264,33 +305,42 @@ impl VmReconciler<'_, '_> {
         };
         let failure = result.error.as_ref();
         let failure = failure.map(|error| format!("the source could not be started: {error}"));
-        let is_recent = self.now() < result.finished_at.plus(INVENTORY_LAG);
-        if self.entry.may_have_run
-            && failure.is_none()
-            && is_recent
-            && self.is_source_shown_as_off()
-        {
+
+        // Admission trusts the inventory, so it would let an unlocked copy start next to a source
+        // that is still shown as off.
+        let will_unlock_copy = self.entry.may_have_run;
+        let has_just_started =
+            failure.is_none() && self.now() < result.finished_at.plus(INVENTORY_LAG);
+        if will_unlock_copy && has_just_started && self.is_source_shown_as_off() {
             return Ok(());
         }
+
+        self.end_rollback(failure)
+    }
+
+    /// Ends a rollback, and the failed cutover that led to it, if any. `failure` says why the
+    /// source could not be started.
+    fn end_rollback(&mut self, failure: Option<String>) -> Result<()> {
         let cause = self.entry.error.clone().unwrap_or_else(|| CANCELLED.to_owned());
-        let may_stop = self.report.is_some_and(|report| report.stopped_source);
+        let source_may_stop = self.report.is_some_and(|report| report.stopped_source);
         let outcome = match &failure {
             Some(failure) => failure,
-            None if may_stop => "if the source goes off, a rollback starts it",
+            None if source_may_stop => "if the source goes off, a rollback starts it",
             None => "the source is as it was before the cutover",
         };
         self.finish(Action::Cutover, Some(format!("{cause}; {outcome}")));
         self.entry.start_failed = false;
         self.finish(Action::Rollback, failure.clone());
-        let step = match (self.entry.may_have_run, &failure) {
-            (false, _) => Step::Idle,
-            (true, None) => Step::RolledBack,
-            (true, Some(_)) => Step::Completed,
-        };
+
         if self.entry.may_have_run {
             self.hand_over()?;
+            // From `Completed`, a failed rollback can be requested again.
+            self.enter(if failure.is_some() { Step::Completed } else { Step::RolledBack });
+        } else {
+            // No guest has written to the copy, so the cutover can be repeated.
+            self.enter(Step::Idle);
         }
-        self.enter(step);
+
         let Some(failure) = failure else {
             return self.note(Level::Info, "rolled_back", "it has been rolled back");
         };

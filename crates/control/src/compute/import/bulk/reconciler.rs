@@ -42,6 +42,7 @@ pub(super) fn finish_request(
     };
     let mut request = entry.requests.remove(position);
     request.error = error;
+
     entry.finished.retain(|finished| finished.action != action);
     entry.finished.push(request);
 }
@@ -89,11 +90,13 @@ impl<'b> VmReconciler<'_, 'b> {
     pub fn enter_on_copy(&mut self, step: ImportStep) -> Result<()> {
         let copy = self.copy()?;
         let node = vm::node(&copy).ok_or_else(|| Error::conflict("its copy has no node"))?;
+        // A worker cannot decrypt the hypervisor's password.
         if is_worker(self.controller.state, node) {
             return Err(Error::conflict(format!("its copy is on the worker \"{node}\"")));
         }
+
         self.enter(step);
-        self.give_job(node.clone());
+        self.assign_job(node.clone());
         Ok(())
     }
 
@@ -102,20 +105,24 @@ impl<'b> VmReconciler<'_, 'b> {
         if self.entry.job.is_some() && self.silent_since().is_none() {
             return;
         }
+
         let nodes = job_nodes(self.controller.state);
-        let own = self.any_copy().and_then(|copy| vm::node(&copy).cloned());
-        let is_other = |node: &Name| self.entry.job.as_ref().is_none_or(|job| job.node != *node);
-        let node = own.filter(|node| nodes.contains(node)).or_else(|| nodes.into_iter().next());
-        if let Some(node) = node.filter(is_other) {
-            self.give_job(node);
+        let copy_node = self.any_copy().and_then(|copy| vm::node(&copy).cloned());
+        let preferred = copy_node.filter(|node| nodes.contains(node));
+        let Some(node) = preferred.or_else(|| nodes.into_iter().next()) else { return };
+
+        let has_job = self.entry.job.as_ref().is_some_and(|job| job.node == node);
+        if !has_job {
+            self.assign_job(node);
         }
     }
 
-    fn give_job(&mut self, node: Name) {
+    fn assign_job(&mut self, node: Name) {
         self.entry.job_count += 1;
         self.entry.job = Some(ImportJob { number: self.entry.job_count, node });
     }
 
+    /// The result of the current job; `None` while it runs, or if there is none.
     pub fn result(&self) -> Option<&'b JobResult> {
         self.report?.result_of(self.entry.job.as_ref()?)
     }
@@ -123,11 +130,16 @@ impl<'b> VmReconciler<'_, 'b> {
     /// Since when the job's node has not responded.
     pub fn silent_since(&self) -> Option<Time> {
         let job = self.entry.job.as_ref()?;
+        // A node that has been removed counts as silent for longer than any limit.
         let Some(node) = self.controller.get::<Node>(&job.node) else { return Some(Time(0)) };
-        let responds = [NodeState::Ready, NodeState::Suspect, NodeState::Maintenance];
-        let since =
-            node.status.health.as_ref().map_or(self.entry.step_started_at, |health| health.since);
-        (!responds.contains(&node.status.state)).then_some(since)
+        if matches!(
+            node.status.state,
+            NodeState::Ready | NodeState::Suspect | NodeState::Maintenance
+        ) {
+            return None;
+        }
+
+        Some(node.status.health.as_ref().map_or(self.entry.step_started_at, |health| health.since))
     }
 
     /// Fails if the job's node has been silent for too long.
@@ -140,22 +152,27 @@ impl<'b> VmReconciler<'_, 'b> {
 
     /// Records that the step waits for its node, while it does.
     pub fn note_silent_node(&mut self) {
-        let node = self.entry.job.as_ref().filter(|_| self.silent_since().is_some());
-        self.entry.wait_reason = node.map(|job| format!("node \"{}\" does not respond", job.node));
+        self.entry.wait_reason = match &self.entry.job {
+            Some(job) if self.silent_since().is_some() => {
+                Some(format!("node \"{}\" does not respond", job.node))
+            }
+            _ => None,
+        };
     }
 
     pub fn is_cancelled(&self, action: BulkImportAction) -> bool {
-        let request = self.entry.request(action);
-        request
-            .is_some_and(|request| self.is_deleting() || self.controller.is_cancelled(request.task))
+        let Some(request) = self.entry.request(action) else { return false };
+        self.is_deleting() || self.controller.is_cancelled(request.task)
     }
 
     pub fn finish(&mut self, action: BulkImportAction, error: Option<String>) {
         finish_request(&mut self.entry, action, error);
     }
 
+    /// Records an event about this VM.
     pub fn note(&mut self, level: Level, kind: &str, text: &str) -> Result<()> {
-        let (name, plan) = (&self.entry.name, self.plan.name());
+        let name = &self.entry.name;
+        let plan = self.plan.name();
         let text = format!("VM \"{name}\" of import plan \"{plan}\": {text}");
         self.controller.note(level, &format!("bulk-import.{kind}"), text)
     }
@@ -163,8 +180,10 @@ impl<'b> VmReconciler<'_, 'b> {
     /// Sets or removes the lock of the copy with this name.
     pub fn set_lock(&mut self, copy: &str, boot: Option<ImportBoot>) -> Result<()> {
         let vm_key = key::object::<Vm>(Some(self.project.uid), copy);
-        let (state, txn) = (self.controller.state, &mut self.controller.txn);
+        let state = self.controller.state;
+        let txn = &mut self.controller.txn;
         require_unchanged_record(txn, state, &vm_key);
+
         let section = Key::from(key::section(&vm_key, ImportLock::SECTION));
         let Some(boot) = boot else {
             txn.deletes.push(section);
@@ -189,16 +208,20 @@ impl<'b> VmReconciler<'_, 'b> {
     /// Stops the copy and locks it. Returns whether its node has confirmed that no guest runs.
     pub fn stop_copy(&mut self, timeout: Seconds) -> Result<bool> {
         let Some(copy) = self.any_copy() else { return Ok(true) };
-        let silent = self.controller.check_node(&copy).err();
-        self.entry.wait_reason = silent.map(|error| error.message);
+        self.entry.wait_reason = self.controller.check_node(&copy).err().map(|error| error.message);
+        // The guest of a VM that is being deleted may run until the VM is gone.
         if copy.meta.deleting.is_some() {
             return Ok(false);
         }
+
         let is_locked =
             copy.status.import.as_ref().is_some_and(|lock| lock.boot == ImportBoot::Never);
         if is_locked && copy.spec.run == Run::Stopped {
+            // A report from before the stop proves nothing: the node may have started a guest
+            // since.
             return Ok(current_runtime(&copy).is_some() && !vm::is_live(&copy));
         }
+
         let body = StopRequest { timeout: Some(timeout), force: true };
         let copy = unlocked(&copy);
         match self.controller.submit(|request| Ok((vm::stop(request, &copy, &body)?.txn, ()))) {
@@ -216,13 +239,16 @@ impl<'b> VmReconciler<'_, 'b> {
             else {
                 continue;
             };
+            // An earlier reconciliation has handled this disk.
             if disk.size >= grown.size {
                 continue;
             }
+
             let attached = copy.spec.disks.iter().find(|disk| disk.name == grown.name);
             let volume =
                 attached.and_then(|disk| self.controller.get::<Volume>(disk.volume.as_ref()?));
             let old = volume.ok_or_else(|| Error::conflict("a volume of its copy was deleted"))?;
+
             let mut new = old.clone();
             new.spec.size = old.spec.size.max(grown.size.round_up(512));
             self.controller.submit(|request| {
@@ -230,6 +256,7 @@ impl<'b> VmReconciler<'_, 'b> {
                 request.put_changed(&mut txn, &old, &new, None)?;
                 Ok((txn, ()))
             })?;
+
             disk.size = grown.size;
             return Ok(true);
         }

@@ -36,13 +36,16 @@ const STATE_RESTORED: &str = "the cluster's state was restored or recovered, so 
     incomplete or may have been cut over; check it, or delete it and start the plan again";
 pub(super) const CANCELLED: &str = "it was cancelled";
 
+/// Advances the first of a plan's VMs that can take a step. Removes a deleted plan once all its VMs
+/// have reached a final step.
 pub(crate) fn plan(state: &Snapshot, plan_key: &str, now: Time) -> Result<Plan> {
     let Some(plan) = object::by_key::<BulkImport>(state, plan_key)? else {
         return Ok(Plan::default());
     };
     let project = ProjectRef::of(state, &plan)?;
     let mut controller = Controller::new(state, &plan, now)?;
-    // A VM that is down comes before those that only wait.
+
+    // A VM with work in progress may be down, so it comes before those that only wait.
     let mut entries: Vec<&ImportedVm> = plan.status.vms.iter().collect();
     entries.sort_by_key(|entry| matches!(entry.step, Step::Create | Step::Idle));
     for before in entries {
@@ -56,12 +59,14 @@ pub(crate) fn plan(state: &Snapshot, plan_key: &str, now: Time) -> Result<Plan> 
             report,
         };
         reconciler.advance()?;
+
         let after = reconciler.entry;
         if after != *before || !controller.txn.is_empty() {
             store_entry(&mut controller.txn, state, &project, &plan, &after)?;
             return Ok(controller.finish(&[]).map(Plan::commit).unwrap_or_default());
         }
     }
+
     if plan.meta.deleting.is_some() && plan.status.vms.iter().all(is_final) {
         let prefix = screenshot_prefix(plan.meta.uid);
         let screenshots = state.scan(&prefix, &prefix).map(|record| record.key.clone());
@@ -70,6 +75,7 @@ pub(crate) fn plan(state: &Snapshot, plan_key: &str, now: Time) -> Result<Plan> 
         object::remove(&mut controller.txn, state, Some(project.uid), &plan);
         return Ok(controller.finish(&[]).map(Plan::commit).unwrap_or_default());
     }
+
     let wake = plan.status.vms.iter().filter_map(|entry| next_wake(&plan, entry, now)).min();
     Ok(wake.map(Plan::wake).unwrap_or_default())
 }
@@ -85,6 +91,7 @@ fn next_wake(plan: &Object<BulkImport>, entry: &ImportedVm, now: Time) -> Option
     if entry.step != Step::Idle {
         return Some(now.plus(POLL_INTERVAL));
     }
+
     let cutover = entry.request(Action::Cutover);
     let times = [
         cutover.and_then(|request| request.start_at),
@@ -112,8 +119,8 @@ fn counts_against_limit(entry: &ImportedVm) -> bool {
 impl VmReconciler<'_, '_> {
     fn advance(&mut self) -> Result<()> {
         match self.entry.step {
-            Step::Create => self.create(),
-            Step::Idle => self.idle(),
+            Step::Create => self.create_copy(),
+            Step::Idle => self.advance_idle(),
             Step::Copy => self.copy_pass(),
             Step::CleanUp => self.clean_up(),
             Step::Test => {
@@ -133,10 +140,14 @@ impl VmReconciler<'_, '_> {
         }
     }
 
-    fn create(&mut self) -> Result<()> {
-        let Some(spec) = self.entry.draft.take().filter(|_| !self.is_deleting()) else {
+    /// Creates the copy from its draft, and locks it in the same transaction so that nobody can
+    /// start it.
+    fn create_copy(&mut self) -> Result<()> {
+        let Some(spec) = self.entry.draft.take() else { return self.abandon(CANCELLED) };
+        if self.is_deleting() {
             return self.abandon(CANCELLED);
-        };
+        }
+
         let name = self.entry.name.to_string();
         let vm_key = key::object::<Vm>(Some(self.project.uid), &name);
         let meta = DraftMeta { name: name.clone(), ..DraftMeta::default() };
@@ -146,6 +157,7 @@ impl VmReconciler<'_, '_> {
             let uid = created_uid(&txn, &vm_key)?;
             Ok((txn, uid))
         });
+
         match created {
             Ok(uid) => {
                 self.entry.vm_uid = Some(uid);
@@ -161,6 +173,7 @@ impl VmReconciler<'_, '_> {
         for action in [Action::Start, Action::Test, Action::Cutover] {
             self.finish(action, Some(reason.to_owned()));
         }
+
         self.entry.error = Some(reason.to_owned());
         if self.is_deleting() { Ok(()) } else { self.note(Level::Error, "failed", reason) }
     }
@@ -175,23 +188,32 @@ impl VmReconciler<'_, '_> {
             }
             return Ok(());
         }
+
+        // A restored report may not know of a snapshot, so the job runs whatever the report says.
         let gives_up = self.is_deleting() && !is_reachable(self.controller.state, self.plan);
         if self.result().is_none() && self.entry.vm_uid.is_some() && !gives_up {
             self.keep_job_assigned();
             return Ok(());
         }
-        if self.result().map_or(gives_up, |result| result.error.is_some()) {
+
+        let may_have_snapshot = match self.result() {
+            Some(result) => result.error.is_some(),
+            None => gives_up,
+        };
+        if may_have_snapshot {
             self.note(Level::Warning, "snapshot_left", "a snapshot may be left on its source")?;
         }
         self.finish(Action::Rollback, Some(STATE_RESTORED.to_owned()));
         self.abandon(STATE_RESTORED)
     }
 
-    fn idle(&mut self) -> Result<()> {
+    /// Decides what a VM does between jobs. Withdrawn requests and leftovers come before new work.
+    fn advance_idle(&mut self) -> Result<()> {
         // Everything below may overwrite or delete the copy.
         if self.entry.may_have_run {
             return self.abandon("its copy has been in use");
         }
+
         if self.entry.request(Action::Rollback).is_some() {
             self.finish(Action::Cutover, Some("it was rolled back".to_owned()));
             self.roll_back_unstarted();
@@ -203,23 +225,30 @@ impl VmReconciler<'_, '_> {
                 return Ok(());
             }
         }
-        // After a failed attempt, the next one waits.
+
+        // An interrupted pass leaves its snapshot on the source. If the removal has failed, the
+        // next attempt waits.
         let has_snapshot = self.report.is_some_and(|report| report.has_snapshot);
-        let has_failed = self.entry.wait_reason.is_some() && has_snapshot;
-        if has_snapshot && (!has_failed || self.has_lasted(CLEAN_UP_INTERVAL)) {
+        let removal_failed = self.entry.wait_reason.is_some() && has_snapshot;
+        if has_snapshot && (!removal_failed || self.has_lasted(CLEAN_UP_INTERVAL)) {
             self.enter(Step::CleanUp);
             self.keep_job_assigned();
             return Ok(());
         }
+
+        // Abandoning the VM would end those attempts.
+        if has_snapshot && (self.is_deleting() || self.copy().is_err()) {
+            return Ok(());
+        }
         let copy = match self.copy() {
-            _ if has_snapshot && (self.is_deleting() || self.copy().is_err()) => return Ok(()),
-            Ok(copy) if self.is_deleting() => {
-                self.controller.delete_vm(&self.entry.name, copy.meta.uid);
-                return Ok(());
-            }
             Ok(copy) => copy,
             Err(error) => return self.abandon(&error.message),
         };
+        if self.is_deleting() {
+            self.controller.delete_vm(&self.entry.name, copy.meta.uid);
+            return Ok(());
+        }
+
         if vm::node(&copy).is_none() {
             self.entry.wait_reason.clone_from(&copy.status.reason);
             return Ok(());
@@ -238,25 +267,29 @@ impl VmReconciler<'_, '_> {
         if busy < self.plan.spec.max_concurrent as usize { self.begin_work() } else { Ok(()) }
     }
 
+    /// Begins the first of these that is due: a requested pass, a test, the cutover, a periodic
+    /// pass.
     fn begin_work(&mut self) -> Result<()> {
-        let is_tested = self.entry.request(Action::Test).is_some();
-        let is_incomplete = self.entry.synced_at.is_none();
-        if self.entry.request(Action::Start).is_some() || is_tested && is_incomplete {
+        let wants_test = self.entry.request(Action::Test).is_some();
+        let test_needs_pass = wants_test && self.entry.synced_at.is_none();
+        if self.entry.request(Action::Start).is_some() || test_needs_pass {
             return self.begin_pass();
         }
-        if is_tested {
+        if wants_test {
             self.begin_test();
             return Ok(());
         }
         if self.is_cutover_due() {
             return self.begin_cutover();
         }
-        let is_waiting = |entry: &ImportedVm| {
+
+        // A periodic pass counts against `max_concurrent`, so it yields to every VM's requests.
+        let has_due_request = |entry: &ImportedVm| {
             let now = self.now();
             entry.requests.iter().any(|request| request.start_at.is_none_or(|time| time <= now))
         };
         let is_due = self.has_periodic_passes() && self.has_lasted(self.plan.spec.sync_interval);
-        if is_due && !self.plan.status.vms.iter().any(is_waiting) {
+        if is_due && !self.plan.status.vms.iter().any(has_due_request) {
             self.begin_pass()
         } else {
             Ok(())
@@ -281,6 +314,7 @@ impl VmReconciler<'_, '_> {
             self.enter(Step::Idle);
             return Ok(());
         }
+
         match self.check_node_responds().and_then(|()| self.await_pass()) {
             Ok(false) => Ok(()),
             Ok(true) => {
@@ -297,6 +331,7 @@ impl VmReconciler<'_, '_> {
         self.enter(Step::Idle);
         self.entry.synced_at = None;
         self.entry.error = Some(reason.clone());
+
         self.finish(Action::Start, Some(reason.clone()));
         self.finish(Action::Test, Some(reason.clone()));
         self.note(Level::Error, "failed", &reason)
@@ -312,23 +347,29 @@ impl VmReconciler<'_, '_> {
         if let Some(error) = &result.error {
             return Err(error.clone());
         }
+
+        // Nothing was copied. Each reconciliation grows one volume, and then the pass is repeated.
         if !result.grown.is_empty() {
-            if !self.grow_volume(result)? {
+            let has_grown_one = self.grow_volume(result)?;
+            if !has_grown_one {
                 self.enter_on_copy(self.entry.step)?;
             }
             return Ok(false);
         }
+
         let is_full =
             self.report.and_then(|report| report.last_pass).is_some_and(|pass| !pass.incremental);
         let is_warm = !self.entry.cold && self.entry.step != Step::FinalCopy;
         // A source that loses its tracking every time gets no third pass.
         let is_second = self.entry.synced_at.is_some_and(|time| time >= self.entry.step_started_at);
+
         self.entry.synced_at = Some(self.now());
         self.entry.error = None;
         if is_full && is_warm && !is_second {
             self.enter_on_copy(self.entry.step)?;
             return Ok(false);
         }
+
         self.estimate_downtime();
         Ok(true)
     }
@@ -340,12 +381,14 @@ impl VmReconciler<'_, '_> {
         self.entry.expected_downtime_ms = Some(estimate);
     }
 
+    /// Waits for the job that removes a leftover snapshot from the source.
     fn clean_up(&mut self) -> Result<()> {
         let Some(result) = self.result() else {
             self.keep_job_assigned();
             return Ok(());
         };
         self.enter(Step::Idle);
+
         let Some(error) = &result.error else { return Ok(()) };
         let reason = format!("its snapshot cannot be removed from the source: {error}");
         self.entry.wait_reason = Some(reason.clone());
@@ -360,45 +403,59 @@ impl VmReconciler<'_, '_> {
         }
     }
 
-    /// The request keeps its result until the guest has been stopped.
+    /// Waits for the test's outcome. The request holds it, and ends once the guest has been
+    /// stopped.
     fn await_test(&mut self) {
         let Some(outcome) = self.test_outcome() else { return };
         self.enter(Step::EndTest);
+
         let mut requests = self.entry.requests.iter_mut();
         if let Some(request) = requests.find(|request| request.action == Action::Test) {
             request.error = outcome.err().map(|error| error.with_hint());
         }
     }
 
+    /// The outcome of the test; `None` while it runs.
     fn test_outcome(&mut self) -> Option<Result<()>> {
         if self.is_cancelled(Action::Test) {
             return Some(Err(Error::conflict(CANCELLED)));
         }
+
         if let Some(result) = self.result() {
             self.entry.last_test = result.boot;
-            let seconds = self.plan.spec.boot_timeout.0;
-            let down = Error::conflict(format!("the guest did not come up within {seconds} s"));
             let is_up = result.boot.is_some_and(|boot| boot.signal.is_some());
-            return Some(if is_up { Ok(()) } else { Err(result.error.clone().unwrap_or(down)) });
-        }
-        let copy =
-            match self.copy().and_then(|copy| self.controller.check_node(&copy).map(|()| copy)) {
-                Ok(copy) => copy,
-                Err(error) => return Some(Err(error)),
-            };
-        let runtime = current_runtime(&copy)?;
-        match runtime.state {
-            VmState::Running if self.entry.job.is_none() => {
-                self.enter_on_copy(Step::Test).err().map(Err)
+            if is_up {
+                return Some(Ok(()));
             }
+
+            let seconds = self.plan.spec.boot_timeout.0;
+            let timeout = Error::conflict(format!("the guest did not come up within {seconds} s"));
+            return Some(Err(result.error.clone().unwrap_or(timeout)));
+        }
+
+        match self.watch_test_guest() {
+            Ok(()) => None,
+            Err(error) => Some(Err(error)),
+        }
+    }
+
+    /// Gives the copy's node the job of watching the boot, once the guest runs. Fails if the guest
+    /// can no longer come up.
+    fn watch_test_guest(&mut self) -> Result<()> {
+        let copy = self.copy()?;
+        self.controller.check_node(&copy)?;
+
+        let Some(runtime) = current_runtime(&copy) else { return Ok(()) };
+        match runtime.state {
+            VmState::Running if self.entry.job.is_none() => self.enter_on_copy(Step::Test),
             VmState::Failed | VmState::Paused => {
                 let reason = runtime.reason.as_deref().unwrap_or("its node reported no reason");
-                Some(Err(Error::conflict(format!("the guest does not run: {reason}"))))
+                Err(Error::conflict(format!("the guest does not run: {reason}")))
             }
             VmState::Stopped if vm::is_stopped(&copy) => {
-                Some(Err(Error::conflict("the guest shut down before it was up")))
+                Err(Error::conflict("the guest shut down before it was up"))
             }
-            _ => None,
+            _ => Ok(()),
         }
     }
 
