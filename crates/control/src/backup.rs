@@ -56,36 +56,38 @@ const SCRATCH_MIN: Bytes = Bytes::mib(4);
 const EXCLUDED_MAX: usize = 64;
 
 impl Resource for Backup {
+    /// Admits a backup, and assigns it to the node of its VM.
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
-        let (state, project, spec) = (request.state, request.project_ref()?, draft.spec);
+        let state = request.state;
+        let project = request.project_ref()?;
+        let spec = draft.spec;
         let scope = Some(project.uid);
         let mut txn = Txn::new();
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
+
         check_limits(&spec)?;
         check_excluded_disks(state, &spec.exclude_disks)?;
         if spec.pinned {
             pin::check_version(state)?;
         }
+
         let vm = object::get::<Vm>(state, scope, spec.vm.as_str())?;
         let vm = vm.ok_or_else(|| Error::not_found("vm", spec.vm.as_str()).at("spec.vm"))?;
         let node = check_source(state, &mut txn, &without_excluded(&vm, &spec)?)?;
         repository::resolve(state, &mut txn, &spec.repository, "spec.repository")?;
         let key =
             reference::find::<BackupKey>(state, &mut txn, scope, spec.key.as_str(), "spec.key")?;
-        let earlier = object::indexed::<Self>(state, index::BACKUP_OF, &vm.meta.uid.to_string());
-        let first = !earlier.iter().any(|earlier| {
-            earlier.spec.repository == spec.repository && earlier.status.data.is_some()
-        });
-        let stored = earlier.iter().filter_map(|earlier| earlier.status.data.as_ref());
-        let predecessors = order::predecessors(stored.filter(|_| has_integrity_records(state)));
-        let source = BackupSource { vm_uid: vm.meta.uid, first, predecessors };
+
+        let source = describe_source(state, &vm, &spec.repository);
         let rows = spec_rows(project.uid, &spec, &key, meta.uid, vm.meta.uid);
         let backup = Object::<Self> { meta, spec, status: BackupStatus::default() };
         request.put_new(&mut txn, &backup, rows)?;
+
         let backup_key = store_key::object::<Self>(scope, backup.name());
         object::put_section(&mut txn, state, &backup_key, "source", &source, Vec::new())?;
         let targets = RecordedTargets::of_vm(state, project.uid, &vm)?;
         targets.write(&mut txn, &backup_key, recorded::SECTION)?;
+
         assign(&mut txn, state, &backup_key, &node, running_rows(&project, &vm))?;
         let task = task::start(request, &mut txn, Action::Backup, &backup, 0)?;
         Ok(Admitted::task(txn, task))
@@ -103,6 +105,8 @@ impl Resource for Backup {
         Ok(Admitted::done(txn))
     }
 
+    /// Starts the deletion of a backup from its repository.
+    ///
     /// With `force`, a finished backup is only removed from the project; its data stays in the
     /// repository, where a scan finds it again.
     fn delete(
@@ -110,18 +114,23 @@ impl Resource for Backup {
         old: &Object<Self>,
         options: DeleteOptions,
     ) -> Result<Admitted> {
-        let (mut txn, scope) = (Txn::new(), request.scope::<Self>());
+        let mut txn = Txn::new();
+        let scope = request.scope::<Self>();
         require_no_readers(request.state, &mut txn, old)?;
+
         if options.force && !old.status.is_unfinished() {
-            if old.status.data.is_some() && old.status.missing_at.is_none() {
+            let leaves_data = old.status.data.is_some() && old.status.missing_at.is_none();
+            if leaves_data {
                 key::mark_data_kept(request.state, &mut txn, scope, &old.spec.key, request.now)?;
             }
             request.remove(&mut txn, old)?;
             return Ok(Admitted::done(txn));
         }
+
         if old.meta.deleting.is_some() {
             return task::find_or_start(request, old, Action::Delete);
         }
+
         pin::check_unpinned(old)?;
         if let Some(until) = old.status.active_lock(request.now) {
             let message = format!("backup \"{}\" is immutable until {until}", old.name());
@@ -131,6 +140,7 @@ impl Resource for Backup {
         check_not_archive_of_volume(request, old)?;
         repository::check_distinct(request.state, &old.spec.repository)
             .map_err(|error| error.hint("remove the backup from the list with --force"))?;
+
         let task = storage_placement::start_deletion(request, &mut txn, old)?;
         Ok(Admitted::task(txn, task))
     }
@@ -138,9 +148,26 @@ impl Resource for Backup {
     fn preview_delete(_state: &Snapshot, backup: &Object<Self>) -> DeletePreview {
         let is_archive = backup.status.data.as_ref().is_some_and(|data| data.is_archive);
         let warning = format!("this archive may be the only copy of volume \"{}\"", backup.spec.vm);
-        let warnings = is_archive.then_some(warning).into_iter().collect();
+        let warnings = if is_archive { vec![warning] } else { Vec::new() };
         DeletePreview { warnings, ..DeletePreview::default() }
     }
+}
+
+/// Identifies the VM of a new backup, and relates the backup to the VM's earlier ones.
+fn describe_source(state: &Snapshot, vm: &Object<Vm>, repository: &Name) -> BackupSource {
+    let earlier = object::indexed::<Backup>(state, index::BACKUP_OF, &vm.meta.uid.to_string());
+    let is_in_repository = |backup: &Object<Backup>| {
+        backup.spec.repository == *repository && backup.status.data.is_some()
+    };
+    let first = !earlier.iter().any(is_in_repository);
+
+    // Predecessors keep the backups in order even if a node's clock was wrong.
+    let predecessors = if has_integrity_records(state) {
+        order::predecessors(earlier.iter().filter_map(|backup| backup.status.data.as_ref()))
+    } else {
+        Vec::new()
+    };
+    BackupSource { vm_uid: vm.meta.uid, first, predecessors }
 }
 
 /// A scan may list an archive before its volume is known to need it, as after a state restore.
@@ -148,15 +175,19 @@ fn check_not_archive_of_volume(request: &Request<'_>, backup: &Object<Backup>) -
     let Some(data) = backup.status.data.as_ref().filter(|data| data.is_archive) else {
         return Ok(());
     };
+
     let needs_it = |volume: &Object<Volume>| {
         let is_stored = volume.status.archive.as_ref().is_some_and(|archive| {
             archive.id == data.id && archive.repository == backup.spec.repository
         });
-        is_stored || volume.meta.uid == data.vm_uid && volume.status.is_being_searched()
+        let may_be_found = volume.meta.uid == data.vm_uid && volume.status.is_being_searched();
+        is_stored || may_be_found
     };
     let volumes = object::list::<Volume>(request.state, request.scope::<Volume>());
     let Some(volume) = volumes.into_iter().find(needs_it) else { return Ok(()) };
-    let (name, volume) = (backup.name(), volume.name());
+
+    let name = backup.name();
+    let volume = volume.name();
     Err(Error::conflict(format!("backup \"{name}\" is the archive of volume \"{volume}\""))
         .hint("--force removes it from the list of backups, and keeps its data"))
 }
@@ -185,6 +216,7 @@ fn without_excluded(vm: &Object<Vm>, spec: &BackupSpec) -> Result<Object<Vm>> {
         return Err(Error::invalid("spec.exclude_disks", message)
             .hint(format!("its disks are: {}", names.join(", "))));
     }
+
     let mut reduced = vm.clone();
     reduced.spec.disks.retain(|disk| !spec.exclude_disks.contains(&disk.name));
     Ok(reduced)
@@ -201,6 +233,7 @@ fn require_no_readers(state: &Snapshot, txn: &mut Txn, backup: &Object<Backup>) 
             first_name(&readers)
         )));
     }
+
     txn.preconditions.push(Precondition::NoIndex(name, value));
     Ok(())
 }
@@ -230,9 +263,11 @@ fn check_source(state: &Snapshot, txn: &mut Txn, vm: &Object<Vm>) -> Result<Name
     if vm.spec.disks.is_empty() {
         return Err(Error::conflict(format!("VM \"{name}\" has no disks to back up")));
     }
+
     let no_node =
         || Error::conflict(format!("VM \"{name}\" has no disks yet: it waits for a node"));
     let node = vm::node(vm).ok_or_else(no_node)?;
+
     let report = object::expect::<Node>(state, None, node.as_str())?.status.report;
     let mut drivers = report.iter().flat_map(|report| &report.hypervisors);
     if !drivers.any(|driver| driver.powers.iter().any(|capability| capability == CAPABILITY)) {
@@ -301,23 +336,27 @@ fn unassign(state: &Snapshot, object_key: &str) -> Txn {
     guarded_txn(state, object_key).delete(Key::from(store_key::section(object_key, LOCATION)))
 }
 
+/// Keeps a backup assigned to a node for as long as it is being created, pinned or deleted.
 pub(crate) fn plan(state: &Snapshot, backup_key: &str, now: novacron_model::Time) -> Result<Plan> {
     let Some(backup) = object::by_key::<Backup>(state, backup_key)? else {
         return Ok(Plan::default());
     };
     let project = ProjectRef::of(state, &backup)?;
     let location = backup.status.location.as_ref();
+
     if state.get(&store_key::section(backup_key, store_key::CLEANED)).is_some() {
         let mut txn = Txn::new().freeing();
         object::remove(&mut txn, state, Some(project.uid), &backup);
         return Ok(Plan::commit(txn));
     }
+
     if backup.status.is_unfinished() {
-        return follow_vm(state, backup_key, &project, &backup);
+        return assign_to_vm_node(state, backup_key, &project, &backup);
     }
     if let Some(txn) = pin::cancel_deletion(state, backup_key, &project, &backup)? {
         return Ok(Plan::commit(txn));
     }
+
     // A pin must not keep the VM waiting, so the assignment of the creation ends first.
     let is_pinning = pin::is_pending(&backup) && !is_assigned_to_vm_node(state, backup_key);
     if backup.meta.deleting.is_some() || is_pinning {
@@ -329,7 +368,12 @@ pub(crate) fn plan(state: &Snapshot, backup_key: &str, now: novacron_model::Time
             now,
         );
     }
-    Ok(location.map(|_| Plan::commit(unassign(state, backup_key))).unwrap_or_default())
+
+    // No work is left, so the node must lose its access to the key.
+    if location.is_some() {
+        return Ok(Plan::commit(unassign(state, backup_key)));
+    }
+    Ok(Plan::default())
 }
 
 fn is_assigned_to_vm_node(state: &Snapshot, backup_key: &str) -> bool {
@@ -339,7 +383,7 @@ fn is_assigned_to_vm_node(state: &Snapshot, backup_key: &str) -> bool {
 
 /// Keeps an unfinished backup on its VM's node, also after a failover. Only that node can remove
 /// the backup's traces from the guest, so this includes a cancelled backup.
-fn follow_vm(
+fn assign_to_vm_node(
     state: &Snapshot,
     backup_key: &str,
     project: &ProjectRef,
@@ -354,23 +398,28 @@ fn follow_vm(
         object::put_section(&mut txn, state, backup_key, "error", &error, Vec::new())?;
         return Ok(Plan::commit(txn));
     };
+
     let current = backup.status.location.as_ref().map(|location| &location.node);
     let Some(node) = vm::node(&vm).filter(|node| Some(*node) != current) else {
         return Ok(Plan::default());
     };
+
     let mut txn = guarded_txn(state, backup_key);
     assign(&mut txn, state, backup_key, node, running_rows(project, &vm))?;
     Ok(Plan::commit(txn))
 }
 
+/// Evaluates a task that creates, pins or deletes a backup, or restores it in place.
 pub(crate) fn goal(state: &Snapshot, project: &ProjectRef, task: &Object<Task>) -> Result<Verdict> {
     if task.spec.action == Action::Restore {
         return restore::in_place_goal(state, project, task);
     }
+
     let backup = object::get::<Backup>(state, Some(project.uid), &task.spec.target.name)?;
     let backup = backup.filter(|backup| backup.meta.uid == task.spec.target.uid);
     match (task.spec.action, backup) {
         (Action::Pin, Some(backup)) => return Ok(pin::verdict(state, project, &backup)),
+        // The deletion was cancelled, because the node found a pin in the repository.
         (Action::Delete, Some(backup)) if backup.meta.deleting.is_none() => {
             return Ok(Verdict::Failed(pin::refusal(&backup)));
         }
@@ -383,6 +432,7 @@ pub(crate) fn goal(state: &Snapshot, project: &ProjectRef, task: &Object<Task>) 
         }
         _ => {}
     }
+
     goal::evaluate_target::<Backup>(state, project, task, |_, backup| {
         if pin::is_pending(backup) {
             return pin::verdict(state, project, backup);

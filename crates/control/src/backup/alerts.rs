@@ -47,19 +47,23 @@ pub const PLAN_AT_RISK: BuiltIn = BuiltIn {
 
 fn failed(state: &Snapshot, _now: Time) -> Vec<Finding> {
     let policies = object::list::<BackupPolicy>(state, None);
-    let findings = policies.iter().filter(|policy| !policy.spec.paused).filter_map(|policy| {
-        let error = policy.status.last_run.as_ref()?.errors.first()?;
+    let mut findings = Vec::new();
+    for policy in policies.iter().filter(|policy| !policy.spec.paused) {
+        let Some(run) = &policy.status.last_run else { continue };
+        let Some(error) = run.errors.first() else { continue };
+
         let finding = Finding::new(format!("backup policy \"{}\": {error}", policy.name()));
-        Some(finding.label("policy", policy.name()).in_project(project(&policy.meta)))
-    });
-    findings.collect()
+        findings.push(finding.label("policy", policy.name()).in_project(project(&policy.meta)));
+    }
+    findings
 }
 
 fn overdue(state: &Snapshot, _now: Time) -> Vec<Finding> {
     let mut findings = Vec::new();
     for policy in object::list::<BackupPolicy>(state, None) {
         for vm in policy.status.vms().iter().filter(|vm| vm.overdue) {
-            let (name, policy_name) = (&vm.name, policy.name());
+            let name = &vm.name;
+            let policy_name = policy.name();
             let summary = format!("VM \"{name}\" is overdue for policy \"{policy_name}\"");
             let finding = Finding::new(summary).label("vm", name).label("policy", policy_name);
             findings.push(finding.in_project(project(&policy.meta)));
@@ -68,21 +72,36 @@ fn overdue(state: &Snapshot, _now: Time) -> Vec<Finding> {
     findings
 }
 
-/// One finding for each VM and repository, about its newest backup with a problem, and one for each
-/// damaged archive.
 fn damaged(state: &Snapshot, _now: Time) -> Vec<Finding> {
+    let mut findings = damaged_backups(state);
+    findings.extend(damaged_archives(state));
+    findings
+}
+
+/// One finding for each VM and repository, about its newest backup with a problem.
+fn damaged_backups(state: &Snapshot) -> Vec<Finding> {
     let mut backups = object::list::<Backup>(state, None);
     backups.sort_by_key(|backup| std::cmp::Reverse(backup.meta.created));
-    let (mut reported, mut tested) = (BTreeSet::new(), BTreeSet::new());
+
+    let mut reported = BTreeSet::new();
+    let mut tested = BTreeSet::new();
     let mut findings = Vec::new();
     for backup in &backups {
-        let (owner, spec) = (project(&backup.meta), &backup.spec);
+        let owner = project(&backup.meta);
+        let spec = &backup.spec;
         let subject = (owner, &spec.vm, &spec.repository);
-        let latest_test = backup.status.boot_test.as_ref().filter(|_| tested.insert(subject));
-        let problem = match latest_test {
-            _ if backup.status.state == BackupState::Damaged => "is damaged",
-            _ if backup.status.state == BackupState::Missing => "is missing",
-            Some(test) if test.state == BootTestState::Failed => "failed its boot test",
+
+        // Only the boot test of the newest tested backup counts.
+        let mut has_failed_test = false;
+        if let Some(test) = &backup.status.boot_test {
+            let is_newest_tested = tested.insert(subject);
+            has_failed_test = is_newest_tested && test.state == BootTestState::Failed;
+        }
+
+        let problem = match backup.status.state {
+            BackupState::Damaged => "is damaged",
+            BackupState::Missing => "is missing",
+            _ if has_failed_test => "failed its boot test",
             _ => continue,
         };
         if reported.insert(subject) {
@@ -91,9 +110,15 @@ fn damaged(state: &Snapshot, _now: Time) -> Vec<Finding> {
             findings.push(finding.label("repository", &spec.repository).in_project(owner));
         }
     }
+    findings
+}
+
+fn damaged_archives(state: &Snapshot) -> Vec<Finding> {
+    let mut findings = Vec::new();
     for volume in object::iter::<Volume>(state, None) {
-        let status = &volume.status;
-        if let Some(archive) = status.archive.as_ref().filter(|_| status.has_damaged_archive()) {
+        if let Some(archive) = &volume.status.archive
+            && volume.status.has_damaged_archive()
+        {
             let name = volume.name();
             let finding = Finding::new(format!("the archive of volume \"{name}\" is damaged"));
             let finding = finding.label("volume", name).label("repository", &archive.repository);
@@ -106,6 +131,7 @@ fn damaged(state: &Snapshot, _now: Time) -> Vec<Finding> {
 fn plan_at_risk(state: &Snapshot, _now: Time) -> Vec<Finding> {
     let mut plans = object::list::<DrPlan>(state, None);
     plans.retain(|plan| matches!(plan.status.state, DrPlanState::AtRisk | DrPlanState::Failed));
+
     let findings = plans.iter().filter_map(|plan| {
         let summary = format!("DR plan \"{}\": {}", plan.name(), plan.status.reason.as_ref()?);
         Some(Finding::new(summary).label("plan", plan.name()).in_project(project(&plan.meta)))

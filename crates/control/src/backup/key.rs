@@ -24,10 +24,12 @@ impl Resource for BackupKey {
         if keys.len() >= KEYS_MAX {
             return Err(Error::conflict(format!("a project has at most {KEYS_MAX} backup keys")));
         }
+
         let mut txn = Txn::new();
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
         let secret = request.secret("spec.key", spec.key.take(), None)?;
         spec.key = Some(secret.ok_or_else(|| Error::invalid("spec.key", "the key is required"))?);
+
         let new = Object::<Self> { meta, spec, status: BackupKeyStatus::default() };
         request.put_new(&mut txn, &new, Vec::new())?;
         Ok(Admitted::done(txn))
@@ -49,6 +51,7 @@ impl Resource for BackupKey {
         if !options.force {
             check_not_only_copy(old)?;
         }
+
         let mut txn = Txn::new().require(Precondition::NoIndex(name, value));
         request.remove(&mut txn, old)?;
         Ok(Admitted::done(txn))
@@ -65,6 +68,7 @@ pub(crate) fn check_not_only_copy(key: &Object<BackupKey>) -> Result<()> {
     if key.status.exported.is_some() || key.status.data_kept_at.is_none() {
         return Ok(());
     }
+
     let name = key.name();
     let project = key.meta.project.as_ref().map_or("", |project| project.as_str());
     let message = format!(
@@ -109,6 +113,7 @@ pub fn export(request: &Request<'_>, exported: &Object<BackupKey>) -> Result<Adm
     let mut txn = Txn::new();
     require_unchanged(&mut txn, Some(request.project_ref()?.uid), exported);
     mark_exported(request, &mut txn, exported.name())?;
+
     let text = format!("backup key \"{}\" was exported", exported.name());
     request.record_event(&mut txn, "backup-key.exported", &exported.reference(), text)?;
     Ok(Admitted::done(txn))

@@ -23,12 +23,15 @@ pub fn set(request: &mut Request<'_>, backup: &Object<Backup>, pinned: bool) -> 
     if backup.status.stored_id().is_none() {
         return Err(Error::conflict(format!("backup \"{}\" is not complete", backup.name())));
     }
-    let (mut txn, scope) = (Txn::new(), request.scope::<Backup>());
+
+    let mut txn = Txn::new();
+    let scope = request.scope::<Backup>();
     let mut watched = Vec::new();
     for copy in copies(request.state, &request.project_ref()?, backup) {
         let mut new = copy.clone();
         new.spec.pinned = pinned;
         request.put_changed(&mut txn, &copy, &new, None)?;
+
         let copy_key = key::object::<Backup>(scope, copy.name());
         // The task must not end with the error of an earlier attempt.
         if let Some(mut pin) = copy.status.pin.filter(|pin| pin.error.is_some()) {
@@ -39,7 +42,9 @@ pub fn set(request: &mut Request<'_>, backup: &Object<Backup>, pinned: bool) -> 
         }
         watched.push(copy_key);
     }
-    let (target, generation) = (backup.reference(), backup.meta.generation);
+
+    let target = backup.reference();
+    let generation = backup.meta.generation;
     let spec = TaskSpec { action: Action::Pin, target, generation, order: 0, cancel: false };
     let task = task::create(request, &mut txn, spec, watched.into_iter())?;
     Ok(Admitted::task(txn, task))
@@ -87,8 +92,10 @@ pub(super) fn cancel_deletion(
     if backup.meta.deleting.is_none() || !backup.status.is_pin_stored() {
         return Ok(None);
     }
+
     let mut kept = backup.clone();
-    (kept.meta.deleting, kept.spec.pinned) = (None, true);
+    kept.meta.deleting = None;
+    kept.spec.pinned = true;
     let mut txn = guarded_txn(state, backup_key).delete(key::section(backup_key, "delete_error"));
     rewrite(&mut txn, state, Some(project.uid), backup, &kept, None)?;
     Ok(Some(txn))

@@ -32,10 +32,12 @@ impl Resource for Repository {
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
         let mut txn = Txn::new();
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
+
         let mut spec = draft.spec;
         check_spec(request, &mut spec, None)?;
         check_format(request.state, &spec, None)?;
         check_location_unused(request.state, &spec, &meta.name)?;
+
         let repository = Object::<Self> { meta, spec, status: RepositoryStatus::default() };
         request.put_new(&mut txn, &repository, Vec::new())?;
         Ok(Admitted::done(txn))
@@ -50,12 +52,14 @@ impl Resource for Repository {
             check_new_location(request.state, old, &new.spec)?;
         }
         check_spec(request, &mut new.spec, Some(&old.spec))?;
+
         if new.spec.format_version != old.spec.format_version {
             check_format(request.state, &new.spec, Some(old.format_version().unwrap_or(1)))?;
             if new.spec.format_version > old.format_version() {
                 check_not_served(request.state, old.name())?;
             }
         }
+
         let mut txn = Txn::new();
         request.put_changed(&mut txn, old, &new, None)?;
         Ok(Admitted::done(txn))
@@ -77,6 +81,7 @@ impl Resource for Repository {
                  their data",
             ));
         }
+
         let mut txn = Txn::new().require(Precondition::NoIndex(name, value));
         request.remove(&mut txn, old)?;
         Ok(Admitted::done(txn))
@@ -101,6 +106,7 @@ fn check_new_location(
     new: &RepositorySpec,
 ) -> Result<()> {
     member::version::require(state, version::BACKUP_INTEGRITY, "moving a repository")?;
+
     // The stored secret must not be sent to a server that the caller chooses.
     if new.s3.as_ref().is_some_and(|s3| !matches!(s3.secret_access_key, Some(Secret::Plain(_)))) {
         let message = "give the secret access key again when the URL changes";
@@ -116,7 +122,9 @@ fn duplicate_error(state: &Snapshot, repository: &Object<Repository>) -> Option<
     let all = object::list::<Repository>(state, None);
     let first =
         all.iter().find(|other| other.expected_id() == Some(id) && age(other) < age(repository))?;
-    let (name, first) = (repository.name(), first.name());
+
+    let name = repository.name();
+    let first = first.name();
     let message = format!("repository \"{name}\" is the same storage as repository \"{first}\"");
     Some(Error::conflict(message).hint(
         "if it is a separate copy, remove the file \"id\" from that copy and connect it again",
@@ -126,7 +134,10 @@ fn duplicate_error(state: &Snapshot, repository: &Object<Repository>) -> Option<
 /// Rejects a second name for a repository: a deletion there would delete the original.
 pub(super) fn check_distinct(state: &Snapshot, name: &Name) -> Result<()> {
     let repository = object::get::<Repository>(state, None, name.as_str())?;
-    repository.and_then(|repository| duplicate_error(state, &repository)).map_or(Ok(()), Err)
+    match repository.and_then(|repository| duplicate_error(state, &repository)) {
+        Some(error) => Err(error),
+        None => Ok(()),
+    }
 }
 
 /// Validates the spec and encrypts its secret.
@@ -142,31 +153,35 @@ fn check_spec(
             return Err(Error::invalid("spec.id", "the ID must be 32 hexadecimal digits"));
         }
     }
+
     match (&spec.path, &mut spec.s3) {
         (Some(path), None) => check_path(path),
-        (None, Some(s3)) => {
-            let old_url = old.and_then(|old| old.s3.as_ref()).map(|old| old.url.as_str());
-            check_endpoint(request.state, s3, old_url)?;
-            check_immutability(request.state, s3)?;
-            let is_token = |text: &str| {
-                (1..=256).contains(&text.len()) && text.chars().all(|c| c.is_ascii_graphic())
-            };
-            if !is_token(&s3.access_key_id) {
-                let message = "the access key id must be 1 to 256 characters without spaces";
-                return Err(Error::invalid("spec.s3.access_key_id", message));
-            }
-            if s3.region.as_deref().is_some_and(|region| !is_token(region)) {
-                return Err(Error::invalid("spec.s3.region", "the region is not valid"));
-            }
-            let field = "spec.s3.secret_access_key";
-            let existing = old.and_then(|old| old.s3.as_ref()?.secret_access_key.clone());
-            let secret = request.secret(field, s3.secret_access_key.take(), existing)?;
-            let missing = || Error::invalid(field, "the secret access key is required");
-            s3.secret_access_key = Some(secret.ok_or_else(missing)?);
-            Ok(())
-        }
+        (None, Some(s3)) => resolve_bucket(request, s3, old.and_then(|old| old.s3.as_ref())),
         _ => Err(Error::invalid("spec", "a repository needs either a path or an S3 bucket")),
     }
+}
+
+/// Validates the settings of a bucket and encrypts its secret. `old` are those that it replaces.
+fn resolve_bucket(request: &Request<'_>, s3: &mut S3Bucket, old: Option<&S3Bucket>) -> Result<()> {
+    check_endpoint(request.state, s3, old.map(|old| old.url.as_str()))?;
+    check_immutability(request.state, s3)?;
+
+    let is_token =
+        |text: &str| (1..=256).contains(&text.len()) && text.chars().all(|c| c.is_ascii_graphic());
+    if !is_token(&s3.access_key_id) {
+        let message = "the access key id must be 1 to 256 characters without spaces";
+        return Err(Error::invalid("spec.s3.access_key_id", message));
+    }
+    if s3.region.as_deref().is_some_and(|region| !is_token(region)) {
+        return Err(Error::invalid("spec.s3.region", "the region is not valid"));
+    }
+
+    let field = "spec.s3.secret_access_key";
+    let existing = old.and_then(|old| old.secret_access_key.clone());
+    let secret = request.secret(field, s3.secret_access_key.take(), existing)?;
+    let missing = || Error::invalid(field, "the secret access key is required");
+    s3.secret_access_key = Some(secret.ok_or_else(missing)?);
+    Ok(())
 }
 
 /// `current` is the format of a repository that is being changed.
@@ -194,15 +209,12 @@ fn check_format(state: &Snapshot, spec: &RepositorySpec, current: Option<u32>) -
         .hint("copy its backups to a new one; see `novacron backup sync --help`"))
 }
 
-/// The process that serves a backup to a guest outlives upgrades of NovaCron. One of an older release
-/// would not find the packs of the new format.
+/// The process that serves a backup to a guest outlives upgrades of NovaCron. One of an older
+/// release would not find the packs of the new format.
 fn check_not_served(state: &Snapshot, repository: &str) -> Result<()> {
     for volume in object::list::<Volume>(state, None) {
-        if volume
-            .status
-            .served_restore()
-            .is_some_and(|source| source.repository.as_str() == repository)
-        {
+        let Some(restore) = volume.status.served_restore() else { continue };
+        if restore.repository.as_str() == repository {
             let message =
                 format!("volume \"{}\" reads from repository \"{repository}\"", volume.name());
             return Err(Error::conflict(message)
@@ -224,10 +236,12 @@ fn check_immutability(state: &Snapshot, s3: &S3Bucket) -> Result<()> {
 
 fn check_endpoint(state: &Snapshot, s3: &S3Bucket, old_url: Option<&str>) -> Result<()> {
     let is_path_style = !s3.parse_url()?.virtual_hosted && !s3.url.starts_with("s3:");
-    if s3.ca.is_some() || s3.virtual_hosted || !(is_path_style || old_url == Some(&s3.url)) {
+    let is_url_compatible = is_path_style || old_url == Some(&s3.url);
+    if s3.ca.is_some() || s3.virtual_hosted || !is_url_compatible {
         let feature = "an S3 CA, or a URL without the bucket in its path,";
         member::version::require(state, version::BACKUP_INTEGRITY, feature)?;
     }
+
     let problem = match &s3.ca {
         Some(ca) if ca.len() > CA_BYTES_MAX => "is larger than 64 KiB",
         Some(ca) if ca.contains("PRIVATE KEY") => "contains a private key",
@@ -243,11 +257,13 @@ fn check_location_unused(state: &Snapshot, spec: &RepositorySpec, name: &str) ->
         let parts = location(spec).into_iter().flat_map(|location| location.split('/'));
         parts.filter(|part| !part.is_empty()).map(str::to_owned).collect()
     };
+
     let mut all = object::list::<Repository>(state, None);
     all.retain(|other| other.name() != name);
     let Some(other) = all.iter().find(|other| segments(&other.spec) == segments(spec)) else {
         return Ok(());
     };
+
     let field = if spec.path.is_some() { "spec.path" } else { "spec.s3.url" };
     Err(Error::conflict(format!("repository \"{}\" already has this location", other.name()))
         .at(field)
@@ -278,6 +294,7 @@ pub(crate) fn resolve(
     if let Some(error) = duplicate_error(state, &repository) {
         return Err(error.at(field));
     }
+
     if repository.status.state == RepositoryState::Ready {
         return Ok(repository);
     }
@@ -291,29 +308,38 @@ pub(crate) fn plan(state: &Snapshot, repository_key: &str, now: Time) -> Result<
     let Some(repository) = object::by_key::<Repository>(state, repository_key)? else {
         return Ok(Plan::default());
     };
+
     let location = repository.status.location.as_ref();
     if repository.status.state == RepositoryState::Ready {
         if repository.spec.id.is_some() {
-            return end_acceptance(state, repository_key).map(Plan::commit);
+            return clear_accepted_id(state, repository_key).map(Plan::commit);
         }
+
         let next = next_check(state, &repository.status, now);
         if next.is_none_or(|next| next > now) {
-            let txn = location.map(|_| unassign(state, repository_key));
-            return Ok(txn.map(Plan::commit).or(next.map(Plan::wake)).unwrap_or_default());
+            if location.is_some() {
+                return Ok(Plan::commit(unassign(state, repository_key)));
+            }
+            return Ok(Plan { txn: None, wake: next });
         }
     }
+
     keep_assigned(state, repository_key, &Name::new(repository.name())?, location, now)
 }
 
 /// Removes `spec.id`, so that it does not accept other storage later. The generation stays, because
 /// the repository needs no new check.
-fn end_acceptance(state: &Snapshot, repository_key: &str) -> Result<Txn> {
+fn clear_accepted_id(state: &Snapshot, repository_key: &str) -> Result<Txn> {
     let mut txn = Txn::new();
     require_unchanged_record(&mut txn, state, repository_key);
     let Some(record) = state.get(repository_key) else { return Ok(txn) };
+
     let mut document: Value = serde_json::from_str(record.value.get())
         .map_err(|error| Error::internal(error.to_string()))?;
-    document["spec"].as_object_mut().and_then(|spec| spec.remove("id"));
+    if let Some(spec) = document["spec"].as_object_mut() {
+        spec.remove("id");
+    }
+
     let put = Put::json(record.key.clone(), &document)?;
     txn.puts.push(Put { index: record.index.to_vec(), ..put });
     Ok(txn)
@@ -326,11 +352,13 @@ fn next_check(state: &Snapshot, status: &RepositoryStatus, now: Time) -> Option<
     if version::active(state.state()) < version::REPOSITORY_CHECKS {
         return None;
     }
+
     let is_removed =
         object::get::<Node>(state, None, check.node.as_str()).is_ok_and(|node| node.is_none());
     if !is_removed && !is_responding(state, &check.node) {
         return Some(now.plus(CHECK_INTERVAL));
     }
+
     let last = check.succeeded_at.filter(|time| !is_future(*time, now));
     Some(last.map_or(now, |time| time.plus(CHECK_INTERVAL)))
 }
@@ -338,10 +366,12 @@ fn next_check(state: &Snapshot, status: &RepositoryStatus, now: Time) -> Option<
 /// The node for work that needs only the repository: preferably the one that last opened it.
 pub(super) fn maintenance_node(state: &Snapshot, repository: &Name) -> Option<Name> {
     let repository = object::get::<Repository>(state, None, repository.as_str()).ok()??;
-    let known = repository.status.check.map(|check| check.node);
-    known
-        .filter(|node| is_responding(state, node))
-        .or_else(|| storage_placement::emptiest_node(state, None))
+    if let Some(check) = repository.status.check
+        && is_responding(state, &check.node)
+    {
+        return Some(check.node);
+    }
+    storage_placement::emptiest_node(state, None)
 }
 
 fn is_responding(state: &Snapshot, node: &Name) -> bool {
@@ -364,10 +394,13 @@ pub(super) fn keep_assigned(
     let Some(node) = maintenance_node(state, repository) else {
         return Ok(Plan::wake(now.plus(NO_NODE_RETRY)));
     };
-    let mut txn = guarded_txn(state, object_key);
+
+    // These rows keep the repositories and keys of a job from being deleted.
     let old = state.get(&key::section(object_key, LOCATION));
     let mut rows = old.map(|record| record.index.to_vec()).unwrap_or_default();
     rows.retain(|(name, _)| name == index::REPOSITORY || name == index::BACKUP_KEY);
+
+    let mut txn = guarded_txn(state, object_key);
     assign(&mut txn, state, object_key, &node, rows)?;
     Ok(Plan::commit(txn))
 }

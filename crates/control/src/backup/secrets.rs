@@ -16,9 +16,11 @@ fn requirements(state: &Snapshot, object_key: &str) -> Option<(Name, Vec<Name>)>
     fn read<K: Kind>(state: &Snapshot, object_key: &str) -> Option<Object<K>> {
         object::by_key(state, object_key).ok()?
     }
+
     match KindId::of_key(object_key)? {
         KindId::Repository => {
-            Some((Name::new(read::<Repository>(state, object_key)?.name()).ok()?, Vec::new()))
+            let repository = read::<Repository>(state, object_key)?;
+            Some((Name::new(repository.name()).ok()?, Vec::new()))
         }
         KindId::Backup => {
             let spec = read::<Backup>(state, object_key)?.spec;
@@ -30,10 +32,11 @@ fn requirements(state: &Snapshot, object_key: &str) -> Option<(Name, Vec<Name>)>
         }
         KindId::Volume => {
             let status = read::<Volume>(state, object_key)?.status;
-            let Some(restore) = status.restoring else {
-                return status.archive.map(|archive| (archive.repository, vec![archive.key]));
-            };
-            Some((restore.repository, vec![restore.key]))
+            if let Some(restore) = status.restoring {
+                return Some((restore.repository, vec![restore.key]));
+            }
+            let archive = status.archive?;
+            Some((archive.repository, vec![archive.key]))
         }
         _ => None,
     }
@@ -41,7 +44,9 @@ fn requirements(state: &Snapshot, object_key: &str) -> Option<(Name, Vec<Name>)>
 
 /// The repository that a job copies from.
 fn sync_source(state: &Snapshot, object_key: &str) -> Option<Name> {
-    KindId::of_key(object_key).filter(|kind| *kind == KindId::BackupJob)?;
+    if KindId::of_key(object_key) != Some(KindId::BackupJob) {
+        return None;
+    }
     object::get_spec::<BackupJob>(state, object_key).ok()??.spec.from
 }
 
@@ -60,11 +65,14 @@ pub(crate) fn add_references(state: &Snapshot, object_key: &str, references: &mu
 pub fn needed_by(state: &Snapshot, object_key: &str, node: &str) -> Vec<Secret> {
     let location = object::section::<Location>(state, object_key, LOCATION).ok().flatten();
     let is_assigned = location.is_some_and(|location| location.node.as_str() == node);
-    let Some((repository, keys)) = requirements(state, object_key).filter(|_| is_assigned) else {
+    if !is_assigned {
         return Vec::new();
-    };
+    }
+    let Some((repository, keys)) = requirements(state, object_key) else { return Vec::new() };
+
     let project = object_key.split('/').nth(1).and_then(|uid| Uuid::parse_str(uid).ok());
     let key = |name: &Name| object::get::<BackupKey>(state, project, name.as_str()).ok()??.spec.key;
+
     let repositories = [repository].into_iter().chain(sync_source(state, object_key));
     let credentials = repositories.filter_map(|name| {
         object::get::<Repository>(state, None, name.as_str()).ok()??.spec.s3?.secret_access_key

@@ -5,8 +5,10 @@ use novacron_model::{Backup, Object, Time};
 
 /// The instant of a backup that is complete, undamaged and not being deleted.
 pub(super) fn usable_since(backup: &Object<Backup>) -> Option<Time> {
-    let data = backup.status.data.as_ref();
-    data.filter(|_| backup.status.state == BackupState::Ready).map(|data| data.taken)
+    if backup.status.state != BackupState::Ready {
+        return None;
+    }
+    backup.status.data.as_ref().map(|data| data.taken)
 }
 
 /// The usable backup that was taken last.
