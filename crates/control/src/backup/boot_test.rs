@@ -42,18 +42,26 @@ const RESTORE_TIMEOUT: Seconds = Seconds(12 * 3600);
 /// How often a running test checks its deadlines and its node.
 const POLL_INTERVAL: Seconds = Seconds(5);
 
+/// A boot test that has been admitted.
+pub(super) struct StartedTest {
+    /// The task of the test. That of its restore is in `guest`.
+    pub task: Uuid,
+    pub guest: BootTestGuest,
+}
+
 impl Resource for BootTest {
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
         if draft.spec.plan.is_some() {
             return Err(Error::invalid("spec.plan", "only a DR plan can set spec.plan"));
         }
+
         let body = restore_request(RestorePurpose::Test);
         // The guest reads only what it needs to boot. The scrub checks the rest.
         let instant = BackupRestoreRequest { instant: true, bandwidth: Some(FILL), ..body.clone() };
-        let (txn, (task, _)) = start(request, draft.meta.clone(), draft.spec.clone(), instant)
+        let (txn, started) = start(request, draft.meta.clone(), draft.spec.clone(), instant)
             // Not every pool can hold the volumes of an instant restore.
             .or_else(|_| start(request, draft.meta, draft.spec, body))?;
-        Ok(Admitted::task(txn, task))
+        Ok(Admitted::task(txn, started.task))
     }
 
     fn delete(
@@ -94,16 +102,23 @@ pub(crate) fn adapt_definition(
     labels: &mut BTreeMap<String, String>,
 ) {
     // Another cluster may have neither the zone nor the node labels.
-    if let (Some(_), Some(selector)) = (purpose, &mut spec.on) {
+    if purpose.is_some()
+        && let Some(selector) = &mut spec.on
+    {
         selector.preferred = true;
     }
+
     if purpose == Some(RestorePurpose::Test) {
         // With its labels, the copy would join policies and load balancers.
         *labels = BTreeMap::from([(LABEL.to_owned(), backup.to_owned())]);
-        (spec.restart, spec.ha) = (RestartPolicy::Never, Ha::None);
-        (spec.protected, spec.snapshots) = (false, None);
+
+        spec.restart = RestartPolicy::Never;
+        spec.ha = Ha::None;
+        spec.protected = false;
+        spec.snapshots = None;
         spec.groups.clear();
         spec.devices.clear();
+
         // An installer that was left in a drive would boot in place of a broken disk.
         for cdrom in &mut spec.cdroms {
             cdrom.image = None;
@@ -116,73 +131,88 @@ pub(super) fn test_vm_name(vm: &Name, unique: Uuid) -> Result<Name> {
     Name::new(format!("{:.24}-test-{}", vm.as_str(), &unique.simple().to_string()[26..]))
 }
 
-/// Creates a boot test and its VM, and returns the test's task.
+/// Creates a boot test and restores its VM from the backup.
 pub(super) fn start(
     request: &mut Request<'_>,
     draft: DraftMeta,
     spec: BootTestSpec,
     mut body: BackupRestoreRequest,
-) -> Result<(Txn, (Uuid, BootTestGuest))> {
-    let (state, scope) = (request.state, Some(request.project_ref()?.uid));
+) -> Result<(Txn, StartedTest)> {
+    let state = request.state;
+    let scope = Some(request.project_ref()?.uid);
     let mut txn = Txn::new();
     let meta = request.new_meta::<BootTest>(&mut txn, draft)?;
     check_timeout(spec.timeout, "spec.timeout")?;
     let backup =
         reference::find::<Backup>(state, &mut txn, scope, spec.backup.as_str(), "spec.backup")?;
+
+    // The VM of a failover stays, so it gets the name of the original.
     let name = match body.purpose {
         Some(RestorePurpose::Failover) => backup.spec.vm.clone(),
         _ => test_vm_name(&backup.spec.vm, meta.uid)?,
     };
     body.name = Some(name.clone());
-    let (restored, task) = with_task(restore::restore(request, &backup, &body)?)?;
+    let (restore_txn, restore_task) = with_task(restore::restore(request, &backup, &body)?)?;
     let vm_key = key::object::<Vm>(scope, name.as_str());
-    let guest = BootTestGuest { vm: name, task, uid: created_uid(&restored, &vm_key)? };
-    txn.merge(restored);
+    let guest =
+        BootTestGuest { vm: name, task: restore_task, uid: created_uid(&restore_txn, &vm_key)? };
+    txn.merge(restore_txn);
+
     let vm_uid = backup.status.data.as_ref().map(|data| data.vm_uid).unwrap_or_default();
     let source = BootTestSource { backup_uid: backup.meta.uid, vm: backup.spec.vm.clone(), vm_uid };
     let test = Object::<BootTest> { meta, spec, status: BootTestStatus::default() };
     request.put_new(&mut txn, &test, vec![row(index::BACKUP_OF, &vm_uid)])?;
+
+    // The rows wake the test's planner when the backup, the VM or the restore changes.
     let test_key = key::object::<BootTest>(scope, test.name());
     let backup_row = row(index::WAITS_ON, &key::object::<Backup>(scope, backup.name()));
     object::put_section(&mut txn, state, &test_key, "source", &source, vec![backup_row])?;
-    let task_key = key::object::<Task>(scope, &task.to_string());
+    let task_key = key::object::<Task>(scope, &restore_task.to_string());
     let rows = vec![row(index::WAITS_ON, &vm_key), row(index::WAITS_ON, &task_key)];
     object::put_section(&mut txn, state, &test_key, GUEST, &guest, rows)?;
+
     let task = task::start(request, &mut txn, Action::Run, &test, 0)?;
-    Ok((txn, (task, guest)))
+    Ok((txn, StartedTest { task, guest }))
 }
 
+/// Watches the guest of a test until there is a result, and then deletes its VM.
 pub(crate) fn plan(state: &Snapshot, test_key: &str, now: Time) -> Result<Plan> {
     let Some(test) = object::by_key::<BootTest>(state, test_key)? else {
         return Ok(Plan::default());
     };
+
     let mut controller = Controller::new(state, &test, now)?;
     let is_over = test.status.result.is_some() || test.meta.deleting.is_some();
     match &test.status.guest {
         Some(guest) if is_over => {
             controller.store::<Location>(LOCATION, None, Vec::new())?;
+            // A DR plan deletes its test VMs itself, and keeps those of a failover.
             if test.spec.plan.is_some() || controller.delete_vm(&guest.vm, guest.uid) {
                 controller.store::<BootTestGuest>(GUEST, None, Vec::new())?;
             }
         }
-        Some(guest) => watch(&mut controller, &test, guest)?,
+        Some(guest) => watch_guest(&mut controller, &test, guest)?,
         None => remove_outdated(&mut controller, &test),
     }
-    let idle = test.status.guest.as_ref().map(|_| Plan::wake(now.plus(POLL_INTERVAL)));
-    let txn = controller.finish(&[GUEST, LOCATION, RESULT]);
-    Ok(txn.map(Plan::commit).or(idle).unwrap_or_default())
+
+    Ok(match controller.finish(&[GUEST, LOCATION, RESULT]) {
+        Some(txn) => Plan::commit(txn),
+        None if test.status.guest.is_some() => Plan::wake(now.plus(POLL_INTERVAL)),
+        None => Plan::default(),
+    })
 }
 
 /// Has the VM's node watch the running guest, and records the result once there is one.
-fn watch(
+fn watch_guest(
     controller: &mut Controller<'_>,
     test: &Object<BootTest>,
     guest: &BootTestGuest,
 ) -> Result<()> {
     let found = controller.get::<Vm>(&guest.vm).filter(|vm| vm.meta.uid == guest.uid);
     if let Some((state, reason)) = evaluate_boot(controller, test, guest, found.as_ref()) {
-        return record(controller, test, state, reason);
+        return record_result(controller, test, state, reason);
     }
+
     let running =
         found.as_ref().filter(|vm| matches!(vm.status.state, VmState::Running | VmState::Paused));
     let Some(node) = running.and_then(vm::node) else { return Ok(()) };
@@ -191,6 +221,8 @@ fn watch(
 }
 
 /// The test's result and its reason; `None` while the guest may still come up.
+///
+/// A failure is held against the backup, so trouble with the cluster is only inconclusive.
 fn evaluate_boot(
     controller: &Controller<'_>,
     test: &Object<BootTest>,
@@ -199,6 +231,8 @@ fn evaluate_boot(
 ) -> Option<(BootTestState, Option<String>)> {
     let failed = |reason: String| Some((BootTestState::Failed, Some(reason)));
     let inconclusive = |reason: String| Some((BootTestState::Inconclusive, Some(reason)));
+
+    // The node reports its probe when the guest is up or the timeout has passed.
     let timeout = test.spec.timeout;
     match &test.status.probe {
         Some(probe) if probe.signal.is_some() => return Some((BootTestState::Passed, None)),
@@ -208,21 +242,25 @@ fn evaluate_boot(
         }
         None => {}
     }
+
     let Some(vm) = vm.filter(|vm| vm.meta.deleting.is_none()) else {
         return inconclusive(format!("VM \"{}\" was deleted", guest.vm));
     };
-    let is_past = |limit: Seconds| test.meta.created.plus(limit) <= controller.now;
-    let reason = vm.status.reason.as_deref().unwrap_or("its node reported no reason");
     if let Err(error) = controller.check_node(vm) {
         return inconclusive(error.message);
     }
+
+    let is_past = |limit: Seconds| test.meta.created.plus(limit) <= controller.now;
+    let reason = vm.status.reason.as_deref().unwrap_or("its node reported no reason");
     let exit = vm.status.runtime.as_ref().and_then(|runtime| runtime.exit.as_ref());
-    match (controller.outcome(guest.task), vm.status.state) {
+    let has_shut_down = exit.is_some_and(|exit| exit.cause == ExitCause::Guest);
+    let restore_outcome = controller.outcome(guest.task);
+    match (restore_outcome, vm.status.state) {
         (Some(Err(error)), state) if state != VmState::Running => match error.code {
             Code::Unavailable | Code::StorageFull => inconclusive(error.message),
             _ => failed(error.message),
         },
-        (Some(_), VmState::Stopped) if exit.is_some_and(|it| it.cause == ExitCause::Guest) => {
+        (Some(_), VmState::Stopped) if has_shut_down => {
             failed("the guest shut down before it was up".to_owned())
         }
         (Some(_), VmState::Stopped) => inconclusive("the VM was stopped".to_owned()),
@@ -235,22 +273,30 @@ fn evaluate_boot(
     }
 }
 
-fn record(
+/// Stores the result in the test and, unless it is inconclusive, in the backup.
+fn record_result(
     controller: &mut Controller<'_>,
     test: &Object<BootTest>,
     state: BootTestState,
     reason: Option<String>,
 ) -> Result<()> {
     let probe = test.status.probe.as_ref().filter(|probe| probe.signal.is_some());
-    let (name, boot_ms) = (Name::new(test.name())?, probe.map(|probe| probe.boot_ms));
+    let name = Name::new(test.name())?;
+    let boot_ms = probe.map(|probe| probe.boot_ms);
     let result = BootTestResult { test: name, state, time: controller.now, reason, boot_ms };
     controller.store(RESULT, Some(&result), Vec::new())?;
-    let backup = tested_backup(controller, test).filter(|_| state != BootTestState::Inconclusive);
-    let Some(backup) = backup else { return Ok(()) };
-    let (snapshot, scope) = (controller.state, Some(controller.scope()));
-    let (txn, backup_key) = (&mut controller.txn, key::object::<Backup>(scope, backup.name()));
+    if state == BootTestState::Inconclusive {
+        return Ok(());
+    }
+
+    let Some(backup) = tested_backup(controller, test) else { return Ok(()) };
+    let snapshot = controller.state;
+    let scope = Some(controller.scope());
+    let txn = &mut controller.txn;
+    let backup_key = key::object::<Backup>(scope, backup.name());
     require_unchanged(txn, scope, &backup);
     object::put_section(txn, snapshot, &backup_key, "boot_test", &result, Vec::new())?;
+
     let Some(reason) = &result.reason else { return Ok(()) };
     let message = format!("backup \"{}\" failed its boot test: {reason}", backup.name());
     controller.note(Level::Error, "boot-test.failed", message)
@@ -264,9 +310,9 @@ fn tested_backup(controller: &Controller<'_>, test: &Object<BootTest>) -> Option
 /// Removes a finished test with its backup, and otherwise the earlier tests of its VM. This bounds
 /// the space that screenshots take in the store.
 fn remove_outdated(controller: &mut Controller<'_>, test: &Object<BootTest>) {
-    let (state, project) = (controller.state, controller.scope());
-    let is_awaited =
-        |test: &Object<BootTest>| task::open_for(state, project, test, Action::Run).is_some();
+    let state = controller.state;
+    let project = controller.scope();
+
     let vm_uid = test.status.source.as_ref().map(|source| source.vm_uid).unwrap_or_default();
     let mut outdated = object::indexed::<BootTest>(state, index::BACKUP_OF, &vm_uid.to_string());
     outdated.retain(|other| {
@@ -277,6 +323,10 @@ fn remove_outdated(controller: &mut Controller<'_>, test: &Object<BootTest>) {
     if tested_backup(controller, test).is_none() {
         outdated.push(test.clone());
     }
+
+    // An open task has yet to read the result of its test.
+    let is_awaited =
+        |test: &Object<BootTest>| task::open_for(state, project, test, Action::Run).is_some();
     let removed: Vec<&Object<BootTest>> = match test.meta.deleting {
         Some(_) => vec![test],
         None => outdated.iter().filter(|other| !is_awaited(other)).collect(),
@@ -289,18 +339,19 @@ fn remove_outdated(controller: &mut Controller<'_>, test: &Object<BootTest>) {
 
 pub(crate) fn goal(state: &Snapshot, project: &ProjectRef, task: &Object<Task>) -> Result<Verdict> {
     goal::evaluate_target::<BootTest>(state, project, task, |_, test| {
-        let backup = &test.spec.backup;
-        let result = test.status.result.as_ref().filter(|_| test.status.guest.is_none());
-        match result.map(|result| (result.state, &result.reason)) {
-            None => Verdict::Wait,
-            Some((_, None)) => Verdict::Done,
-            Some((BootTestState::Inconclusive, Some(reason))) => Verdict::Failed(
-                Error::unavailable(format!("backup \"{backup}\" could not be booted: {reason}")),
-            ),
-            Some((_, Some(reason))) => {
-                let message = format!("backup \"{backup}\" did not boot: {reason}");
-                Verdict::Failed(Error::conflict(message))
-            }
+        // The task ends only after the test has released its VM.
+        if test.status.guest.is_some() {
+            return Verdict::Wait;
         }
+        let Some(result) = &test.status.result else { return Verdict::Wait };
+        let Some(reason) = &result.reason else { return Verdict::Done };
+
+        let backup = &test.spec.backup;
+        let error = if result.state == BootTestState::Inconclusive {
+            Error::unavailable(format!("backup \"{backup}\" could not be booted: {reason}"))
+        } else {
+            Error::conflict(format!("backup \"{backup}\" did not boot: {reason}"))
+        };
+        Verdict::Failed(error)
     })
 }

@@ -101,6 +101,7 @@ fn require_idle(request: &Request<'_>, txn: &mut Txn, plan: &Object<DrPlan>) -> 
     Ok(())
 }
 
+/// Validates a spec without its references.
 fn check_spec(spec: &DrPlanSpec) -> Result<()> {
     if !(1..=VMS_MAX).contains(&spec.vms.len()) {
         return Err(Error::invalid("spec.vms", format!("a DR plan has 1 to {VMS_MAX} VMs")));
@@ -109,14 +110,20 @@ fn check_spec(spec: &DrPlanSpec) -> Result<()> {
         let message = format!("a DR plan maps at most {NETWORKS_MAX} networks");
         return Err(Error::invalid("spec.networks", message));
     }
-    let (mut vms, mut networks) = (BTreeSet::new(), BTreeSet::new());
+
+    let mut vms = BTreeSet::new();
     if let Some(vm) = spec.vms.iter().find(|vm| !vms.insert(vm.name.clone())) {
         return Err(Error::invalid("spec.vms", format!("VM \"{}\" is listed twice", vm.name)));
     }
-    if let Some(mapping) = spec.networks.iter().find(|it| !networks.insert(it.from.clone())) {
+
+    let mut networks = BTreeSet::new();
+    if let Some(mapping) =
+        spec.networks.iter().find(|mapping| !networks.insert(mapping.from.clone()))
+    {
         let message = format!("network \"{}\" is mapped twice", mapping.from);
         return Err(Error::invalid("spec.networks", message));
     }
+
     let intervals = [("scan_interval", Some(spec.scan_interval)), ("rpo_target", spec.rpo_target)];
     for (field, interval) in intervals {
         if interval.is_some_and(|interval| interval < INTERVAL_MIN) {
@@ -129,7 +136,9 @@ fn check_spec(spec: &DrPlanSpec) -> Result<()> {
 
 fn resolve_spec(request: &Request<'_>, txn: &mut Txn, spec: &DrPlanSpec) -> Result<Vec<Row>> {
     check_spec(spec)?;
-    let (state, project) = (request.state, request.project_ref()?);
+
+    let state = request.state;
+    let project = request.project_ref()?;
     reference::find::<Repository>(state, txn, None, spec.repository.as_str(), "spec.repository")?;
     if let Some(pool) = &spec.pool {
         reference::pool(state, txn, pool, "spec.pool")?;
@@ -147,29 +156,45 @@ pub fn start(
     mode: DrMode,
     body: DrRequest,
 ) -> Result<Admitted> {
-    let (state, scope) = (request.state, request.scope::<DrPlan>());
+    let state = request.state;
+    let scope = request.scope::<DrPlan>();
     let mut txn = Txn::new();
     require_idle(request, &mut txn, plan)?;
     require_unchanged(&mut txn, scope, plan);
+
+    // A test restores under other names, so only a failover can meet an existing VM.
     let mut vms = Vec::new();
     for vm in &plan.spec.vms {
         let existing = object::get::<Vm>(state, scope, vm.name.as_str())?;
-        vms.push(match existing.filter(|_| mode == DrMode::Failover) {
-            Some(existing) => DrRunVm { order: vm.order, ..kept_entry(plan, &existing)? },
-            None => waiting_entry(vm),
-        });
+        let entry = match existing {
+            Some(existing) if mode == DrMode::Failover => {
+                DrRunVm { order: vm.order, ..kept_entry(plan, &existing)? }
+            }
+            _ => waiting_entry(vm),
+        };
+        vms.push(entry);
     }
     vms.sort_by_key(|vm| vm.order);
+
     let (action, noun) = match mode {
         DrMode::Test => (Action::Test, "test"),
         DrMode::Failover => (Action::Failover, "failover"),
     };
     let task = task::start(request, &mut txn, action, plan, 0)?;
-    let (started, before) = (request.now, body.before);
-    let run = DrRun { mode, task, started, before, finished: None, vms, error: None };
+
+    let run = DrRun {
+        mode,
+        task,
+        started: request.now,
+        before: body.before,
+        finished: None,
+        vms,
+        error: None,
+    };
     let rows = vec![row(index::WAITS_ON, &key::object::<Task>(scope, &task.to_string()))];
     let plan_key = key::object::<DrPlan>(scope, plan.name());
     object::put_section(&mut txn, state, &plan_key, RUN, &run, rows)?;
+
     let text = format!("a {noun} of DR plan \"{}\" was started", plan.name());
     request.record_event(&mut txn, &format!("dr-plan.{noun}"), &plan.reference(), text)?;
     Ok(Admitted::task(txn, task))
@@ -194,11 +219,16 @@ fn waiting_entry(vm: &DrVm) -> DrRunVm {
 /// A repeated failover keeps the VMs of the earlier one. It never replaces a VM.
 fn kept_entry(plan: &Object<DrPlan>, existing: &Object<Vm>) -> Result<DrRunVm> {
     let mut earlier = plan.status.last_failover.iter().flat_map(|run| &run.vms);
-    let entry = earlier.find(|entry| entry.uid == Some(existing.meta.uid));
-    let entry = entry.filter(|_| existing.meta.deleting.is_none()).ok_or_else(|| {
-        Error::conflict(format!("VM \"{}\" exists already in this project", existing.name()))
-            .hint("a failover never replaces a VM; rename it first")
-    })?;
+    let entry = match earlier.find(|entry| entry.uid == Some(existing.meta.uid)) {
+        Some(entry) if existing.meta.deleting.is_none() => entry,
+        _ => {
+            let message = format!("VM \"{}\" exists already in this project", existing.name());
+            return Err(
+                Error::conflict(message).hint("a failover never replaces a VM; rename it first")
+            );
+        }
+    };
+
     let is_broken = entry.error.is_some() && existing.status.state != VmState::Running;
     let error = is_broken.then(|| {
         "it failed in the earlier failover; start it, or rename it and fail over again".to_owned()
@@ -207,19 +237,29 @@ fn kept_entry(plan: &Object<DrPlan>, existing: &Object<Vm>) -> Result<DrRunVm> {
     Ok(DrRunVm { state, task: None, up_after_ms: None, error, ..entry.clone() })
 }
 
+/// Updates the recovery points of a DR plan, or else takes the next step of its run.
 pub(crate) fn plan(state: &Snapshot, plan_key: &str, now: Time) -> Result<Plan> {
     let Some(plan) = object::by_key::<DrPlan>(state, plan_key)? else {
         return Ok(Plan::default());
     };
+
     let mut controller = Controller::new(state, &plan, now)?;
     let readiness = readiness::update(&mut controller, &plan)?;
     let rows = readiness.scan_task.iter().map(|task| controller.waits_on::<Task>(task)).collect();
     controller.store(READINESS, Some(&readiness), rows)?;
-    if let Some(run) = plan.status.run.clone().filter(|_| controller.txn.is_empty()) {
+
+    // The update may have started a scan, and one reconciliation submits at most one request.
+    if controller.txn.is_empty()
+        && let Some(run) = plan.status.run.clone()
+    {
         run::advance(&mut controller, &plan, &readiness, run)?;
     }
-    let wake = now.plus(if plan.status.run.is_some() { Seconds(5) } else { POLL_INTERVAL });
-    Ok(controller.finish(&[RUN, READINESS]).map_or_else(|| Plan::wake(wake), Plan::commit))
+
+    if let Some(txn) = controller.finish(&[RUN, READINESS]) {
+        return Ok(Plan::commit(txn));
+    }
+    let interval = if plan.status.run.is_some() { Seconds(5) } else { POLL_INTERVAL };
+    Ok(Plan::wake(now.plus(interval)))
 }
 
 pub(crate) fn goal(state: &Snapshot, project: &ProjectRef, task: &Object<Task>) -> Result<Verdict> {
@@ -227,11 +267,15 @@ pub(crate) fn goal(state: &Snapshot, project: &ProjectRef, task: &Object<Task>) 
     let status = object::get::<DrPlan>(state, Some(project.uid), name)?.map(|plan| plan.status);
     let DrPlanStatus { run, last_test, last_failover, .. } = status.unwrap_or_default();
     let is_own = |run: &DrRun| run.task == task.meta.uid;
-    Ok(match last_test.into_iter().chain(last_failover).find(is_own).map(|run| run.error) {
-        _ if run.as_ref().is_some_and(is_own) => Verdict::Wait,
-        Some(None) => Verdict::Done,
+    if run.as_ref().is_some_and(is_own) {
+        return Ok(Verdict::Wait);
+    }
+
+    let finished_run = last_test.into_iter().chain(last_failover).find(is_own);
+    Ok(match finished_run {
+        Some(DrRun { error: None, .. }) => Verdict::Done,
         _ if task.spec.cancel => Verdict::Cancelled(None),
-        Some(Some(error)) => Verdict::Failed(
+        Some(DrRun { error: Some(error), .. }) => Verdict::Failed(
             Error::unavailable(error).hint(format!("`novacron dr show {name}` lists every VM")),
         ),
         None => Verdict::Failed(Error::conflict(format!("DR plan \"{name}\" was deleted"))),

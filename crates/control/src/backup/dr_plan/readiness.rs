@@ -22,18 +22,22 @@ pub(super) fn newest_backups(
     let backups = object::list::<Backup>(controller.state, Some(controller.scope()));
     let mut by_uid: BTreeMap<Uuid, Vec<&Object<Backup>>> = BTreeMap::new();
     for backup in backups.iter().filter(|backup| backup.spec.repository == plan.spec.repository) {
-        let data = backup.status.data.as_ref().filter(|data| !data.is_archive);
-        if let Some(data) = data.filter(|data| before.is_none_or(|limit| data.taken <= limit)) {
+        let Some(data) = &backup.status.data else { continue };
+        if !data.is_archive && before.is_none_or(|limit| data.taken <= limit) {
             by_uid.entry(data.vm_uid).or_default().push(backup);
         }
     }
 
-    // A name means the VM that was last backed up under it. Future times sort first.
+    // A name means the VM that was last backed up under it: later entries replace earlier ones in
+    // `owners`. Times in the future cannot be right, so they sort first.
     let now = controller.now;
     let mut usable = Vec::new();
     for (uid, backups) in &by_uid {
-        usable
-            .extend(backups.iter().filter_map(|backup| Some((usable_since(backup)?, uid, backup))));
+        for backup in backups {
+            if let Some(taken) = usable_since(backup) {
+                usable.push((taken, uid, backup));
+            }
+        }
     }
     usable.sort_by_key(|(taken, ..)| (!is_future(*taken, now), *taken));
     let owners: BTreeMap<&Name, &Uuid> =
@@ -42,19 +46,24 @@ pub(super) fn newest_backups(
     // If that VM has been renamed since, neither it nor an earlier VM stands in for the name.
     let mut newest = BTreeMap::new();
     for (name, uid) in owners {
-        let backup = newest_usable(&by_uid[uid], now).filter(|backup| backup.spec.vm == *name);
-        newest.extend(backup.map(|backup| (name.clone(), backup.clone())));
+        if let Some(backup) = newest_usable(&by_uid[uid], now)
+            && backup.spec.vm == *name
+        {
+            newest.insert(name.clone(), backup.clone());
+        }
     }
     newest
 }
 
+/// Computes the plan's recovery points, and warns when the plan comes to be at risk.
 pub(super) fn update(
     controller: &mut Controller<'_>,
     plan: &Object<DrPlan>,
 ) -> Result<DrReadiness> {
     let old = plan.status.readiness.clone().unwrap_or_default();
     let mut new = old.clone();
-    scan(controller, plan, &mut new);
+    advance_scan(controller, plan, &mut new);
+
     let backups = newest_backups(controller, plan, None);
     let point = |vm: &DrVm| {
         let backup = backups.get(&vm.name);
@@ -65,14 +74,22 @@ pub(super) fn update(
         }
     };
     new.vms = plan.spec.vms.iter().map(point).collect();
-    let known_age =
+
+    // `None` is the minimum, so one VM without a credible backup leaves the plan without a point.
+    let credible_time =
         |point: &RecoveryPoint| point.taken.filter(|time| !is_future(*time, controller.now));
-    new.recovery_point = new.vms.iter().map(known_age).min().flatten();
-    let deadline = new.recovery_point.zip(plan.spec.rpo_target).map(|(time, rpo)| time.plus(rpo));
-    new.rpo_missed = deadline.is_some_and(|deadline| deadline < controller.now);
-    let problem = |readiness: &DrReadiness| readiness.scanned.and(readiness.problem());
-    // After a failover, the other cluster is not expected to send backups.
-    if let (None, Some(problem)) = (problem(&old), problem(&new))
+    new.recovery_point = new.vms.iter().map(credible_time).min().flatten();
+    new.rpo_missed = match (new.recovery_point, plan.spec.rpo_target) {
+        (Some(time), Some(target)) => time.plus(target) < controller.now,
+        _ => false,
+    };
+
+    // Before the first scan, missing backups mean nothing. After a failover, the other cluster is
+    // not expected to send any.
+    let was_at_risk = old.scanned.is_some() && old.problem().is_some();
+    if !was_at_risk
+        && new.scanned.is_some()
+        && let Some(problem) = new.problem()
         && plan.status.state != DrPlanState::FailedOver
     {
         let text = format!("DR plan \"{}\" is at risk: {problem}", plan.name());
@@ -82,8 +99,13 @@ pub(super) fn update(
 }
 
 /// Records the result of a scan, or starts one when it is due.
-fn scan(controller: &mut Controller<'_>, plan: &Object<DrPlan>, readiness: &mut DrReadiness) {
-    let (spec, now) = (&plan.spec, controller.now);
+fn advance_scan(
+    controller: &mut Controller<'_>,
+    plan: &Object<DrPlan>,
+    readiness: &mut DrReadiness,
+) {
+    let spec = &plan.spec;
+    let now = controller.now;
     if let Some(task) = readiness.scan_task {
         if let Some(result) = controller.outcome(task) {
             readiness.scanned = Some(controller.task(task).map_or(now, |task| task.meta.created));
@@ -92,22 +114,30 @@ fn scan(controller: &mut Controller<'_>, plan: &Object<DrPlan>, readiness: &mut 
         }
         return;
     }
-    // A run would take a scan from a clock that was ahead for its own.
+
+    // A scan that is dated in the future would pass for the one with which a run must start.
     readiness.scanned.take_if(|scanned| is_future(*scanned, now));
+
     let run_started = plan.status.run.as_ref().map(|run| run.started);
     let is_current = readiness.generation == plan.meta.generation
         && readiness.scanned >= run_started
         && readiness.scanned.is_some_and(|scanned| now < scanned.plus(spec.scan_interval));
     let repository = controller.get::<Repository>(&spec.repository);
-    let is_opening = repository.is_some_and(|it| it.status.state == RepositoryState::Pending);
+    let is_opening =
+        repository.is_some_and(|repository| repository.status.state == RepositoryState::Pending);
     // A run starts with a scan, which must not appear older than the run on a slower clock.
-    if is_current || is_opening || run_started.is_some_and(|started| now < started) {
+    let is_clock_behind = run_started.is_some_and(|started| now < started);
+    if is_current || is_opening || is_clock_behind {
         return;
     }
+
     readiness.generation = plan.meta.generation;
     let job = BackupJobSpec::new(BackupOperation::Scan, spec.repository.clone());
     match controller.create::<BackupJob>(plan.name(), BTreeMap::new(), job) {
         Ok((_, task)) => readiness.scan_task = Some(task),
-        Err(error) => (readiness.scanned, readiness.scan_error) = (Some(now), Some(error.message)),
+        Err(error) => {
+            readiness.scanned = Some(now);
+            readiness.scan_error = Some(error.message);
+        }
     }
 }

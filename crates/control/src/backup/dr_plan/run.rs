@@ -22,6 +22,7 @@ use crate::controller::Controller;
 /// The most failed VMs that a run's error names.
 const NAMED_MAX: usize = 5;
 
+/// Takes the next step of a run. A test ends only after its VMs have been deleted.
 pub(super) fn advance(
     controller: &mut Controller<'_>,
     plan: &Object<DrPlan>,
@@ -29,10 +30,11 @@ pub(super) fn advance(
     mut run: DrRun,
 ) -> Result<()> {
     if run.finished.is_none() {
-        recover(controller, plan, readiness, &mut run);
+        recover_vms(controller, plan, readiness, &mut run);
     } else if run.mode == DrMode::Failover || delete_test_vms(controller, &run) {
         return finish(controller, plan, &run);
     }
+
     let tasks = run.vms.iter().filter_map(|vm| vm.task).chain([run.task]);
     let mut rows: Vec<_> = tasks.map(|task| controller.waits_on::<Task>(&task)).collect();
     let restored = run.vms.iter().filter_map(|vm| vm.restored_as.as_ref());
@@ -40,7 +42,8 @@ pub(super) fn advance(
     controller.store(RUN, Some(&run), rows)
 }
 
-fn recover(
+/// Starts the next VM whose turn has come, or marks the run as finished if none is left.
+fn recover_vms(
     controller: &mut Controller<'_>,
     plan: &Object<DrPlan>,
     readiness: &DrReadiness,
@@ -50,28 +53,46 @@ fn recover(
     if is_future(run.started, controller.now) {
         run.started = controller.now;
     }
+    record_boot_results(controller, run);
+
+    // The entries are sorted by order. A higher one waits until the VMs before it are up or failed.
+    let Some(order) = run.vms.iter().find(|entry| is_open(entry)).map(|entry| entry.order) else {
+        run.error = summarize_failures(run);
+        run.finished = Some(controller.now);
+        return;
+    };
+    let is_next = |entry: &DrRunVm| entry.state == DrVmState::Waiting && entry.order == order;
+    let Some(next) = run.vms.iter().position(is_next) else { return };
+
+    // A scan from before the run may lack the newest backups.
+    if readiness.scanned < Some(run.started) {
+        return;
+    }
+    let has_chosen_backups =
+        run.vms.iter().any(|entry| entry.state == DrVmState::Waiting && entry.backup.is_some());
+    if !has_chosen_backups {
+        choose_backups(controller, plan, run);
+    }
+
+    if let Err(error) = start_vm(controller, plan, run.mode, &mut run.vms[next]) {
+        fail(&mut run.vms[next], error);
+    }
+}
+
+/// Records the boot tests that have ended. If the run was cancelled, the remaining VMs fail.
+fn record_boot_results(controller: &Controller<'_>, run: &mut DrRun) {
     let elapsed = controller.now.since(run.started);
     let is_cancelled = controller.is_cancelled(run.task);
     for entry in run.vms.iter_mut().filter(|entry| is_open(entry)) {
         match entry.task.and_then(|task| controller.outcome(task)) {
-            Some(Ok(())) => (entry.state, entry.up_after_ms) = (DrVmState::Up, Some(elapsed)),
+            Some(Ok(())) => {
+                entry.state = DrVmState::Up;
+                entry.up_after_ms = Some(elapsed);
+            }
             Some(Err(error)) => fail(entry, error),
             None if is_cancelled => fail(entry, Error::conflict("the run was cancelled")),
             None => {}
         }
-    }
-    let Some(order) = run.vms.iter().find(|entry| is_open(entry)).map(|entry| entry.order) else {
-        (run.finished, run.error) = (Some(controller.now), summarize_failures(run));
-        return;
-    };
-    let is_next = |entry: &DrRunVm| entry.state == DrVmState::Waiting && entry.order == order;
-    let next = run.vms.iter().position(is_next).filter(|_| readiness.scanned >= Some(run.started));
-    let Some(next) = next else { return };
-    if run.vms.iter().all(|entry| entry.state != DrVmState::Waiting || entry.backup.is_none()) {
-        choose_backups(controller, plan, run);
-    }
-    if let Err(error) = start_vm(controller, plan, run.mode, &mut run.vms[next]) {
-        fail(&mut run.vms[next], error);
     }
 }
 
@@ -80,7 +101,8 @@ fn is_open(entry: &DrRunVm) -> bool {
 }
 
 fn fail(entry: &mut DrRunVm, error: Error) {
-    (entry.state, entry.error) = (DrVmState::Failed, Some(error.message));
+    entry.state = DrVmState::Failed;
+    entry.error = Some(error.message);
 }
 
 /// Chooses all backups at once, so that a later scan cannot mix two generations.
@@ -93,6 +115,7 @@ fn choose_backups(controller: &Controller<'_>, plan: &Object<DrPlan>, run: &mut 
     }
 }
 
+/// Starts the boot test that restores one VM from its chosen backup.
 fn start_vm(
     controller: &mut Controller<'_>,
     plan: &Object<DrPlan>,
@@ -101,12 +124,14 @@ fn start_vm(
 ) -> Result<()> {
     let backup = entry.backup.as_ref().and_then(|name| controller.get::<Backup>(name));
     let backup = backup.ok_or_else(|| {
-        let scan_error = plan.status.readiness.as_ref().and_then(|it| it.scan_error.as_ref());
+        let scan_error =
+            plan.status.readiness.as_ref().and_then(|readiness| readiness.scan_error.as_ref());
         Error::conflict(match scan_error {
             Some(error) => format!("no backup of it is known, and the scan failed: {error}"),
             None => format!("repository \"{}\" has no backup of it", plan.spec.repository),
         })
     })?;
+
     let mut body = failover_request(controller, plan, &backup)?;
     if mode == DrMode::Test {
         // The test VM has no NICs, so a dry run finds the networks that a failover would lack.
@@ -114,9 +139,11 @@ fn start_vm(
             body.name = Some(boot_test::test_vm_name(&entry.name, (request.fresh_uid)())?);
             Ok((restore::restore(request, &backup, &body)?.txn, ()))
         })?;
-        (body.purpose, body.disconnected) = (Some(RestorePurpose::Test), true);
+        body.purpose = Some(RestorePurpose::Test);
+        body.disconnected = true;
         body.keep_identity = false;
     }
+
     let name = controller.unique_name(entry.name.as_str())?;
     let draft = DraftMeta { name: name.to_string(), ..DraftMeta::default() };
     let spec = BootTestSpec {
@@ -124,10 +151,14 @@ fn start_vm(
         timeout: plan.spec.boot_timeout,
         plan: Some(Name::new(plan.name())?),
     };
-    let (task, guest) =
+    let boot_test::StartedTest { task, guest } =
         controller.submit(|request| boot_test::start(request, draft, spec, body))?;
-    (entry.state, entry.boot_test, entry.task) = (DrVmState::Starting, Some(name), Some(task));
-    (entry.restored_as, entry.uid) = (Some(guest.vm), Some(guest.uid));
+
+    entry.state = DrVmState::Starting;
+    entry.boot_test = Some(name);
+    entry.task = Some(task);
+    entry.restored_as = Some(guest.vm);
+    entry.uid = Some(guest.uid);
     Ok(())
 }
 
@@ -144,6 +175,7 @@ fn failover_request(
         .iter()
         .map(|nic| nic.network.as_ref().map_or(network::DEFAULT, Name::as_str))
         .collect();
+
     let mut networks = plan.spec.networks.clone();
     networks.retain(|mapping| used.contains(&mapping.from.as_str()));
     Ok(BackupRestoreRequest {
@@ -158,21 +190,31 @@ fn failover_request(
 fn summarize_failures(run: &DrRun) -> Option<String> {
     let describe = |vm: &DrRunVm| Some(format!("VM \"{}\": {}", vm.name, vm.error.as_ref()?));
     let mut failures: Vec<String> = run.vms.iter().filter_map(describe).collect();
-    let (failed, total) = (failures.len(), run.vms.len());
+    let failed = failures.len();
+    let total = run.vms.len();
+    if failed == 0 {
+        return None;
+    }
+
     failures.truncate(NAMED_MAX);
-    (failed > 0)
-        .then(|| format!("{failed} of {total} VMs did not come up: {}", failures.join("; ")))
+    Some(format!("{failed} of {total} VMs did not come up: {}", failures.join("; ")))
 }
 
 /// Requests the deletion of one VM. Returns whether all are gone.
 fn delete_test_vms(controller: &mut Controller<'_>, run: &DrRun) -> bool {
     let mut all_gone = true;
-    for (name, uid) in run.vms.iter().filter_map(|vm| vm.restored_as.as_ref().zip(vm.uid)) {
-        all_gone &= controller.txn.is_empty() && controller.delete_vm(name, uid);
+    for vm in &run.vms {
+        let Some(name) = &vm.restored_as else { continue };
+        let Some(uid) = vm.uid else { continue };
+
+        // One reconciliation submits at most one request.
+        let is_gone = controller.txn.is_empty() && controller.delete_vm(name, uid);
+        all_gone &= is_gone;
     }
     all_gone
 }
 
+/// Stores the run as the last test or failover, with its recovery time, and reports its outcome.
 fn finish(controller: &mut Controller<'_>, plan: &Object<DrPlan>, run: &DrRun) -> Result<()> {
     let (section, noun) = match run.mode {
         DrMode::Test => ("last_test", "test"),
@@ -180,20 +222,21 @@ fn finish(controller: &mut Controller<'_>, plan: &Object<DrPlan>, run: &DrRun) -
     };
     controller.store::<DrRun>(RUN, None, Vec::new())?;
     controller.store(section, Some(run), Vec::new())?;
+
     let subject = format!("the {noun} of DR plan \"{}\"", plan.name());
     if let Some(error) = &run.error {
-        return controller.note(
-            Level::Error,
-            "dr-plan.failed",
-            format!("{subject} failed: {error}"),
-        );
+        let text = format!("{subject} failed: {error}");
+        return controller.note(Level::Error, "dr-plan.failed", text);
     }
+
+    // A failover that kept VMs of an earlier one has not measured a full recovery.
     let measured = run.finished.unwrap_or(controller.now);
     let duration_ms = measured.since(run.started);
     if run.vms.iter().all(|vm| vm.state == DrVmState::Up) {
         let rto = MeasuredRto { mode: run.mode, measured, duration_ms };
         controller.store("rto", Some(&rto), Vec::new())?;
     }
+
     let text = format!("{subject} succeeded in {} s", duration_ms.div_ceil(1000));
     controller.note(Level::Info, "dr-plan.succeeded", text)
 }
