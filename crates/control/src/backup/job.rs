@@ -26,10 +26,14 @@ const KEEP_FINISHED: Seconds = Seconds(24 * 3600);
 const NAMED_MAX: usize = 20;
 
 impl Resource for BackupJob {
+    /// Admits a job, and assigns it to the node that maintains its repository.
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
-        let (state, project, mut spec) = (request.state, request.project_ref()?, draft.spec);
+        let state = request.state;
+        let project = request.project_ref()?;
+        let mut spec = draft.spec;
         let mut txn = Txn::new();
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
+
         if spec.operation == BackupOperation::Repair {
             version::require(state, BACKUP_INTEGRITY, "repairing backups")?;
         }
@@ -37,6 +41,7 @@ impl Resource for BackupJob {
             version::require(state, BACKUP_INTEGRITY, "spec.allow_empty")?;
         }
         check_options(&spec)?;
+
         repository::resolve(state, &mut txn, &spec.repository, "spec.repository")?;
         if let Some(from) = &spec.from {
             repository::resolve(state, &mut txn, from, "spec.from")?;
@@ -46,30 +51,36 @@ impl Resource for BackupJob {
         rows.extend(repositories.map(|name| row(index::REPOSITORY, name)));
         let node = repository::maintenance_node(state, &spec.repository)
             .ok_or_else(|| Error::unavailable("no node is ready to run the job"))?;
-        let action = match spec.operation {
+
+        let job = Object::<Self> { meta, spec, status: BackupJobStatus::default() };
+        request.put_new(&mut txn, &job, Vec::new())?;
+        let job_key = key::object::<Self>(Some(project.uid), job.name());
+        assign(&mut txn, state, &job_key, &node, rows)?;
+
+        let action = match job.spec.operation {
             BackupOperation::Verify => Action::Verify,
             BackupOperation::Prune => Action::Prune,
             BackupOperation::Scan => Action::Scan,
             BackupOperation::Sync => Action::Sync,
             BackupOperation::Repair => Action::Repair,
         };
-        let job = Object::<Self> { meta, spec, status: BackupJobStatus::default() };
-        request.put_new(&mut txn, &job, Vec::new())?;
-        let job_key = key::object::<Self>(Some(project.uid), job.name());
-        assign(&mut txn, state, &job_key, &node, rows)?;
         let task = task::start(request, &mut txn, action, &job, 0)?;
         Ok(Admitted::task(txn, task))
     }
 }
 
+/// Checks that the options are valid, and that the job's operation takes them.
 fn check_options(spec: &BackupJobSpec) -> Result<()> {
     use BackupOperation::{Prune, Repair, Sync, Verify};
+
     let has_source = spec.from.as_ref().is_some_and(|from| *from != spec.repository);
     if matches!(spec.operation, Sync | Repair) && !has_source {
         let message = "a sync or repair needs another repository to copy from";
         return Err(Error::invalid("spec.from", message));
     }
     check_labels(&spec.selector).map_err(|error| error.at("spec.selector"))?;
+
+    // Each option, whether it is given, and the operations that take it.
     let options: [(&str, bool, &[BackupOperation]); 6] = [
         ("backup", spec.backup.is_some(), &[Verify, Repair]),
         ("bandwidth", spec.bandwidth.is_some(), &[Verify, Sync, Repair]),
@@ -84,12 +95,14 @@ fn check_options(spec: &BackupJobSpec) -> Result<()> {
             return Err(Error::invalid(format!("spec.{field}"), message));
         }
     }
+
     if spec.keys.len() > KEYS_MAX {
         return Err(Error::invalid("spec.keys", format!("a job has at most {KEYS_MAX} keys")));
     }
     check_bandwidth(spec.bandwidth)
 }
 
+/// Fills in the job's keys: that of its backup, else the given ones, else all of the project.
 /// Returns the index rows that keep the keys from being deleted while the job runs.
 fn resolve_keys(
     state: &Snapshot,
@@ -107,6 +120,7 @@ fn resolve_keys(
         }
         spec.keys = vec![backup.spec.key];
     }
+
     if spec.keys.is_empty() {
         let keys = object::list::<BackupKey>(state, scope);
         spec.keys = keys.iter().map(|key| Name::new(key.name())).collect::<Result<_>>()?;
@@ -117,6 +131,7 @@ fn resolve_keys(
     }
     spec.keys.sort();
     spec.keys.dedup();
+
     let key_row = |name: &Name| {
         let missing = || Error::not_found("backup-key", name.as_str()).at("spec.keys");
         let key = object::get::<BackupKey>(state, scope, name.as_str())?.ok_or_else(missing)?;
@@ -125,32 +140,41 @@ fn resolve_keys(
     spec.keys.iter().map(key_row).collect()
 }
 
+/// Keeps a job assigned to a node, applies its findings, and removes it after [`KEEP_FINISHED`].
 pub(crate) fn plan(state: &Snapshot, job_key: &str, now: Time) -> Result<Plan> {
     let Some(job) = object::by_key::<BackupJob>(state, job_key)? else {
         return Ok(Plan::default());
     };
     let project = ProjectRef::of(state, &job)?;
+
     let expiry = job.status.result.as_ref().map(|result| result.finished.plus(KEEP_FINISHED));
     if job.meta.deleting.is_some() || expiry.is_some_and(|expiry| expiry <= now) {
         let mut txn = Txn::new().freeing();
         object::remove(&mut txn, state, Some(project.uid), &job);
         return Ok(Plan::commit(txn));
     }
+
     if let Some(txn) = scan::import_found(state, job_key, &project, &job, now)? {
         return Ok(Plan::commit(txn));
     }
+
     let location = job.status.location.as_ref();
-    match (&job.status.result, location) {
-        (None, _) => repository::keep_assigned(state, job_key, &job.spec.repository, location, now),
-        (Some(result), Some(_)) => {
-            if let Some(txn) = super::listing::apply(state, job_key, &project, &job, result)? {
-                return Ok(Plan::commit(txn));
-            }
-            let txn = verification::record(state, job_key, &project, &job, result)?;
-            Ok(Plan::commit(txn.unwrap_or_else(|| unassign(state, job_key))))
-        }
-        (Some(result), None) => Ok(Plan::wake(result.finished.plus(KEEP_FINISHED))),
+    let Some(result) = &job.status.result else {
+        return repository::keep_assigned(state, job_key, &job.spec.repository, location, now);
+    };
+    if location.is_none() {
+        return Ok(Plan::wake(result.finished.plus(KEEP_FINISHED)));
     }
+
+    // The listing adds absent backups to the result, so it is applied before the result is
+    // recorded. The assignment ends last, which marks the findings as applied.
+    if let Some(txn) = super::listing::apply(state, job_key, &project, &job, result)? {
+        return Ok(Plan::commit(txn));
+    }
+    if let Some(txn) = verification::record(state, job_key, &project, &job, result)? {
+        return Ok(Plan::commit(txn));
+    }
+    Ok(Plan::commit(unassign(state, job_key)))
 }
 
 pub(crate) fn goal(state: &Snapshot, project: &ProjectRef, task: &Object<Task>) -> Result<Verdict> {
@@ -165,6 +189,7 @@ pub(crate) fn goal(state: &Snapshot, project: &ProjectRef, task: &Object<Task>) 
     })
 }
 
+/// The error of a job that has found damage. It names the affected backups and archives.
 fn damage_error(
     state: &Snapshot,
     project: &ProjectRef,
@@ -177,21 +202,28 @@ fn damage_error(
         let message = format!("repository \"{repository}\" has damaged files that no backup needs");
         return Error::conflict(message).hint("remove them with `novacron backup prune`");
     }
+
     let volumes = object::list::<Volume>(state, Some(project.uid));
-    let archived = |id: &uuid::Uuid| {
-        volumes.iter().find(|it| it.status.archive.as_ref().is_some_and(|it| it.id == *id))
+    let describe = |id: &uuid::Uuid| {
+        if let Some(backup) = find_by_id(state, project.uid, repository, *id) {
+            return format!("\"{}\"", backup.name());
+        }
+        let archived_volume = volumes
+            .iter()
+            .find(|volume| volume.status.archive.as_ref().is_some_and(|archive| archive.id == *id));
+        match archived_volume {
+            Some(volume) => format!("the archive of volume \"{}\"", volume.name()),
+            None => id.to_string(),
+        }
     };
-    let name =
-        |id: &uuid::Uuid| match (find_by_id(state, project.uid, repository, *id), archived(id)) {
-            (Some(backup), _) => format!("\"{}\"", backup.name()),
-            (None, Some(volume)) => format!("the archive of volume \"{}\"", volume.name()),
-            (None, None) => id.to_string(),
-        };
-    let mut names: Vec<String> = result.damaged_backups.iter().take(NAMED_MAX).map(name).collect();
+
+    let mut names: Vec<String> =
+        result.damaged_backups.iter().take(NAMED_MAX).map(describe).collect();
     if count > NAMED_MAX {
         names.push(format!("and {} more", count - NAMED_MAX));
     }
     let names = names.join(", ");
+
     let hint = if job.spec.from.is_some() {
         "the other repository has no intact copy; restore or recall the rest with --skip-damaged"
     } else {

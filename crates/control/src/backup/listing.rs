@@ -31,14 +31,16 @@ pub(super) fn apply(
     let Some(listed) = object::section::<BTreeSet<Uuid>>(state, job_key, LISTED)? else {
         return Ok(None);
     };
-    let (mut txn, scope) = (guarded_txn(state, job_key), Some(project.uid));
+    let mut txn = guarded_txn(state, job_key);
+    let scope = Some(project.uid);
+
     let (present, absent): (Vec<_>, Vec<_>) =
         backups_before(state, project, job).into_iter().partition(|(id, _)| listed.contains(id));
     let listed_keys: BTreeSet<&Name> = present.iter().map(|(_, backup)| &backup.spec.key).collect();
-    let is_scrub = matches!(job.spec.operation, BackupOperation::Verify | BackupOperation::Repair);
-    let marks_missing = !is_scrub && has_integrity_records(state);
     let mut unlisted = archives_before(state, project, job);
     unlisted.retain(|id| !listed.contains(id));
+
+    // A full batch leaves the listing in place, so the next pass continues with it.
     let mut changes = 0;
     let is_foreign = foreign_backups(state, project, &job.spec.repository);
     for (id, backup) in &absent {
@@ -46,16 +48,21 @@ pub(super) fn apply(
             && !pin::is_pinned(backup)
             && listed_keys.contains(&backup.spec.key)
             && volume_copy::require_no_copies(state, &mut txn, backup).is_ok();
-        if is_forgotten {
-            object::remove(&mut txn, state, scope, backup);
-            changes += 1;
-            if changes == BATCH {
-                return Ok(Some(txn));
-            }
+        if !is_forgotten {
+            unlisted.push(*id);
             continue;
         }
-        unlisted.push(*id);
+
+        object::remove(&mut txn, state, scope, backup);
+        changes += 1;
+        if changes == BATCH {
+            return Ok(Some(txn));
+        }
     }
+
+    // Any listing clears the mark of a backup that has returned, but only a scan sets it.
+    let is_scrub = matches!(job.spec.operation, BackupOperation::Verify | BackupOperation::Repair);
+    let marks_missing = !is_scrub && has_integrity_records(state);
     let returned = present.iter().filter(|(_, backup)| backup.status.missing_at.is_some());
     let vanished = absent.iter().filter(|(id, backup)| {
         marks_missing && backup.status.missing_at.is_none() && unlisted.contains(id)
@@ -67,6 +74,8 @@ pub(super) fn apply(
     if changes == BATCH {
         return Ok(Some(txn));
     }
+
+    // The verifications of backups and archives are derived from the job's result.
     let mut result = result.clone();
     if is_scrub {
         unlisted.retain(|id| !result.damaged_backups.contains(id));
@@ -74,6 +83,7 @@ pub(super) fn apply(
     } else if marks_missing {
         result.missing_backups = unlisted;
     }
+
     let section = key::section(job_key, LISTED);
     require_unchanged_record(&mut txn, state, &section);
     object::put_section(&mut txn, state, job_key, "result", &result, Vec::new())?;
@@ -87,17 +97,22 @@ fn foreign_backups(
     project: &ProjectRef,
     repository: &Name,
 ) -> impl Fn(&Object<Backup>) -> bool + use<> {
-    let (scope, has_records) = (Some(project.uid), has_integrity_records(state));
+    let scope = Some(project.uid);
+    let has_records = has_integrity_records(state);
     let plans = object::list::<DrPlan>(state, scope);
     let has_plan = plans.iter().any(|plan| plan.spec.repository == *repository);
+
     let backups = object::list::<Backup>(state, scope);
     let backed_up = backups.iter().filter_map(|backup| Some(backup.status.source.as_ref()?.vm_uid));
     let vms = object::list::<Vm>(state, scope);
     let own_vms: BTreeSet<Uuid> = vms.iter().map(|vm| vm.meta.uid).chain(backed_up).collect();
+
     move |backup| {
         let data = backup.status.data.as_ref();
         let is_received = |data: &BackupData| !data.is_archive && !own_vms.contains(&data.vm_uid);
-        backup.status.source.is_none() && (!has_records || has_plan && data.is_none_or(is_received))
+        let is_for_plan = has_plan && data.is_none_or(is_received);
+        let is_from_scan = backup.status.source.is_none();
+        is_from_scan && (!has_records || is_for_plan)
     }
 }
 
@@ -131,7 +146,10 @@ fn backups_before(
             && job.spec.keys.contains(&backup.spec.key)
             && backup.meta.deleting.is_none()
             && state.get(&section)?.revision < job.meta.revision;
-        Some((backup.status.stored_id().filter(|_| is_expected)?, backup))
+        if !is_expected {
+            return None;
+        }
+        Some((backup.status.stored_id()?, backup))
     };
     object::list::<Backup>(state, scope).into_iter().filter_map(with_id).collect()
 }

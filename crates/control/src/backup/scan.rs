@@ -35,20 +35,21 @@ pub(super) fn import_found(
     let Some(found) = object::section::<Vec<FoundBackup>>(state, job_key, FOUND)? else {
         return Ok(None);
     };
+
     let section = key::section(job_key, FOUND);
     let mut txn = guarded_txn(state, job_key).delete(Key::new(&section));
     require_unchanged_record(&mut txn, state, &section);
+
     let repository = &job.spec.repository;
-    require_unchanged_record(
-        &mut txn,
-        state,
-        &key::object::<Repository>(None, repository.as_str()),
-    );
+    let repository_key = key::object::<Repository>(None, repository.as_str());
+    require_unchanged_record(&mut txn, state, &repository_key);
+
     let owner = object::expect::<Project>(state, None, project.name.as_str())?;
     let mut progress = job.status.scan.clone().unwrap_or_default();
     let mut names = BTreeSet::new();
     let sources = Sources::read(state, project, repository);
     for mut backup in found {
+        // Backups arrive in the order of their ids, so those up to `last` have been handled.
         let Some(id) = backup.id() else { continue };
         let is_repeated = progress.last.is_some_and(|last| last >= id);
         progress.last = progress.last.max(Some(id));
@@ -58,23 +59,28 @@ pub(super) fn import_found(
         if is_repeated || !has_key || sources.archives.contains(&id) {
             continue;
         }
+
         if let Some(known) = find_by_id(state, project.uid, repository, id)
-            && update_known(state, &mut txn, (project, job), &known, &backup)?
+            && update_known(state, &mut txn, project, job, &known, &backup)? == KnownBackup::Kept
         {
             continue;
         }
+
         // Several projects may list the same backup, so its id cannot be the object's uid.
         let uid = Uuid::from_u128(id.as_u128() ^ (job.meta.uid.as_u128() & RANDOM_BITS));
         let name = free_name(state, project, &mut names, backup.name.as_str(), uid);
         let mut fresh_uid = move || uid;
         let mut request = Request::for_controller(CONTROL, state, now, &owner, &mut fresh_uid);
+
+        // The VM may have been renamed since the backup was taken.
         backup.spec.repository = repository.clone();
         if let Some(renamed) = backup.data.as_ref().and_then(|data| sources.vms.get(&data.vm_uid)) {
             backup.spec.vm = renamed.clone();
         }
-        import(&mut request, &mut txn, (name, id), backup)?;
+        import(&mut request, &mut txn, name, id, backup)?;
         progress.added += 1;
     }
+
     object::put_section(&mut txn, state, job_key, "scan", &progress, Vec::new())?;
     Ok(Some(txn))
 }
@@ -91,6 +97,7 @@ impl Sources {
     fn read(state: &Snapshot, project: &ProjectRef, repository: &Name) -> Self {
         let vms = object::list::<Vm>(state, Some(project.uid));
         let vms = vms.iter().filter_map(|vm| Some((vm.meta.uid, Name::new(vm.name()).ok()?)));
+
         // Another project may have the same key, and must not be able to delete these archives.
         let volumes = object::list::<Volume>(state, None);
         let archives = volumes.into_iter().filter_map(|volume| volume.status.archive);
@@ -99,34 +106,45 @@ impl Sources {
     }
 }
 
-/// Adds a pin that the project did not know. Returns `false` if it removed `known` instead, because
-/// that stood for a manifest which can be read again.
+/// What became of the object of a backup that a scan has found again.
+#[derive(PartialEq, Eq)]
+enum KnownBackup {
+    Kept,
+    /// It stood for a damaged manifest that can be read again, so the backup must be imported anew.
+    Removed,
+}
+
+/// Updates a backup that the project lists already: adds a pin that it did not know, or removes the
+/// placeholder of a manifest that is no longer damaged.
 fn update_known(
     state: &Snapshot,
     txn: &mut Txn,
-    (project, job): (&ProjectRef, &Object<BackupJob>),
+    project: &ProjectRef,
+    job: &Object<BackupJob>,
     known: &Object<Backup>,
     found: &FoundBackup,
-) -> Result<bool> {
+) -> Result<KnownBackup> {
     let scope = Some(project.uid);
     if known.meta.deleting.is_some() {
-        return Ok(true);
+        return Ok(KnownBackup::Kept);
     }
     if known.status.unreadable_id.is_some() && found.data.is_some() {
         object::remove(txn, state, scope, known);
-        return Ok(false);
+        return Ok(KnownBackup::Removed);
     }
+
     let backup_key = key::object::<Backup>(scope, known.name());
     // The scan may have seen a pin that has been removed since.
     let pin = state.get(&key::section(&backup_key, PIN));
     let is_current = pin.is_none_or(|record| record.revision < job.meta.revision);
-    if found.spec.pinned && is_current && !known.spec.pinned && !known.status.is_pin_stored() {
+    let is_pin_known = known.spec.pinned || known.status.is_pin_stored();
+    if found.spec.pinned && is_current && !is_pin_known {
         let mut pinned = known.clone();
         pinned.spec.pinned = true;
         rewrite(txn, state, scope, known, &pinned, None)?;
         object::put_section(txn, state, &backup_key, PIN, &STORED_PIN, Vec::new())?;
     }
-    Ok(true)
+    Ok(KnownBackup::Kept)
 }
 
 /// The backup's own name, or a variant of it if that is taken.
@@ -145,26 +163,33 @@ fn free_name(
     format!("{stem}-{}", &uid.simple().to_string()[20..])
 }
 
+/// Creates the object of a found backup. One with a damaged manifest gets an error instead of data.
 fn import(
     request: &mut Request<'_>,
     txn: &mut Txn,
-    (name, id): (String, Uuid),
+    name: String,
+    id: Uuid,
     found: FoundBackup,
 ) -> Result<()> {
-    let (state, project) = (request.state, request.project_ref()?.uid);
+    let state = request.state;
+    let project = request.project_ref()?.uid;
     let FoundBackup { mut labels, spec, data, definition, .. } = found;
     if check_labels(&labels).is_err() {
         labels.clear();
     }
     let encryption_key =
         reference::find::<BackupKey>(state, txn, Some(project), spec.key.as_str(), "spec.key")?;
+
     let mut meta =
         request.new_meta::<Backup>(txn, DraftMeta { name, labels, ..DraftMeta::default() })?;
-    meta.created = data.as_ref().map_or(meta.created, |data| data.taken);
+    if let Some(data) = &data {
+        meta.created = data.taken;
+    }
     let source = data.as_ref().map_or(id, |data| data.vm_uid);
     let rows = spec_rows(project, &spec, &encryption_key, id, source);
     let backup = Object::<Backup> { meta, spec, status: BackupStatus::default() };
     request.put_new(txn, &backup, rows)?;
+
     let backup_key = key::object::<Backup>(Some(project), backup.name());
     if backup.spec.pinned {
         object::put_section(txn, state, &backup_key, PIN, &STORED_PIN, Vec::new())?;
@@ -172,6 +197,7 @@ fn import(
     if let Some(definition) = &definition {
         object::put_section(txn, state, &backup_key, DEFINITION, definition, Vec::new())?;
     }
+
     let Some(data) = data else {
         let error = Error::conflict("its manifest is damaged, so its VM and disks are unknown");
         object::put_section(txn, state, &backup_key, "error", &error, Vec::new())?;

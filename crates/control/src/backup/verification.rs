@@ -36,39 +36,56 @@ impl Findings<'_> {
 
     /// Whether data that was complete at `revision` is intact; `None` if the job cannot tell.
     fn is_intact(&self, id: Uuid, name: Option<&str>, key: &Name, revision: u64) -> Option<bool> {
-        let (spec, result) = (&self.job.spec, self.result);
+        let spec = &self.job.spec;
+        let result = self.result;
+        if result.damaged_backups.contains(&id) {
+            return Some(false);
+        }
+
         let has_read = matches!(spec.operation, BackupOperation::Verify | BackupOperation::Repair)
             && result.error.is_none()
             && spec.keys.contains(key)
             && spec.backup.as_ref().is_none_or(|only| name == Some(only.as_str()))
             && revision < self.job.meta.revision;
-        if result.damaged_backups.contains(&id) {
-            return Some(false);
+        if has_read || result.repaired_backups.contains(&id) {
+            return Some(true);
         }
-        (has_read || result.repaired_backups.contains(&id)).then_some(true)
+        None
     }
 
-    fn of_backup(&self, backup_key: &str, backup: &Object<Backup>) -> Option<BackupVerification> {
-        let (id, spec) = (backup.status.data.as_ref()?.id, &backup.spec);
+    fn backup_verification(
+        &self,
+        backup_key: &str,
+        backup: &Object<Backup>,
+    ) -> Option<BackupVerification> {
+        let id = backup.status.data.as_ref()?.id;
+        let spec = &backup.spec;
         if spec.repository != self.job.spec.repository || self.is_recorded(backup_key, VERIFICATION)
         {
             return None;
         }
+
         let revision = self.revision(backup_key, "data");
         let intact = self.is_intact(id, Some(backup.name()), &spec.key, revision)?;
         Some(BackupVerification { time: self.result.finished, intact })
     }
 
-    fn of_archive(&self, volume_key: &str, volume: &Object<Volume>) -> Option<ArchiveVerification> {
+    fn archive_verification(
+        &self,
+        volume_key: &str,
+        volume: &Object<Volume>,
+    ) -> Option<ArchiveVerification> {
         let stored = volume.status.needed_archive()?;
         if stored.repository != self.job.spec.repository
             || self.is_recorded(volume_key, archive::VERIFICATION)
         {
             return None;
         }
-        let (id, revision) = (stored.id, self.revision(volume_key, archive::ARCHIVE));
-        let missing = self.result.missing_backups.contains(&id).then_some(false);
-        let intact = missing.or_else(|| self.is_intact(id, None, &stored.key, revision))?;
+
+        let id = stored.id;
+        let revision = self.revision(volume_key, archive::ARCHIVE);
+        let is_missing = self.result.missing_backups.contains(&id);
+        let intact = !is_missing && self.is_intact(id, None, &stored.key, revision)?;
         Some(ArchiveVerification { id, verified_at: self.result.finished, intact })
     }
 }
@@ -81,25 +98,35 @@ pub(super) fn record(
     job: &Object<BackupJob>,
     result: &BackupJobResult,
 ) -> Result<Option<Txn>> {
-    let (findings, scope) = (Findings { state, job_key, job, result }, Some(project.uid));
+    let findings = Findings { state, job_key, job, result };
+    let scope = Some(project.uid);
     let mut txn = guarded_txn(state, job_key);
+
     for backup in object::list::<Backup>(state, scope) {
+        if txn.puts.len() >= BATCH {
+            break;
+        }
         let backup_key = key::object::<Backup>(scope, backup.name());
-        let found = findings.of_backup(&backup_key, &backup).filter(|_| txn.puts.len() < BATCH);
-        let Some(found) = found else { continue };
+        let Some(found) = findings.backup_verification(&backup_key, &backup) else { continue };
+
         require_unchanged(&mut txn, scope, &backup);
         object::put_section(&mut txn, state, &backup_key, VERIFICATION, &found, Vec::new())?;
         if found.intact && backup.status.missing_at.is_some() {
             txn.deletes.push(key::section(&backup_key, MISSING_AT).into());
         }
     }
+
     let has_records = has_integrity_records(state);
-    for volume in object::list::<Volume>(state, scope).into_iter().filter(|_| has_records) {
+    for volume in object::list::<Volume>(state, scope) {
+        if !has_records || txn.puts.len() >= BATCH {
+            break;
+        }
         let volume_key = key::object::<Volume>(scope, volume.name());
-        let found = findings.of_archive(&volume_key, &volume).filter(|_| txn.puts.len() < BATCH);
-        let Some(found) = found else { continue };
+        let Some(found) = findings.archive_verification(&volume_key, &volume) else { continue };
+
         require_unchanged(&mut txn, scope, &volume);
         object::put_section(&mut txn, state, &volume_key, archive::VERIFICATION, &found, vec![])?;
     }
-    Ok((!txn.puts.is_empty()).then_some(txn))
+
+    if txn.puts.is_empty() { Ok(None) } else { Ok(Some(txn)) }
 }
