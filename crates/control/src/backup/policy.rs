@@ -46,10 +46,12 @@ const POLL_INTERVAL: Seconds = Seconds(60);
 
 impl Resource for BackupPolicy {
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
-        let (mut txn, mut spec) = (Txn::new(), draft.spec);
+        let mut txn = Txn::new();
+        let mut spec = draft.spec;
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
         check_count::<Self>(request)?;
         let rows = resolve_spec(request, &mut txn, &mut spec)?;
+
         let policy = Object::<Self> { meta, spec, status: BackupPolicyStatus::default() };
         request.put_new(&mut txn, &policy, rows)?;
         Ok(Admitted::done(txn))
@@ -75,15 +77,18 @@ pub fn check_spec(spec: &mut BackupPolicySpec) -> Result<()> {
         let message = format!("a policy names at most {CHOSEN_VMS_MAX} VMs");
         return Err(Error::invalid("spec.vms", message).hint("select them by a label"));
     }
+
     spec.schedule.check()?;
     spec.keep.check()?;
     boot_test::check_timeout(spec.boot_timeout, "spec.boot_timeout")?;
+
     if !(1..=PARALLEL_MAX).contains(&spec.parallel) {
         let message = format!("a policy backs up 1 to {PARALLEL_MAX} VMs at once");
         return Err(Error::invalid("spec.parallel", message));
     }
     check_bandwidth(bandwidth_share(spec, spec.parallel))
         .map_err(|error| error.hint("the backups that run in parallel share the limit"))?;
+
     if spec.quota.is_some_and(|quota| quota < QUOTA_MIN) {
         let message = format!("the quota must be at least {QUOTA_MIN}");
         return Err(Error::invalid("spec.quota", message).hint("add a unit, such as 500GiB"));
@@ -99,6 +104,7 @@ fn bandwidth_share(spec: &BackupPolicySpec, backups: u32) -> Option<Bytes> {
     spec.bandwidth.map(|limit| Bytes(limit.0 / u64::from(backups.max(1))))
 }
 
+/// Validates a spec and its references.
 /// Returns the index rows that keep the repositories and the key from being deleted.
 fn resolve_spec(
     request: &Request<'_>,
@@ -107,19 +113,23 @@ fn resolve_spec(
 ) -> Result<Vec<Row>> {
     check_spec(spec)?;
     check_excluded_disks(request.state, &spec.exclude_disks)?;
-    let (state, scope) = (request.state, Some(request.project_ref()?.uid));
+
+    let state = request.state;
+    let scope = Some(request.project_ref()?.uid);
     if spec.vms.is_some() {
         version::require(state, POLICY_VMS, "a policy that names its VMs")?;
     }
     for (position, name) in spec.vms.iter().flatten().enumerate() {
         reference::find::<Vm>(state, txn, scope, name.as_str(), &format!("spec.vms[{position}]"))?;
     }
+
     let mut rows = Vec::new();
     let replica = spec.replicate_to.as_ref().map(|name| (name, "spec.replicate_to"));
     for (name, field) in [(&spec.repository, "spec.repository")].into_iter().chain(replica) {
         reference::find::<Repository>(state, txn, None, name.as_str(), field)?;
         rows.push(row(index::REPOSITORY, name));
     }
+
     let key = reference::find::<BackupKey>(state, txn, scope, spec.key.as_str(), "spec.key")?;
     rows.push(row(index::BACKUP_KEY, &key.meta.uid));
     Ok(rows)
@@ -151,19 +161,25 @@ pub fn preview_prune(
     Ok(PrunePreview { backups: PolicyPass::new(state, policy, now)?.preview_retention()? })
 }
 
+/// Stores a run that a user has requested, with its task, unless the policy is running.
 fn start_run(
     request: &mut Request<'_>,
     policy: &Object<BackupPolicy>,
     run: PolicyRun,
 ) -> Result<Admitted> {
-    let (state, scope, name) = (request.state, Some(request.project_ref()?.uid), policy.name());
+    let state = request.state;
+    let scope = Some(request.project_ref()?.uid);
+    let name = policy.name();
     if policy.status.run.is_some() {
         return Err(Error::conflict(format!("backup policy \"{name}\" is running"))
             .hint(format!("follow it with `novacron backup policy show {name}`")));
     }
-    let (mut txn, policy_key) = (Txn::new(), key::object::<BackupPolicy>(scope, name));
+
+    let mut txn = Txn::new();
+    let policy_key = key::object::<BackupPolicy>(scope, name);
     require_unchanged(&mut txn, scope, policy);
     require_unchanged_record(&mut txn, state, &key::section(&policy_key, RUN));
+
     let task = task::start(request, &mut txn, Action::Run, policy, 0)?;
     let run = PolicyRun { task: Some(task), ..run };
     let rows = vec![row(index::WAITS_ON, &key::object::<Task>(scope, &task.to_string()))];
@@ -174,17 +190,20 @@ fn start_run(
 /// Whether a backup with the policy's name in its label is not from an earlier policy of that name.
 /// Releases up to 0.2.0 did not record the UID.
 fn is_made_by(policy: &Object<BackupPolicy>, backup: &Object<Backup>) -> bool {
-    backup.meta.project == policy.meta.project
-        && match backup.meta.labels.get(UID_LABEL) {
-            Some(uid) => *uid == policy.meta.uid.to_string(),
-            None => backup.meta.created >= policy.meta.created,
-        }
+    if backup.meta.project != policy.meta.project {
+        return false;
+    }
+    match backup.meta.labels.get(UID_LABEL) {
+        Some(uid) => *uid == policy.meta.uid.to_string(),
+        None => backup.meta.created >= policy.meta.created,
+    }
 }
 
 /// The VMs with the oldest backups go first.
 fn new_run(covered: &[CoveredVm], now: Time) -> PolicyRun {
     let mut covered: Vec<&CoveredVm> = covered.iter().collect();
     covered.sort_by_key(|vm| vm.last_backup);
+
     let entry = |vm: &CoveredVm| PolicyRunVm {
         name: vm.name.clone(),
         state: PolicyVmState::Pending,
@@ -238,24 +257,28 @@ impl<'a> PolicyPass<'a> {
         }
     }
 
+    /// Whether the next scheduled run should have started.
     fn is_due(&self) -> bool {
         self.coverage.next.is_some_and(|next| next <= self.controller.now)
     }
 }
 
+/// Starts a run when one is due, takes the next step of the current run, and stores the status.
 pub(crate) fn plan(state: &Snapshot, policy_key: &str, now: Time) -> Result<Plan> {
     let Some(policy) = object::by_key::<BackupPolicy>(state, policy_key)? else {
         return Ok(Plan::default());
     };
     let mut pass = PolicyPass::new(state, &policy, now)?;
     pass.update_coverage()?;
+
+    // The next time is computed from now, so runs that were missed result in one run.
     let mut run = policy.status.run.clone();
     if run.is_none() && pass.is_due() {
         pass.coverage.next = Some(policy.spec.schedule.after(now)?);
         run = Some(new_run(&pass.coverage.vms, now));
     }
 
-    // An error belongs to the current run, or else to the last one.
+    // The error of a background step belongs to the current run, or else to the last one.
     let mut last_run = policy.status.last_run.clone().unwrap_or_default();
     pass.collect_background_steps(run.as_mut().unwrap_or(&mut last_run))?;
     match &mut run {
@@ -271,6 +294,7 @@ pub(crate) fn plan(state: &Snapshot, policy_key: &str, now: Time) -> Result<Plan
         let section = if finished.prune_only { "last_prune" } else { "last_run" };
         controller.store(section, Some(&finished), Vec::new())?;
     }
+
     let tasks = run.iter().flat_map(|run| {
         run.vms.iter().filter_map(|vm| vm.task).chain(run.task).chain(run.step_task)
     });
@@ -278,18 +302,30 @@ pub(crate) fn plan(state: &Snapshot, policy_key: &str, now: Time) -> Result<Plan
     controller.store(RUN, run.as_ref(), rows)?;
     controller.store(COVERAGE, Some(&coverage), Vec::new())?;
     controller.store("maintenance", Some(&maintenance), Vec::new())?;
-    Ok(controller.finish(&[RUN, COVERAGE]).map_or_else(|| Plan::wake(wake), Plan::commit))
+
+    Ok(match controller.finish(&[RUN, COVERAGE]) {
+        Some(txn) => Plan::commit(txn),
+        None => Plan::wake(wake),
+    })
 }
 
 pub(crate) fn goal(state: &Snapshot, project: &ProjectRef, task: &Object<Task>) -> Result<Verdict> {
     let name = &task.spec.target.name;
-    let status = object::get::<BackupPolicy>(state, Some(project.uid), name)?.map(|it| it.status);
+    let status =
+        object::get::<BackupPolicy>(state, Some(project.uid), name)?.map(|policy| policy.status);
     let exists = status.is_some();
     let BackupPolicyStatus { run, last_run, last_prune, .. } = status.unwrap_or_default();
+
     let is_own = |run: &PolicyRun| run.task == Some(task.meta.uid);
-    Ok(match last_run.into_iter().chain(last_prune).find(is_own).map(|run| run.errors) {
-        _ if run.as_ref().is_some_and(is_own) => Verdict::Wait,
-        _ if task.spec.cancel => Verdict::Cancelled(None),
+    if run.as_ref().is_some_and(is_own) {
+        return Ok(Verdict::Wait);
+    }
+    if task.spec.cancel {
+        return Ok(Verdict::Cancelled(None));
+    }
+
+    let finished_run = last_run.into_iter().chain(last_prune).find(is_own);
+    Ok(match finished_run.map(|run| run.errors) {
         Some(errors) if errors.is_empty() => Verdict::Done,
         Some(errors) => Verdict::Failed(Error::unavailable(errors.join("; "))),
         None if exists => Verdict::Failed(Error::conflict("the run was interrupted")),

@@ -16,7 +16,8 @@ const CLOCK_SKEW: Seconds = Seconds(30);
 
 impl PolicyPass<'_> {
     pub(super) fn selects(&self, vm: &Object<Vm>) -> bool {
-        let (labels, spec) = (&vm.meta.labels, &self.policy.spec);
+        let labels = &vm.meta.labels;
+        let spec = &self.policy.spec;
         spec.matches(&vm.meta)
             && !labels.contains_key(boot_test::LABEL)
             && vm.spec.disks.iter().any(|disk| !spec.exclude_disks.contains(&disk.name))
@@ -26,14 +27,18 @@ impl PolicyPass<'_> {
 
     /// The selected VMs with their newest backups.
     pub(super) fn covered_vms(&self) -> Result<Vec<CoveredVm>> {
-        let (controller, spec) = (&self.controller, &self.policy.spec);
+        let controller = &self.controller;
+        let spec = &self.policy.spec;
         let known: BTreeMap<Uuid, &CoveredVm> =
             self.coverage.vms.iter().map(|vm| (vm.uid, vm)).collect();
         let backups = self.newest_backups(Some(&spec.repository));
         let replicas = self.newest_backups(spec.replicate_to.as_ref());
+
+        // A time that was stored while the clock was ahead is capped or dropped.
         let is_plausible = |time: &Time| *time <= controller.now.plus(CLOCK_SKEW);
         let covered = |vm: &Object<Vm>| -> Result<CoveredVm> {
-            let (uid, old) = (vm.meta.uid, known.get(&vm.meta.uid));
+            let uid = vm.meta.uid;
+            let old = known.get(&vm.meta.uid);
             Ok(CoveredVm {
                 name: Name::new(vm.name())?,
                 uid,
@@ -44,6 +49,7 @@ impl PolicyPass<'_> {
                 overdue: old.is_some_and(|old| old.overdue),
             })
         };
+
         let vms = object::list::<Vm>(controller.state, Some(controller.scope()));
         vms.iter().filter(|vm| self.selects(vm)).map(covered).collect()
     }
@@ -53,20 +59,25 @@ impl PolicyPass<'_> {
         let mut by_vm: BTreeMap<Uuid, Vec<&Object<Backup>>> = BTreeMap::new();
         for backup in &self.backups {
             let is_wanted = Some(&backup.spec.repository) == repository;
-            if let Some(data) = backup.status.data.as_ref().filter(|_| is_wanted) {
+            if is_wanted && let Some(data) = &backup.status.data {
                 by_vm.entry(data.vm_uid).or_default().push(backup);
             }
         }
+
         let newest = |(uid, backups): (Uuid, Vec<&Object<Backup>>)| {
-            Some((uid, usable_since(newest_usable(&backups, self.controller.now)?)?))
+            let backup = newest_usable(&backups, self.controller.now)?;
+            Some((uid, usable_since(backup)?))
         };
         by_vm.into_iter().filter_map(newest).collect()
     }
 
+    /// Updates the time of the next run, the selected VMs, and which of them are overdue.
     pub(super) fn update_coverage(&mut self) -> Result<()> {
-        let (policy, now) = (self.policy, self.controller.now);
+        let policy = self.policy;
+        let now = self.controller.now;
         let schedule = &policy.spec.schedule;
         let is_changed = self.coverage.generation != policy.meta.generation;
+
         let upcoming = schedule.after(now)?;
         let next = match self.coverage.next {
             _ if policy.spec.paused => None,
@@ -76,33 +87,43 @@ impl PolicyPass<'_> {
             Some(next) if !is_changed && next <= schedule.after(upcoming)? => Some(next),
             _ => Some(upcoming),
         };
+
         let mut vms = self.covered_vms()?;
         for vm in &mut vms {
+            // A new schedule must not make a VM overdue for runs that it would have had earlier.
             if is_changed && !vm.overdue {
                 vm.since = now;
             }
             self.update_overdue(vm)?;
         }
+
         self.wake_at(next.unwrap_or(now));
-        (self.coverage.generation, self.coverage.next) = (policy.meta.generation, next);
+        self.coverage.generation = policy.meta.generation;
+        self.coverage.next = next;
         self.coverage.vms = vms;
         Ok(())
     }
 
+    /// Decides whether a VM is overdue, and warns when it becomes so.
     fn update_overdue(&mut self, vm: &mut CoveredVm) -> Result<()> {
-        let (policy, now) = (self.policy, self.controller.now);
+        let policy = self.policy;
+        let now = self.controller.now;
+
         // A backup from a clock that was ahead must not hide that later ones are missing.
         let last = vm.last_backup.filter(|last| *last <= now.plus(policy.spec.overdue_after));
         let covered_until = vm.since.max(last.unwrap_or_default().plus(CLOCK_SKEW));
         let due = policy.spec.schedule.after(covered_until)?;
         let deadline = due.plus(policy.spec.overdue_after);
         self.wake_at(deadline);
+
         let was_overdue = vm.overdue;
         vm.overdue = !policy.spec.paused && deadline <= now;
         if was_overdue || !vm.overdue {
             return Ok(());
         }
-        let (name, policy) = (&vm.name, policy.name());
+
+        let name = &vm.name;
+        let policy = policy.name();
         let text =
             format!("VM \"{name}\" is overdue: policy \"{policy}\" had a backup due at {due}");
         self.controller.note(Level::Warning, "backup.overdue", text)

@@ -22,26 +22,11 @@ const ORIGINAL_KEPT: &str = "original is kept";
 impl PolicyPass<'_> {
     /// Deletes one expired backup. Returns `true` once none is left and the deletions have ended.
     pub(super) fn expire(&mut self, run: &mut PolicyRun) -> Result<bool> {
-        for decision in self.decide_retention(run.started)? {
-            let expired = Some(&decision.backup).filter(|_| decision.kept_by.is_empty());
-            let Some(backup) = expired.and_then(|name| self.controller.get::<Backup>(name)) else {
-                continue;
-            };
-            let deleted = self.controller.submit(|request| {
-                let mut txn = Txn::new();
-                repository::check_distinct(request.state, &backup.spec.repository)?;
-                volume_copy::require_no_copies(request.state, &mut txn, &backup)?;
-                storage_placement::mark_for_deletion(request, &mut txn, &backup)?;
-                Ok((txn, ()))
-            });
-            // A backup that is being restored expires in a later run.
-            if deleted.is_ok() {
-                let (name, policy) = (backup.name(), self.policy.name());
-                let text = format!("backup \"{name}\" expired under policy \"{policy}\"");
-                self.controller.note(Level::Info, "backup.expired", text)?;
-                return Ok(false);
-            }
+        if self.delete_next_expired(run.started)? {
+            return Ok(false);
         }
+
+        // The prune frees only what has been deleted, but waiting must not delay the next run.
         let now = self.controller.now;
         let deleting = || self.backups.iter().filter(|backup| backup.meta.deleting.is_some());
         let is_waiting = deleting().any(|backup| backup.status.delete_error.is_none());
@@ -50,10 +35,40 @@ impl PolicyPass<'_> {
             self.wake_at(now.plus(Seconds(1)));
             return Ok(false);
         }
+
         if let Some(error) = error {
             self.fail_step(run, &error.message)?;
         }
         Ok(true)
+    }
+
+    /// Requests the deletion of one backup that nothing keeps. Returns whether it has.
+    fn delete_next_expired(&mut self, run_started: Time) -> Result<bool> {
+        for decision in self.decide_retention(run_started)? {
+            if !decision.kept_by.is_empty() {
+                continue;
+            }
+            let Some(backup) = self.controller.get::<Backup>(&decision.backup) else { continue };
+
+            let deleted = self.controller.submit(|request| {
+                let mut txn = Txn::new();
+                repository::check_distinct(request.state, &backup.spec.repository)?;
+                volume_copy::require_no_copies(request.state, &mut txn, &backup)?;
+                storage_placement::mark_for_deletion(request, &mut txn, &backup)?;
+                Ok((txn, ()))
+            });
+
+            // A refusal does not fail this step. A backup that is attached or being restored
+            // expires in a later run, and the prune that follows reports a duplicate repository.
+            if deleted.is_ok() {
+                let name = backup.name();
+                let policy = self.policy.name();
+                let text = format!("backup \"{name}\" expired under policy \"{policy}\"");
+                self.controller.note(Level::Info, "backup.expired", text)?;
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// What a prune would keep. A replica expires after its original, in the same run.
@@ -64,6 +79,7 @@ impl PolicyPass<'_> {
         };
         let expired = decisions.iter().filter(|decision| decision.kept_by.is_empty());
         let expired: BTreeSet<Uuid> = expired.filter_map(id_of).collect();
+
         for decision in &mut decisions {
             if id_of(decision).is_some_and(|id| expired.contains(&id)) {
                 decision.kept_by.retain(|reason| reason != ORIGINAL_KEPT);
@@ -74,13 +90,16 @@ impl PolicyPass<'_> {
 
     /// What keeps each of the policy's backups. A failed one stays until the next run.
     fn decide_retention(&self, run_started: Time) -> Result<Vec<RetentionDecision>> {
+        // The rules count the backups of each VM in each repository separately.
         let mut groups: BTreeMap<(&Name, Option<Uuid>), Vec<&Object<Backup>>> = BTreeMap::new();
         for backup in self.backups.iter().filter(|backup| backup.meta.deleting.is_none()) {
             let vm_uid = backup.status.data.as_ref().map(|data| data.vm_uid);
             groups.entry((&backup.spec.repository, vm_uid)).or_default().push(backup);
         }
+
         let sources = self.backups.iter().filter_map(|backup| backup.status.source.as_ref());
         let own_vms: BTreeSet<Uuid> = sources.map(|source| source.vm_uid).collect();
+
         let mut decisions = Vec::new();
         for backups in groups.values() {
             let rules = self.apply_rules(backups)?;
@@ -97,6 +116,7 @@ impl PolicyPass<'_> {
                 });
             }
         }
+
         decisions
             .sort_by_key(|row| (row.repository.clone(), row.vm.clone(), Reverse(row.taken_at)));
         Ok(decisions)
@@ -109,29 +129,36 @@ impl PolicyPass<'_> {
         own_vms: &BTreeSet<Uuid>,
         run_started: Time,
     ) -> Option<&'static str> {
-        let (spec, repository) = (&self.policy.spec, &backup.spec.repository);
+        let spec = &self.policy.spec;
+        let repository = &backup.spec.repository;
         let Some(data) = &backup.status.data else {
-            let is_old = backup.status.error.is_some() && backup.meta.created < run_started;
-            return (!is_old).then_some("part of the current run");
+            let failed_earlier = backup.status.error.is_some() && backup.meta.created < run_started;
+            return if failed_earlier { None } else { Some("part of the current run") };
         };
+
         if pin::is_pinned(backup) {
             return Some("pinned");
         }
         if backup.status.active_lock(self.controller.now).is_some() {
             return Some("immutable");
         }
-        let (state, project) = (self.controller.state, self.controller.scope());
+
+        let state = self.controller.state;
+        let project = self.controller.scope();
         if *repository == spec.repository {
-            let lacks_it = |replica| find_by_id(state, project, replica, data.id).is_none();
+            let lacks_backup = |replica| find_by_id(state, project, replica, data.id).is_none();
             if self.is_in_background(PolicyStep::Replicate)
-                && spec.replicate_to.as_ref().is_some_and(lacks_it)
+                && spec.replicate_to.as_ref().is_some_and(lacks_backup)
             {
                 return Some("not replicated yet");
             }
 
-            // Its labels are those of its creation, which a user may have changed since.
-            return backup.status.source.is_none().then_some("found by a scan");
+            // A scan restores the labels that a backup was created with, which a user may have
+            // changed since.
+            let is_from_scan = backup.status.source.is_none();
+            return if is_from_scan { Some("found by a scan") } else { None };
         }
+
         if Some(repository) != spec.replicate_to.as_ref() {
             return Some("in another repository");
         }
@@ -139,8 +166,10 @@ impl PolicyPass<'_> {
         if !own_vms.contains(&data.vm_uid) {
             return Some("found by a scan");
         }
-        let original = find_by_id(state, project, &spec.repository, data.id);
-        original.filter(|original| original.meta.deleting.is_none()).map(|_| ORIGINAL_KEPT)
+
+        // A replica expires only after its original.
+        let original = find_by_id(state, project, &spec.repository, data.id)?;
+        if original.meta.deleting.is_some() { None } else { Some(ORIGINAL_KEPT) }
     }
 
     /// The rules that keep each time. Damaged backups do not displace intact ones. The backups that
@@ -149,7 +178,8 @@ impl PolicyPass<'_> {
         &self,
         backups: &[&Object<Backup>],
     ) -> Result<BTreeMap<Time, Vec<&'static str>>> {
-        let (spec, now) = (&self.policy.spec, self.controller.now);
+        let spec = &self.policy.spec;
+        let now = self.controller.now;
         let all = backups.iter().copied().filter_map(taken).collect();
         let intact = backups.iter().copied().filter_map(usable_since).collect();
         let mut kept = spec.keep.select(&spec.schedule, &all, now)?;

@@ -22,20 +22,32 @@ pub(super) fn add_error(run: &mut PolicyRun, text: String) {
     }
 }
 
-/// A step's successor, and its name in messages.
-fn describe(step: PolicyStep) -> (PolicyStep, &'static str) {
+fn next_step(step: PolicyStep) -> PolicyStep {
     match step {
-        PolicyStep::CheckQuota => (PolicyStep::BackUp, "the quota check"),
-        PolicyStep::BackUp => (PolicyStep::Replicate, "the backup"),
-        PolicyStep::Replicate => (PolicyStep::Scrub, "the replication"),
-        PolicyStep::Scrub => (PolicyStep::ScrubReplica, "the scrub"),
-        PolicyStep::ScrubReplica => (PolicyStep::BootTest, "the scrub of the replica"),
-        PolicyStep::BootTest => (PolicyStep::Expire, "a boot test"),
-        PolicyStep::Expire => (PolicyStep::Prune, "the expiry"),
-        PolicyStep::Prune => (PolicyStep::PruneReplica, "the prune"),
-        PolicyStep::PruneReplica | PolicyStep::Done => {
-            (PolicyStep::Done, "the prune of the replica")
-        }
+        PolicyStep::CheckQuota => PolicyStep::BackUp,
+        PolicyStep::BackUp => PolicyStep::Replicate,
+        PolicyStep::Replicate => PolicyStep::Scrub,
+        PolicyStep::Scrub => PolicyStep::ScrubReplica,
+        PolicyStep::ScrubReplica => PolicyStep::BootTest,
+        PolicyStep::BootTest => PolicyStep::Expire,
+        PolicyStep::Expire => PolicyStep::Prune,
+        PolicyStep::Prune => PolicyStep::PruneReplica,
+        PolicyStep::PruneReplica | PolicyStep::Done => PolicyStep::Done,
+    }
+}
+
+/// A step's name in messages.
+fn step_name(step: PolicyStep) -> &'static str {
+    match step {
+        PolicyStep::CheckQuota => "the quota check",
+        PolicyStep::BackUp => "the backup",
+        PolicyStep::Replicate => "the replication",
+        PolicyStep::Scrub => "the scrub",
+        PolicyStep::ScrubReplica => "the scrub of the replica",
+        PolicyStep::BootTest => "a boot test",
+        PolicyStep::Expire => "the expiry",
+        PolicyStep::Prune => "the prune",
+        PolicyStep::PruneReplica | PolicyStep::Done => "the prune of the replica",
     }
 }
 
@@ -53,6 +65,7 @@ impl PolicyPass<'_> {
             run.finished = Some(now);
             return Ok(());
         }
+
         let is_complete = match (run.step_task, run.step) {
             (Some(task), _) => self.await_task(run, task)?,
             (None, step) if self.is_in_background(step) => true,
@@ -61,8 +74,10 @@ impl PolicyPass<'_> {
             (None, PolicyStep::Expire) => self.expire(run)?,
             (None, _) => self.start_job(run)?,
         };
+
         if is_complete {
-            (run.step, run.step_started) = (describe(run.step).0, now);
+            run.step = next_step(run.step);
+            run.step_started = now;
             run.finished = (run.step == PolicyStep::Done).then_some(now);
         }
         Ok(())
@@ -78,7 +93,7 @@ impl PolicyPass<'_> {
         step: PolicyStep,
         reason: &str,
     ) -> Result<()> {
-        let text = format!("{} failed: {reason}", describe(step).1);
+        let text = format!("{} failed: {reason}", step_name(step));
         let event = format!("backup policy \"{}\": {text}", self.policy.name());
         add_error(run, text);
         self.controller.note(Level::Error, "backup-policy.failed", event)
@@ -89,6 +104,7 @@ impl PolicyPass<'_> {
         let step = BackgroundStep { step: run.step, task, run_started_at: run.started };
         if self.record_outcome(run, step)? {
             run.step_task = None;
+            // The step of the boot tests repeats until no VM is left.
             return Ok(run.step != PolicyStep::BootTest);
         }
 
@@ -121,6 +137,7 @@ impl PolicyPass<'_> {
     fn record_outcome(&mut self, run: &mut PolicyRun, step: BackgroundStep) -> Result<bool> {
         let BackgroundStep { step, task, run_started_at } = step;
         let Some(result) = self.controller.outcome(task) else { return Ok(false) };
+
         match (result, step) {
             (Err(error), _) => self.report_failure(run, step, &error.message)?,
             (_, PolicyStep::Scrub) => self.maintenance.scrubbed = Some(run_started_at),
@@ -151,9 +168,13 @@ impl PolicyPass<'_> {
         Ok(run.step_task.is_none())
     }
 
+    /// The job that carries out the current step; `None` if the step has nothing to do.
     fn job_spec(&self, run: &PolicyRun) -> Option<BackupJobSpec> {
-        let (spec, maintenance) = (&self.policy.spec, &self.maintenance);
-        let (primary, replica) = (&spec.repository, spec.replicate_to.as_ref());
+        let spec = &self.policy.spec;
+        let maintenance = &self.maintenance;
+        let primary = &spec.repository;
+        let replica = spec.replicate_to.as_ref();
+
         let is_scrub_due = |last| spec.scrub && has_elapsed(last, spec.scrub_interval, run.started);
         let (operation, repository) = match run.step {
             PolicyStep::CheckQuota if maintenance.usage >= spec.quota? => {
@@ -170,19 +191,28 @@ impl PolicyPass<'_> {
             PolicyStep::PruneReplica => (BackupOperation::Prune, replica?),
             _ => return None,
         };
+
+        // A repository without backups of this policy is skipped, except by the quota check, whose
+        // prune measures the usage again.
         let is_sync = operation == BackupOperation::Sync;
         let source = if is_sync { primary } else { repository };
-        let mut stored = self.backups.iter().filter(|it| it.status.data.is_some());
-        let has_data =
-            run.step == PolicyStep::CheckQuota || stored.any(|it| it.spec.repository == *source);
+        let mut stored = self.backups.iter().filter(|backup| backup.status.data.is_some());
+        let has_data = run.step == PolicyStep::CheckQuota
+            || stored.any(|backup| backup.spec.repository == *source);
+        if !has_data {
+            return None;
+        }
+
+        // Backups from releases up to 0.2.0 lack the UID label, and must be replicated too.
         let mut selector = if is_sync { self.labels() } else { BTreeMap::new() };
         if self.backups.iter().any(|backup| !backup.meta.labels.contains_key(UID_LABEL)) {
             selector.remove(UID_LABEL);
         }
-        has_data.then(|| BackupJobSpec {
+
+        Some(BackupJobSpec {
             keys: vec![spec.key.clone()],
-            bandwidth: spec.bandwidth.filter(|_| operation != BackupOperation::Prune),
-            from: is_sync.then(|| primary.clone()),
+            bandwidth: if operation == BackupOperation::Prune { None } else { spec.bandwidth },
+            from: if is_sync { Some(primary.clone()) } else { None },
             selector,
             ..BackupJobSpec::new(operation, repository.clone())
         })
@@ -192,21 +222,28 @@ impl PolicyPass<'_> {
     /// run is due: tests must not delay backups.
     fn start_boot_test(&mut self, run: &mut PolicyRun) -> Result<bool> {
         let spec = &self.policy.spec;
+        // Even a late run tests one VM, so that each gets its turn eventually.
         let has_started =
             self.coverage.vms.iter().any(|vm| vm.last_boot_test >= Some(run.step_started));
         if !spec.boot_test || (has_started && self.is_due()) {
             return Ok(true);
         }
+
         let candidates = self.coverage.vms.iter_mut().filter_map(|vm| {
             let entry = run.vms.iter().find(|entry| entry.name == vm.name)?;
             let is_wanted = entry.state == PolicyVmState::Succeeded
                 && vm.last_boot_test < Some(run.step_started)
                 && has_elapsed(vm.last_boot_test, spec.boot_test_interval, run.step_started);
-            Some((vm, entry.backup.clone().filter(|_| is_wanted)?))
+            if !is_wanted {
+                return None;
+            }
+            Some((vm, entry.backup.clone()?))
         });
         let Some((vm, backup)) = candidates.min_by_key(|(vm, _)| vm.last_boot_test) else {
             return Ok(true);
         };
+
+        // Even if the clock has stepped back, this step must not choose the VM again.
         vm.last_boot_test = Some(self.controller.now.max(run.step_started));
         let stem = vm.name.to_string();
         let test = BootTestSpec { backup, timeout: spec.boot_timeout, plan: None };

@@ -13,6 +13,7 @@ const RETRY_DELAYS: [Seconds; 2] = [Seconds(60), Seconds(600)];
 const BUSY_DELAY: Seconds = Seconds(2);
 
 impl PolicyPass<'_> {
+    /// Records the backups that have ended, and starts at most one more.
     /// Returns whether every VM has succeeded or failed its last attempt.
     pub(super) fn back_up(&mut self, run: &mut PolicyRun) -> Result<bool> {
         for position in 0..run.vms.len() {
@@ -20,12 +21,15 @@ impl PolicyPass<'_> {
                 self.record_attempt(run, position, result)?;
             }
         }
-        let (now, covered) = (self.controller.now, &self.coverage.vms);
+
+        // A VM that the policy no longer selects leaves the run, unless it is running or finished.
+        let now = self.controller.now;
+        let covered = &self.coverage.vms;
         run.vms.retain(|vm| {
-            vm.state != PolicyVmState::Pending || covered.iter().any(|it| it.name == vm.name)
+            vm.state != PolicyVmState::Pending
+                || covered.iter().any(|selected| selected.name == vm.name)
         });
-        let running = run.vms.iter().filter(|vm| vm.state == PolicyVmState::Running).count();
-        let parallel = self.policy.spec.parallel;
+
         let is_due = |vm: &PolicyRunVm| {
             vm.state == PolicyVmState::Pending && vm.retry_at.is_none_or(|retry| retry <= now)
         };
@@ -33,15 +37,22 @@ impl PolicyPass<'_> {
         if next.is_none() && run.vms.iter().any(is_due) {
             self.wake_at(now.plus(BUSY_DELAY));
         }
-        if let Some(position) = next.filter(|_| running < parallel as usize) {
+
+        let running = run.vms.iter().filter(|vm| vm.state == PolicyVmState::Running).count();
+        let parallel = self.policy.spec.parallel;
+        if let Some(position) = next
+            && running < parallel as usize
+        {
             let concurrent = parallel.min(u32::try_from(run.vms.len()).unwrap_or(parallel));
             if let Err(error) = self.start_backup(&mut run.vms[position], concurrent) {
                 self.record_attempt(run, position, Err(error))?;
             }
         }
+
         for retry in run.vms.iter().filter_map(|vm| vm.retry_at) {
             self.wake_at(retry);
         }
+
         let is_finished =
             |vm: &PolicyRunVm| matches!(vm.state, PolicyVmState::Succeeded | PolicyVmState::Failed);
         Ok(run.vms.iter().all(is_finished))
@@ -58,12 +69,16 @@ impl PolicyPass<'_> {
 
     /// The result of a running backup. One whose node is down must not hold up the policy.
     fn backup_result(&self, entry: &PolicyRunVm) -> Option<Result<()>> {
-        self.controller.outcome(entry.task?).or_else(|| {
-            let vm = self.controller.get::<Vm>(&entry.name)?;
-            self.controller.check_node(&vm).err().map(Err)
-        })
+        if let Some(result) = self.controller.outcome(entry.task?) {
+            return Some(result);
+        }
+
+        let vm = self.controller.get::<Vm>(&entry.name)?;
+        let node_error = self.controller.check_node(&vm).err()?;
+        Some(Err(node_error))
     }
 
+    /// Requests the backup of one VM. `concurrent` backups share the policy's bandwidth.
     fn start_backup(&mut self, entry: &mut PolicyRunVm, concurrent: u32) -> Result<()> {
         let spec = &self.policy.spec;
         entry.attempts += 1;
@@ -72,11 +87,14 @@ impl PolicyPass<'_> {
             let message = format!("the backups take {usage}, and the policy's quota is {quota}");
             return Err(Error::new(Code::Exhausted, message));
         }
+
+        // The policy's list is for all of its VMs, but a backup refuses a disk that its VM lacks.
         let mut exclude_disks = spec.exclude_disks.clone();
         if let Some(vm) = self.controller.get::<Vm>(&entry.name) {
             self.controller.check_node(&vm)?;
             exclude_disks.retain(|name| vm.spec.disks.iter().any(|disk| disk.name == *name));
         }
+
         let backup = BackupSpec {
             bandwidth: bandwidth_share(spec, concurrent),
             exclude_disks,
@@ -85,11 +103,15 @@ impl PolicyPass<'_> {
         let labels = self.labels();
         let (backup, task) =
             self.controller.create::<Backup>(entry.name.as_str(), labels, backup)?;
-        (entry.state, entry.retry_at) = (PolicyVmState::Running, None);
-        (entry.backup, entry.task) = (Some(backup), Some(task));
+
+        entry.state = PolicyVmState::Running;
+        entry.retry_at = None;
+        entry.backup = Some(backup);
+        entry.task = Some(task);
         Ok(())
     }
 
+    /// Records the result of a VM's backup, and schedules a retry if a failure allows one.
     fn record_attempt(
         &mut self,
         run: &mut PolicyRun,
@@ -97,24 +119,33 @@ impl PolicyPass<'_> {
         result: Result<()>,
     ) -> Result<()> {
         let entry = &mut run.vms[position];
-        let was_cancelled = entry.task.take().is_some_and(|it| self.controller.is_cancelled(it));
+        let was_cancelled =
+            entry.task.take().is_some_and(|task| self.controller.is_cancelled(task));
+
         let Err(error) = result else {
-            (entry.state, entry.error) = (PolicyVmState::Succeeded, None);
-            let backup = entry.backup.as_ref().and_then(|it| self.controller.get::<Backup>(it));
-            let stored = backup.and_then(|it| it.status.data).map_or(0, |data| data.stored.0);
+            entry.state = PolicyVmState::Succeeded;
+            entry.error = None;
+            let backup = entry.backup.as_ref().and_then(|name| self.controller.get::<Backup>(name));
+            let stored =
+                backup.and_then(|backup| backup.status.data).map_or(0, |data| data.stored.0);
             self.maintenance.usage.0 += stored;
             return Ok(());
         };
-        let is_final = run.task.is_some()
-            || was_cancelled
-            || matches!(error.code, Code::Exhausted | Code::Invalid | Code::Unsupported);
-        let delay = RETRY_DELAYS.get(entry.attempts.saturating_sub(1) as usize);
-        entry.retry_at = delay.filter(|_| !is_final).map(|delay| self.controller.now.plus(*delay));
         entry.error = Some(error.message.clone());
-        if entry.retry_at.is_some() {
+
+        // A user waits for the task of a manual run, so only scheduled runs retry.
+        let is_scheduled = run.task.is_none();
+        let is_permanent =
+            matches!(error.code, Code::Exhausted | Code::Invalid | Code::Unsupported);
+        let may_retry = is_scheduled && !was_cancelled && !is_permanent;
+        let retries = entry.attempts.saturating_sub(1) as usize;
+        if may_retry && let Some(delay) = RETRY_DELAYS.get(retries) {
+            entry.retry_at = Some(self.controller.now.plus(*delay));
             entry.state = PolicyVmState::Pending;
             return Ok(());
         }
+
+        entry.retry_at = None;
         entry.state = PolicyVmState::Failed;
         let text = format!("VM \"{}\" was not backed up: {error}", entry.name);
         add_error(run, text.clone());
