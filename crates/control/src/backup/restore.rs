@@ -53,22 +53,30 @@ pub fn restore(
     if body.skip_damaged {
         version::require(request.state, BACKUP_INTEGRITY, "skipping damaged data")?;
     }
-    let mode = match (body.in_place, body.instant) {
-        (true, _) => RestoreMode::InPlace,
-        (_, true) => RestoreMode::Instant,
-        _ => RestoreMode::Copy,
+
+    let mode = if body.in_place {
+        RestoreMode::InPlace
+    } else if body.instant {
+        RestoreMode::Instant
+    } else {
+        RestoreMode::Copy
     };
     let source = RestoreSource { backup, data, body, mode };
+
     let mut txn = Txn::new();
     require_unchanged(&mut txn, Some(request.project_ref()?.uid), backup);
-    let task = match &body.disk {
-        _ if body.in_place => restore_in_place(request, &mut txn, &source)?,
-        Some(disk) => restore_disk(request, &mut txn, &source, source.disk(disk)?)?,
-        None if data.is_archive => {
-            restore_disk(request, &mut txn, &source, source.disk(&Name::new(archive::DISK)?)?)?
-        }
-        None => vm::create_from_backup(request, &mut txn, &source)?,
+    let task = if body.in_place {
+        restore_in_place(request, &mut txn, &source)?
+    } else if let Some(name) = &body.disk {
+        restore_disk(request, &mut txn, &source, source.disk(name)?)?
+    } else if data.is_archive {
+        // An archive has one disk and no VM definition.
+        let disk = source.disk(&Name::new(archive::DISK)?)?;
+        restore_disk(request, &mut txn, &source, disk)?
+    } else {
+        vm::create_from_backup(request, &mut txn, &source)?
     };
+
     if data.is_archive {
         log_newer_archive(request, &mut txn, &source, task)?;
     }
@@ -85,11 +93,9 @@ fn log_newer_archive(
     let scope = Some(request.project_ref()?.uid);
     let volume = &source.backup.spec.vm;
     let is_newer = |other: &Object<Backup>| {
-        let data = other.status.data.as_ref().filter(|data| data.is_archive);
-        data.is_some_and(|data| {
-            (other.spec.vm == *volume || data.vm_uid == source.data.vm_uid)
-                && data.taken > source.data.taken
-        })
+        let Some(data) = &other.status.data else { return false };
+        let is_same_volume = other.spec.vm == *volume || data.vm_uid == source.data.vm_uid;
+        data.is_archive && is_same_volume && data.taken > source.data.taken
     };
     let newer = object::iter::<Backup>(request.state, scope).filter(is_newer);
     let Some(newest) = newer.max_by_key(|backup| backup.meta.created) else { return Ok(()) };
@@ -106,18 +112,12 @@ pub fn attach(
     backup: &Object<Backup>,
     body: &BackupAttachRequest,
 ) -> Result<Admitted> {
-    let (data, scope) = (complete_data(backup)?, Some(request.project_ref()?.uid));
+    let data = complete_data(backup)?;
+    let scope = Some(request.project_ref()?.uid);
     let target =
         target_vm(request.state, &request.project_ref()?, backup, body.vm.as_ref(), "--to")?;
-    // The pool of the VM's own disks is one that its node can use, also after a failover.
-    let first = target.spec.disks.first().and_then(|disk| disk.volume.as_ref());
-    let first = first.map(|name| object::get::<Volume>(request.state, scope, name.as_str()));
-    let mut pool = first.transpose()?.flatten().map(|volume| volume.spec.pool);
-    let found = pool.as_ref().map(|name| object::get::<Pool>(request.state, None, name.as_str()));
-    if found.transpose()?.flatten().is_some_and(|found| found.spec.kind.is_block()) {
-        // The view is a qcow2 file.
-        pool = Some(Name::new(pool::DEFAULT)?);
-    }
+
+    let pool = pool_for_attachment(request.state, scope, &target)?;
     let options = BackupRestoreRequest { pool, ..BackupRestoreRequest::default() };
     let source = RestoreSource { backup, data, body: &options, mode: RestoreMode::ReadOnly };
     let no_disks = || Error::conflict(format!("backup \"{}\" has no disks", backup.name()));
@@ -125,10 +125,31 @@ pub fn attach(
         Some(name) => source.disk(name)?,
         None => data.disks.first().ok_or_else(no_disks)?,
     };
+
     let mut txn = Txn::new();
     require_unchanged(&mut txn, scope, backup);
     let task = vm::attach_backup(request, &mut txn, &target, (&source, disk), body.name.as_ref())?;
     Ok(Admitted::task(txn, task))
+}
+
+/// The pool for the volume of an attached backup; `None` if the VM has no volume to go by.
+fn pool_for_attachment(
+    state: &Snapshot,
+    scope: Option<Uuid>,
+    target: &Object<Vm>,
+) -> Result<Option<Name>> {
+    // The pool of the VM's own disks is one that its node can use, also after a failover.
+    let Some(name) = target.spec.disks.first().and_then(|disk| disk.volume.as_ref()) else {
+        return Ok(None);
+    };
+    let Some(volume) = object::get::<Volume>(state, scope, name.as_str())? else { return Ok(None) };
+
+    // The new volume is a qcow2 file, which a block pool cannot hold.
+    let found = object::get::<Pool>(state, None, volume.spec.pool.as_str())?;
+    if found.is_some_and(|found| found.spec.kind.is_block()) {
+        return Name::new(pool::DEFAULT).map(Some);
+    }
+    Ok(Some(volume.spec.pool))
 }
 
 /// The VM that a request names with `flag`, or else the one that the backup was taken from, or its
@@ -147,6 +168,8 @@ fn target_vm(
     if named.is_some() || found.meta.uid == source || is_restored_copy {
         return Ok(found);
     }
+
+    // Another VM has taken the name, and must not get the backup's data unasked.
     let all = object::list::<Vm>(state, Some(project.uid));
     let hint = match all.iter().find(|vm| vm.meta.uid == source) {
         Some(vm) => format!("that VM is now called \"{0}\"; add {flag} {0}", vm.name()),
@@ -162,12 +185,14 @@ fn complete_data(backup: &Object<Backup>) -> Result<&BackupData> {
     backup.status.data.as_ref().ok_or_else(incomplete)
 }
 
+/// Refuses the options that do not apply to this kind of restore.
 fn check_options(body: &BackupRestoreRequest, data: &BackupData) -> Result<()> {
     check_bandwidth(body.bandwidth).map_err(|error| error.at("bandwidth"))?;
     if body.in_place && (body.skip_damaged || data.is_archive) {
         let message = "damaged data and archives can be restored only as a copy";
         return Err(Error::invalid("in_place", message));
     }
+
     let creates_vm = !body.in_place && body.disk.is_none() && !data.is_archive;
     let options = [
         ("run", body.run != Run::Stopped && !creates_vm),
@@ -178,16 +203,15 @@ fn check_options(body: &BackupRestoreRequest, data: &BackupData) -> Result<()> {
         ("no_labels", body.no_labels && !creates_vm),
         ("pool", body.pool.is_some() && body.in_place),
     ];
-    match options.iter().find(|(_, is_misplaced)| *is_misplaced) {
-        Some((field, _)) => {
-            let message = format!("\"{field}\" applies only to a restore as a new VM");
-            Err(Error::invalid(*field, message))
-        }
-        None if body.run == Run::Paused => {
-            Err(Error::invalid("run", "a new VM must be running or stopped"))
-        }
-        None => Ok(()),
+    if let Some((field, _)) = options.iter().find(|(_, is_misplaced)| *is_misplaced) {
+        let message = format!("\"{field}\" applies only to a restore as a new VM");
+        return Err(Error::invalid(*field, message));
     }
+
+    if body.run == Run::Paused {
+        return Err(Error::invalid("run", "a new VM must be running or stopped"));
+    }
+    Ok(())
 }
 
 impl RestoreSource<'_> {
@@ -207,35 +231,13 @@ impl RestoreSource<'_> {
         disk: &BackupDisk,
         name: String,
     ) -> Result<(Object<Volume>, Vec<Row>)> {
-        let pool = match &self.body.pool {
-            Some(pool) => pool.clone(),
-            None if object::get::<Pool>(request.state, None, disk.pool.as_str())?.is_some() => {
-                disk.pool.clone()
-            }
-            None => Name::new(pool::DEFAULT)?,
-        };
-        // Only qcow2 can be backed by another disk.
-        let format = if self.mode == RestoreMode::Copy { disk.format } else { DiskFormat::Qcow2 };
-        let found = object::get::<Pool>(request.state, None, pool.as_str())?;
-        let format = found.and_then(|pool| pool.spec.kind.required_format()).unwrap_or(format);
-        let mut spec = VolumeSpec {
-            size: disk.size,
-            pool,
-            format,
-            image: None,
-            image_disk: None,
-            source: None,
-            limits: disk.limits,
-            cluster_size: disk
-                .cluster_size
-                .filter(|_| cluster_size::is_supported(request.state, format)),
-            // A default of the pool or project must not prevent a restore into a raw volume.
-            encrypted: (disk.encrypted || format == DiskFormat::Raw).then_some(disk.encrypted),
-        };
+        let mut spec = self.volume_spec(request.state, disk)?;
         let rows = volume::resolve_spec(request, txn, &request.project_ref()?, &mut spec, "spec")
             .map_err(|error| error.at("pool"))?;
+
         // The user has not opted out of encryption, so later clones follow the default.
         spec.encrypted = spec.encrypted.filter(|is_encrypted| *is_encrypted);
+
         if self.mode != RestoreMode::Copy
             && crate::storage::storage_placement::is_block(request.state, &spec.pool)?
         {
@@ -244,9 +246,43 @@ impl RestoreSource<'_> {
             return Err(Error::invalid("pool", message)
                 .hint("choose a directory pool, and move the volume when it is complete"));
         }
+
         let draft = DraftMeta { name, ..DraftMeta::default() };
         let meta = request.new_meta::<Volume>(txn, draft).map_err(|error| error.at("name"))?;
         Ok((Object { meta, spec, status: VolumeStatus::default() }, rows))
+    }
+
+    /// The spec of a disk's new volume: like the original, as far as the pool and the mode allow.
+    fn volume_spec(&self, state: &Snapshot, disk: &BackupDisk) -> Result<VolumeSpec> {
+        let pool = match &self.body.pool {
+            Some(pool) => pool.clone(),
+            None if object::get::<Pool>(state, None, disk.pool.as_str())?.is_some() => {
+                disk.pool.clone()
+            }
+            None => Name::new(pool::DEFAULT)?,
+        };
+
+        // Only qcow2 can be backed by another disk.
+        let format = if self.mode == RestoreMode::Copy { disk.format } else { DiskFormat::Qcow2 };
+        let found = object::get::<Pool>(state, None, pool.as_str())?;
+        let format = found.and_then(|pool| pool.spec.kind.required_format()).unwrap_or(format);
+        let has_clusters = cluster_size::is_supported(state, format);
+
+        // A default of the pool or project must not prevent a restore into a raw volume.
+        let follows_default = !disk.encrypted && format != DiskFormat::Raw;
+        let encrypted = if follows_default { None } else { Some(disk.encrypted) };
+
+        Ok(VolumeSpec {
+            size: disk.size,
+            pool,
+            format,
+            image: None,
+            image_disk: None,
+            source: None,
+            limits: disk.limits,
+            cluster_size: if has_clusters { disk.cluster_size } else { None },
+            encrypted,
+        })
     }
 
     /// Marks volumes as being restored. `targets` pairs each disk's name with its volume's.
@@ -258,7 +294,11 @@ impl RestoreSource<'_> {
         targets: &[(Name, Name)],
     ) -> Result<()> {
         let Some((_, first_volume)) = targets.first() else { return Ok(()) };
-        let (backup, project) = (self.backup, request.project_ref()?.uid);
+        let backup = self.backup;
+        let project = request.project_ref()?.uid;
+        let is_whole_vm =
+            self.body.disk.is_none() && self.mode != RestoreMode::ReadOnly && !self.data.is_archive;
+
         for (disk, volume) in targets {
             let restore = VolumeRestore {
                 request: id,
@@ -270,17 +310,19 @@ impl RestoreSource<'_> {
                 key: backup.spec.key.clone(),
                 disk: disk.clone(),
                 first_volume: first_volume.clone(),
-                machine_state: self.body.disk.is_none()
-                    && self.mode != RestoreMode::ReadOnly
-                    && !self.data.is_archive,
+                machine_state: is_whole_vm,
                 bandwidth: self.body.bandwidth,
                 skip_damaged: self.body.skip_damaged,
             };
+
+            // An unused volume may be created anew on another node, which would lose this data.
             let volume_key = key::object::<Volume>(Some(project), volume.as_str());
             let marker = key::section(&volume_key, unused_volume::UNUSED);
             if request.state.get(&marker).is_some() {
                 txn.deletes.push(Key::from(marker));
             }
+
+            // The row keeps the backup from being deleted.
             let rows = vec![row(index::COPIES, &backup.meta.uid)];
             object::put_section(txn, request.state, &volume_key, RESTORING, &restore, rows)?;
         }
@@ -288,6 +330,7 @@ impl RestoreSource<'_> {
     }
 }
 
+/// Restores one disk as a new volume, and returns the task.
 fn restore_disk(
     request: &mut Request<'_>,
     txn: &mut Txn,
@@ -295,16 +338,14 @@ fn restore_disk(
     disk: &BackupDisk,
 ) -> Result<Uuid> {
     let original = &source.backup.spec.vm;
-    let default_name = || {
-        if source.data.is_archive {
-            original.to_string()
-        } else {
-            format!("{original}-{}", disk.name)
-        }
+    let name = match &source.body.name {
+        Some(name) => name.to_string(),
+        None if source.data.is_archive => original.to_string(),
+        None => format!("{original}-{}", disk.name),
     };
-    let name = source.body.name.as_ref().map_or_else(default_name, Name::to_string);
     let (volume, rows) = source.new_volume(request, txn, disk, name)?;
     request.put_new(txn, &volume, rows)?;
+
     let task = task::start(request, txn, Action::Create, &volume, 0)?;
     source.start_restore(request, txn, task, &[(disk.name.clone(), Name::new(volume.name())?)])?;
     Ok(task)
@@ -315,6 +356,7 @@ pub(crate) fn finish(state: &Snapshot, volume_key: &str, volume: &Object<Volume>
     if volume.status.restoring.is_none() || volume.status.unfinished_restore().is_some() {
         return None;
     }
+
     let section = key::section(volume_key, RESTORING);
     let mut txn = Txn::new().delete(Key::new(&section));
     require_unchanged_record(&mut txn, state, &section);

@@ -15,12 +15,15 @@ use crate::conflict::{self, Operation};
 use crate::index;
 use crate::task::{self, Verdict};
 
+/// Starts overwriting a VM's volumes with the disks of a backup, and returns the task.
 pub(super) fn restore_in_place(
     request: &mut Request<'_>,
     txn: &mut Txn,
     source: &RestoreSource<'_>,
 ) -> Result<Uuid> {
-    let (state, project, backup) = (request.state, request.project_ref()?, source.backup);
+    let state = request.state;
+    let project = request.project_ref()?;
+    let backup = source.backup;
     let target = super::target_vm(state, &project, backup, source.body.name.as_ref(), "--as")?;
     let name = target.name();
     target.spec.driver.require(Capability::Backups)?;
@@ -38,18 +41,29 @@ pub(super) fn restore_in_place(
     let mut targets = Vec::new();
     for disk in disks {
         let volume = overwritten_volume(state, txn, &project, &target, disk)?;
-        if (target.meta.uid, volume.meta.uid) != (source.data.vm_uid, disk.volume_uid) {
+        let is_original =
+            target.meta.uid == source.data.vm_uid && volume.meta.uid == disk.volume_uid;
+        if !is_original {
             check_foreign_target(source, &target, &volume)?;
         }
         targets.push((disk.name.clone(), Name::new(volume.name())?));
     }
-    let (action, generation) = (Action::Restore, backup.meta.generation);
-    let spec = TaskSpec { action, target: backup.reference(), generation, order: 0, cancel: false };
+
+    let spec = TaskSpec {
+        action: Action::Restore,
+        target: backup.reference(),
+        generation: backup.meta.generation,
+        order: 0,
+        cancel: false,
+    };
     let volume_key =
         |(_, name): &(Name, Name)| key::object::<Volume>(Some(project.uid), name.as_str());
     let task = task::create(request, txn, spec, targets.iter().map(volume_key))?;
+
+    // The guest must be able to tell that its disks have gone back in time.
     vm::renew_generation_id(request, txn, &target)?;
     source.start_restore(request, txn, task, &targets)?;
+
     let text = format!("VM \"{name}\" is restored in place from backup \"{}\"", backup.name());
     request.record_event(txn, "vm.restoring", &target.reference(), text)?;
     Ok(task)
@@ -61,7 +75,8 @@ fn check_foreign_target(
     target: &Object<Vm>,
     volume: &Object<Volume>,
 ) -> Result<()> {
-    let (vm, backup) = (target.name(), source.backup.name());
+    let vm = target.name();
+    let backup = source.backup.name();
     let hint = if target.spec.protected {
         format!("VM \"{vm}\" is protected; restore the backup as a copy")
     } else if source.body.name.is_none() {
@@ -81,8 +96,8 @@ fn overwritten_volume(
     target: &Object<Vm>,
     disk: &BackupDisk,
 ) -> Result<Object<Volume>> {
-    let found = target.spec.disks.iter().find(|it| it.name == disk.name);
-    let name = found.and_then(|it| it.volume.clone()).ok_or_else(|| {
+    let found = target.spec.disks.iter().find(|attached| attached.name == disk.name);
+    let name = found.and_then(|attached| attached.volume.clone()).ok_or_else(|| {
         Error::conflict(format!("VM \"{}\" has no disk \"{}\"", target.name(), disk.name))
             .hint("restore single disks with --disk, or restore the VM as a copy")
     })?;
@@ -98,6 +113,7 @@ fn overwritten_volume(
         let message = format!("disk \"{}\" was encrypted, but volume \"{name}\" is not", disk.name);
         return Err(Error::conflict(message).hint("restore the VM as a copy"));
     }
+
     require_unchanged(txn, Some(project.uid), &volume);
     Ok(volume)
 }
@@ -106,7 +122,7 @@ fn overwritten_volume(
 pub(crate) fn in_place_node(state: &Snapshot, backup: &Object<Backup>) -> Option<Name> {
     let volumes = object::indexed::<Volume>(state, index::COPIES, &backup.meta.uid.to_string());
     let is_in_place = |volume: &Object<Volume>| {
-        volume.status.restoring.as_ref().is_some_and(|it| it.mode == RestoreMode::InPlace)
+        volume.status.restoring.as_ref().is_some_and(|restore| restore.mode == RestoreMode::InPlace)
     };
     Some(volumes.into_iter().find(is_in_place)?.status.location?.node)
 }
@@ -119,14 +135,16 @@ pub(crate) fn in_place_goal(
 ) -> Result<Verdict> {
     let open = key::section(&key::object::<Task>(Some(project.uid), task.name()), index::OPEN);
     let rows = state.get(&open).into_iter().flat_map(|record| record.index.iter());
+
     let mut verdict = Verdict::Done;
     for (_, volume_key) in rows.filter(|(name, _)| name == index::WAITS_ON) {
-        let status = object::by_key::<Volume>(state, volume_key)?.map(|it| it.status);
+        let status = object::by_key::<Volume>(state, volume_key)?.map(|volume| volume.status);
         let status = status.unwrap_or_default();
         let progress = status.restore_progress(task.meta.uid);
         if let Some(error) = status.search_error().or_else(|| progress?.error.as_ref()) {
             return Ok(Verdict::Failed(error.clone()));
         }
+
         if status.restoring.as_ref().is_some_and(|restore| restore.request == task.meta.uid) {
             verdict = Verdict::Wait;
         } else if progress.is_none_or(|progress| progress.phase != RestorePhase::Done) {
