@@ -8,7 +8,7 @@ pub mod verbs;
 use novacron_model::compute::vm::Migration;
 use novacron_model::storage::pool::PoolKind;
 use novacron_model::storage::replication::{
-    self, PLACEMENT, REPORTS, ReplicaDisk, ReplicaPlacement, ReplicaReport, ReplicaSet, SET,
+    self, PLACEMENT, REPORTS, ReplicaDisk, ReplicaPlacement, ReplicaSet, SET,
 };
 use novacron_model::{
     Bytes, Error, Level, Name, Node, Object, Pool, Result, Time, Vm, Volume, key,
@@ -36,11 +36,9 @@ impl ReplicatedVolume {
     /// `None` if the volume has no copies.
     pub fn read(state: &Snapshot, volume: &Object<Volume>) -> Result<Option<Self>> {
         let status = &volume.status;
-        let Some((placement, set)) =
-            status.replica_placement.clone().zip(status.replica_set.clone())
-        else {
-            return Ok(None);
-        };
+        let Some(placement) = status.replica_placement.clone() else { return Ok(None) };
+        let Some(set) = status.replica_set.clone() else { return Ok(None) };
+
         let key = key::object::<Volume>(Some(ProjectRef::of(state, volume)?.uid), volume.name());
         Ok(Some(Self { key, volume: volume.clone(), placement, set }))
     }
@@ -57,6 +55,7 @@ impl ReplicatedVolume {
                 found.extend(Self::read(state, &volume)?);
             }
         }
+
         found.retain(|replicated| !replicated.placement.nodes.is_empty());
         Ok(found)
     }
@@ -74,6 +73,7 @@ impl ReplicatedVolume {
             created_at: now,
             verify_requested_at: None,
         };
+
         let size = replication::grown_device_size(Bytes(0), volume.spec.size, Bytes(0));
         let set = ReplicaSet { device_size: size.unwrap_or_default(), ..ReplicaSet::default() };
         let set = set.with_current(&[primary], now);
@@ -99,6 +99,7 @@ impl ReplicatedVolume {
         for section in [PLACEMENT, SET, LOCATION] {
             require_unchanged_record(txn, state, &key::section(key, section));
         }
+
         if volume.status.replica_placement.as_ref() != Some(placement) {
             let nodes = placement.nodes.iter().chain(&placement.removing);
             let mut rows: Vec<_> = nodes.map(|node| row(replication::INDEX, node)).collect();
@@ -125,12 +126,15 @@ impl ReplicatedVolume {
             let message = format!("volume \"{name}\" has no current copy on node \"{node}\"");
             return Err(Error::conflict(message));
         }
+
         let mut moved = self.clone();
         if let Some(lost) = self.primary().filter(|old| *old != node && is_lost(state, old)) {
             moved.set = self.set.without(lost, now);
         } else if self.primary() != Some(node) {
+            // Reports from before the change of primary no longer count.
             moved.set.generation += 1;
         }
+
         moved.put(txn, state)?;
         storage_placement::relocate(txn, state, &self.key, node)
     }
@@ -155,9 +159,13 @@ pub(crate) fn is_replicated(state: &Snapshot, pool: &Name) -> Result<bool> {
 
 /// The replicated pool in which the volume needs copies. During a move that is either of its pools.
 fn required_pool<'a>(state: &Snapshot, volume: &'a Object<Volume>) -> Result<Option<&'a Name>> {
+    if volume.meta.deleting.is_some() {
+        return Ok(None);
+    }
+
     let moving = volume.status.moving.iter().flat_map(|moving| [&moving.from, &moving.to]);
     for pool in moving.chain([&volume.spec.pool]) {
-        if volume.meta.deleting.is_none() && is_replicated(state, pool)? {
+        if is_replicated(state, pool)? {
             return Ok(Some(pool));
         }
     }
@@ -175,28 +183,38 @@ pub(super) fn plan(
     let pool = required_pool(state, volume)?;
     // Until it has been found, the volume may be in another pool than the state says.
     let is_found = volume.status.search_requested_at.is_none();
+
     let Some(replicated) = ReplicatedVolume::read(state, volume)? else {
-        let Some(pool) = pool.filter(|_| is_found) else { return Ok(Plan::default()) };
-        let new = ReplicatedVolume::new(volume_key, volume, pool, &location.node, now);
-        return new.to_txn(state).map(Plan::commit);
+        if is_found && let Some(pool) = pool {
+            let new = ReplicatedVolume::new(volume_key, volume, pool, &location.node, now);
+            return new.to_txn(state).map(Plan::commit);
+        }
+        return Ok(Plan::default());
     };
+
     if let Some(txn) = forget_deleted_copies(state, &replicated, now)? {
         return Ok(Plan::commit(txn));
     }
     if pool.is_none() && is_found {
         return remove_all(state, replicated).map(Plan::commit);
     }
+
+    // The set must reflect the nodes' reports before a primary or a peer is chosen from it.
     let vm = volume_copy::attached_vm(state, &ProjectRef::of(state, volume)?, volume)?;
     if let Some(txn) = confirm_set(state, &replicated, now)? {
         return Ok(Plan::commit(txn));
     }
-    if let Some(txn) = follow_reports(state, &replicated, vm.as_ref(), now)? {
+    if let Some(txn) = remove_failed_member(state, &replicated, now)? {
         return Ok(Plan::commit(txn));
     }
+    if let Some(txn) = update_placement(state, &replicated, vm.as_ref())? {
+        return Ok(Plan::commit(txn));
+    }
+
     if !is_found {
         return Ok(Plan::default());
     }
-    if let Some(txn) = leave_unusable_primary(state, &replicated, vm.as_ref(), now)? {
+    if let Some(txn) = replace_unusable_primary(state, &replicated, vm.as_ref(), now)? {
         return Ok(Plan::commit(txn));
     }
     peer::plan(state, &replicated, vm.as_ref(), now)
@@ -213,12 +231,13 @@ fn forget_deleted_copies(
     let is_deleted = |node: &&Name| {
         let report = volume.status.replica_report(node);
         // A node reports this only after it has seen the request.
-        let confirms = report.is_some_and(|report| {
+        let is_confirmed = report.is_some_and(|report| {
             let is_gone = report.disk == ReplicaDisk::Absent && report.port.is_none();
             is_gone && report.set_generation == set.generation
         });
-        is_removed(node) || confirms
+        is_removed(node) || is_confirmed
     };
+
     // The last current copy stays listed, so that a stale one never replaces it unasked.
     let is_expendable = |node: &&Name| {
         is_removed(node) && replicated.primary() != Some(*node) && set.has_other_than(node)
@@ -227,12 +246,14 @@ fn forget_deleted_copies(
     let Some(node) = deleted.or_else(|| placement.nodes.iter().find(is_expendable)) else {
         return Ok(None);
     };
+
     let mut next = replicated.clone();
     next.placement.removing.retain(|other| other != node);
     if placement.nodes.contains(node) {
         peer::drop_copy(&mut next, node, now);
     }
     next.set.stale.retain(|stale| stale.node != *node);
+
     let report = key::section(key, &format!("{REPORTS}/{node}"));
     let mut txn = next.to_txn(state)?.freeing();
     require_unchanged_record(&mut txn, state, &report);
@@ -251,77 +272,109 @@ fn remove_all(state: &Snapshot, mut replicated: ReplicatedVolume) -> Result<Txn>
         require_unchanged_record(&mut txn, state, &key::section(&replicated.key, "moving"));
         return Ok(txn);
     }
+
     if !placement.removing.is_empty() {
         return Ok(Txn::new());
     }
-    let sections = [PLACEMENT, SET].map(|section| key::section(&replicated.key, section));
-    Ok(sections.into_iter().fold(replicated.to_txn(state)?.freeing(), Txn::delete))
+
+    let mut txn = replicated.to_txn(state)?.freeing();
+    for section in [PLACEMENT, SET] {
+        txn = txn.delete(key::section(&replicated.key, section));
+    }
+    Ok(txn)
 }
 
 /// Confirms the only member of a set, or makes the set unknown if that member is unusable.
 fn confirm_set(state: &Snapshot, replicated: &ReplicatedVolume, now: Time) -> Result<Option<Txn>> {
     let ReplicatedVolume { volume, placement, set, .. } = replicated;
     let [member] = &set.current[..] else { return Ok(None) };
-    let peer = placement.peer_of(member).and_then(|peer| volume.status.replica_report(peer));
-    let report = volume.status.replica_report(member);
-    let is_unusable = |report: &ReplicaReport| {
-        // DRBD may have begun to resync the member from the copy that has just been replaced.
-        let is_incomplete = report.disk == ReplicaDisk::Inconsistent && set.is_unconfirmed;
-        is_incomplete || report.has_failed() && set.doubts_failed_member(report.is_primary, peer)
-    };
+    let Some(report) = volume.status.replica_report(member) else { return Ok(None) };
+    // A report from before the last change of the set may be out of date.
+    if report.set_generation != set.generation {
+        return Ok(None);
+    }
+
+    // DRBD may have begun to resync the member from the copy that has just been replaced.
+    let is_incomplete = report.disk == ReplicaDisk::Inconsistent && set.is_unconfirmed;
+    // The other copy may have taken writes alone after the member's disk failed.
+    let peer_report = placement.peer_of(member).and_then(|peer| volume.status.replica_report(peer));
+    let may_be_behind =
+        report.has_failed() && set.doubts_failed_member(report.is_primary, peer_report);
+
     let mut next = replicated.clone();
-    match report.filter(|report| report.set_generation == set.generation) {
-        Some(report) if report.disk == ReplicaDisk::Consistent && set.is_unconfirmed => {
-            next.set.is_unconfirmed = false;
+    if report.disk == ReplicaDisk::Consistent && set.is_unconfirmed {
+        next.set.is_unconfirmed = false;
+    } else if is_incomplete || may_be_behind {
+        // With an empty set, DRBD decides which copy is current once both are connected.
+        next.set = set.with_current(&[], now);
+        if set.is_unconfirmed {
+            peer::undo_replacement(&mut next, member);
         }
-        Some(report) if is_unusable(report) => {
-            next.set = set.with_current(&[], now);
-            if set.is_unconfirmed {
-                peer::undo_replacement(&mut next, member);
-            }
-        }
-        _ => return Ok(None),
+    } else {
+        return Ok(None);
     }
     next.to_txn(state).map(Some)
 }
 
-/// Removes a failed copy from the set, and allows a second primary during a live migration.
-fn follow_reports(
+/// Removes a failed copy from the set, unless it is the only member.
+fn remove_failed_member(
     state: &Snapshot,
     replicated: &ReplicatedVolume,
-    vm: Option<&Object<Vm>>,
     now: Time,
 ) -> Result<Option<Txn>> {
-    let ReplicatedVolume { volume, placement, set, .. } = replicated;
-    let mut next = replicated.clone();
+    let ReplicatedVolume { volume, set, .. } = replicated;
     let failed = volume.status.replica_reports.iter().find(|report| {
         let is_redundant = set.contains(&report.node) && set.has_other_than(&report.node);
         report.has_failed() && report.set_generation == set.generation && is_redundant
     });
-    if let Some(report) = failed {
-        next.set = if report.has_peer_failed {
-            set.with_current(&[], now)
-        } else {
-            set.without(&report.node, now)
-        };
-        let mut txn = next.to_txn(state)?;
-        let (name, node) = (volume.name(), &report.node);
-        let text = format!("the copy of volume \"{name}\" on node \"{node}\" has failed");
-        replicated.note(&mut txn, now, "volume.degraded", text)?;
-        return Ok(Some(txn));
-    }
+    let Some(report) = failed else { return Ok(None) };
+
+    // If both disks have failed, it is unknown which of them took the last write.
+    let mut next = replicated.clone();
+    next.set = if report.has_peer_failed {
+        set.with_current(&[], now)
+    } else {
+        set.without(&report.node, now)
+    };
+    let mut txn = next.to_txn(state)?;
+
+    let name = volume.name();
+    let node = &report.node;
+    let text = format!("the copy of volume \"{name}\" on node \"{node}\" has failed");
+    replicated.note(&mut txn, now, "volume.degraded", text)?;
+    Ok(Some(txn))
+}
+
+/// Allows a second primary during a live migration, and ends the skipping of the initial sync.
+fn update_placement(
+    state: &Snapshot,
+    replicated: &ReplicatedVolume,
+    vm: Option<&Object<Vm>>,
+) -> Result<Option<Txn>> {
+    let ReplicatedVolume { placement, set, .. } = replicated;
+    let mut next = replicated.clone();
+
     let is_live = |migration: &&Migration| !migration.still && migration.step.is_in_progress();
     let migration = vm.and_then(|vm| vm.status.migration.as_ref()).filter(is_live);
     next.placement.migration_target = migration.map(|migration| migration.to.clone());
     if migration.is_some() && next.placement.migration_target != placement.migration_target {
+        // The target is to become a primary, so its earlier reports no longer count.
         next.set.generation += 1;
     }
-    next.placement.skips_initial_sync &= set.current.len() < 2;
-    (next.placement != *placement).then(|| next.to_txn(state)).transpose()
+
+    // Only the first peer can do without a full resync.
+    if set.current.len() >= 2 {
+        next.placement.skips_initial_sync = false;
+    }
+
+    if next.placement == *placement {
+        return Ok(None);
+    }
+    next.to_txn(state).map(Some)
 }
 
 /// Makes the other copy the primary of a volume that no VM keeps on its node.
-fn leave_unusable_primary(
+fn replace_unusable_primary(
     state: &Snapshot,
     replicated: &ReplicatedVolume,
     vm: Option<&Object<Vm>>,
@@ -329,16 +382,25 @@ fn leave_unusable_primary(
 ) -> Result<Option<Txn>> {
     let is_pinned = vm.is_some_and(|vm| crate::compute::vm::node(vm).is_some())
         || replicated.volume.status.moving.is_some();
-    let nodes = replicated.primary().zip(replicated.secondary()).filter(|_| !is_pinned);
-    let Some((primary, secondary)) = nodes else { return Ok(None) };
+    if is_pinned {
+        return Ok(None);
+    }
+    let Some(primary) = replicated.primary() else { return Ok(None) };
+    let Some(secondary) = replicated.secondary() else { return Ok(None) };
+
     let pool = replicated.pool(state)?;
     let node = object::get::<Node>(state, None, primary.as_str())?;
     let is_away = node.is_none_or(|node| node.status.is_lost() || node.status.is_in_maintenance());
     let is_unusable = is_away || !replicated.set.contains(primary);
-    if !is_unusable || !replicated.set.contains(secondary) || !peer::is_up(state, &pool, secondary)
-    {
+    if !is_unusable {
         return Ok(None);
     }
+    let can_take_over = replicated.set.contains(secondary) && peer::is_up(state, &pool, secondary);
+    if !can_take_over {
+        return Ok(None);
+    }
+
+    // A VM that attaches the volume meanwhile relies on its present node.
     let mut txn = Txn::new();
     require_unchanged_record(&mut txn, state, &key::section(&replicated.key, ATTACHMENT));
     replicated.relocate(&mut txn, state, secondary, now)?;
@@ -347,7 +409,7 @@ fn leave_unusable_primary(
 
 /// Makes the set unknown after the state was restored or recovered: either copy may have become
 /// stale since, and one that was to be deleted may have become the only current one.
-pub(super) fn distrust(
+pub(super) fn mark_set_unknown(
     txn: &mut Txn,
     state: &Snapshot,
     volume: &Object<Volume>,
@@ -358,6 +420,7 @@ pub(super) fn distrust(
         txn.deletes.push(Key::from(key::section(&replicated.key, &format!("{REPORTS}/{node}"))));
         replicated.set.stale.retain(|stale| stale.node != node);
     }
+
     replicated.placement.skips_initial_sync = false;
     replicated.set = replicated.set.with_current(&[], now);
     replicated.put(txn, state)

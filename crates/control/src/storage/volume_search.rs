@@ -29,12 +29,14 @@ pub(crate) fn request_all(txn: &mut Txn, state: &Snapshot, now: Time) -> Result<
         if volume.meta.deleting.is_some() || status.location.is_none() || status.is_read_only() {
             continue;
         }
+
         let project = ProjectRef::of(state, &volume)?;
         let volume_key = key::object::<Volume>(Some(project.uid), volume.name());
-        super::replication::distrust(txn, state, &volume, now)?;
+        super::replication::mark_set_unknown(txn, state, &volume, now)?;
         object::put_section(txn, state, &volume_key, REQUESTED_AT, &now, Vec::new())?;
         delete_section(txn, state, &volume_key, RESULT);
     }
+
     super::san::forget_boot_ids(txn, state)
 }
 
@@ -59,12 +61,15 @@ fn missing_dependency(
     if state.get(&key::object::<Pool>(None, found.pool.as_str())).is_none() {
         return Some(format!("pool \"{}\"", found.pool));
     }
+
     let archive = found.archive.as_ref()?;
     if state.get(&key::object::<Repository>(None, archive.repository.as_str())).is_none() {
         return Some(format!("repository \"{}\"", archive.repository));
     }
-    let has_key = state.get(&key::object::<BackupKey>(scope, archive.key.as_str())).is_some();
-    (!has_key).then(|| format!("backup key \"{}\"", archive.key))
+    if state.get(&key::object::<BackupKey>(scope, archive.key.as_str())).is_none() {
+        return Some(format!("backup key \"{}\"", archive.key));
+    }
+    None
 }
 
 /// Applies the result of a search. A deletion ends the search, and leaves an archive alone.
@@ -77,29 +82,35 @@ pub(super) fn plan(
     let mut txn = Txn::new().freeing();
     require_unchanged_record(&mut txn, state, volume_key);
     require_unchanged_record(&mut txn, state, &key::section(volume_key, RESULT));
-    let (status, project) = (&volume.status, ProjectRef::of(state, volume)?);
+
+    let status = &volume.status;
+    let project = ProjectRef::of(state, volume)?;
     let mut updated = volume.clone();
-    match found(volume) {
-        _ if volume.meta.deleting.is_some() => archive::abandon(state, &mut txn, volume)?,
-        Some(found) if missing_dependency(state, volume, found).is_some() => {
+    if volume.meta.deleting.is_some() {
+        archive::abandon(state, &mut txn, volume)?;
+    } else if let Some(found) = found(volume) {
+        if missing_dependency(state, volume, found).is_some() {
             return Ok(Plan::wake(now.plus(RETRY_DELAY)));
         }
-        Some(found) => {
-            adopt_spec(state, &mut txn, &project, &mut updated, found, now)?;
-            adopt_content(state, &mut txn, volume_key, volume, found)?;
-            if let Some(left) = status.needed_archive().filter(|_| found.unconfirmed) {
-                mark_data_kept(state, &mut txn, Some(project.uid), &left.key, now)?;
-            }
-            note_difference(&mut txn, volume, found, now)?;
+
+        adopt_spec(state, &mut txn, &project, &mut updated, found, now)?;
+        adopt_content(state, &mut txn, volume_key, volume, found)?;
+        // If the pool's copy may be incomplete, the archive and its key may still be needed.
+        if found.unconfirmed
+            && let Some(stored) = status.needed_archive()
+        {
+            mark_data_kept(state, &mut txn, Some(project.uid), &stored.key, now)?;
         }
-        None if status.search_result.is_none() => return Ok(Plan::default()),
+        note_difference(&mut txn, volume, found, now)?;
+    } else if status.search_result.is_none() {
+        return Ok(Plan::default());
+    } else if status.search_error().is_some() {
         // The node keeps searching, and only a move is ended.
-        None if status.search_error().is_some() => {
-            let cancelled = cancel_move(state, &mut txn, &project, volume, now)?;
-            return Ok(if cancelled { Plan::commit(txn) } else { Plan::default() });
-        }
-        None => {}
+        let cancelled = cancel_move(state, &mut txn, &project, volume, now)?;
+        return Ok(if cancelled { Plan::commit(txn) } else { Plan::default() });
     }
+
+    // The search is over: the volume is being deleted, was found, or has no data yet.
     cancel_move(state, &mut txn, &project, &updated, now)?;
     delete_section(&mut txn, state, volume_key, REQUESTED_AT);
     delete_section(&mut txn, state, volume_key, RESULT);
@@ -127,6 +138,7 @@ fn delete_section(txn: &mut Txn, state: &Snapshot, volume_key: &str, section: &s
     }
 }
 
+/// Makes the spec describe what was found, both in `volume` and in the store.
 fn adopt_spec(
     state: &Snapshot,
     txn: &mut Txn,
@@ -136,20 +148,27 @@ fn adopt_spec(
     now: Time,
 ) -> Result<()> {
     let old = volume.clone();
-    (volume.spec.pool, volume.spec.format) = (found.pool.clone(), found.format);
-    volume.spec.cluster_size = volume.spec.qcow2_cluster_size().and(old.spec.cluster_size);
+    volume.spec.pool = found.pool.clone();
+    volume.spec.format = found.format;
+    if volume.spec.qcow2_cluster_size().is_none() {
+        volume.spec.cluster_size = None;
+    }
     if let Some(size) = found.size.filter(|size| fits_quota(state, project, &old, *size, now)) {
         volume.spec.size = volume.spec.size.max(size);
     }
     if found.archive.is_some() || found.restore.is_some() {
         volume.spec.source = None;
     }
+
+    // The image's row keeps it from being deleted while the volume depends on it.
     let mut rows = vec![project_row(project), row(index::POOL, &found.pool)];
     if found.independent {
-        (volume.spec.image, volume.spec.image_disk) = (None, None);
+        volume.spec.image = None;
+        volume.spec.image_disk = None;
     } else if let Some(record) = state.get(&key::object::<Volume>(Some(project.uid), old.name())) {
         rows.extend(record.index.iter().filter(|(name, _)| name == index::IMAGE).cloned());
     }
+
     if volume.spec == old.spec {
         return Ok(());
     }
@@ -190,6 +209,7 @@ fn adopt_content(
         delete_section(txn, state, volume_key, super::volume_copy::COPYING);
     }
 
+    // An archived or half-copied volume must not count as ready, whatever the old state says.
     let is_unusable = match &found.restore {
         Some(restore) => restore.mode == RestoreMode::Copy,
         None => found.archive.is_some(),
@@ -197,26 +217,32 @@ fn adopt_content(
     if is_unusable || volume.status.data.as_ref().is_some_and(|data| data.ready.is_none()) {
         delete_section(txn, state, volume_key, "data");
     }
+
     let Some(restore) = &found.restore else {
         delete_section(txn, state, volume_key, RESTORING);
         delete_section(txn, state, volume_key, "restored");
         return Ok(());
     };
+
     let rows = vec![row(index::COPIES, &restore.backup_uid)];
     object::put_section(txn, state, volume_key, RESTORING, restore, rows)?;
-    let (request, phase) = (restore.request, RestorePhase::Writing);
-    let progress = RestoreProgress { request, phase, error: None };
+    let progress =
+        RestoreProgress { request: restore.request, phase: RestorePhase::Writing, error: None };
     object::put_section(txn, state, volume_key, "restored", &progress, Vec::new())
 }
 
+/// Records an event if the volume is not as the restored state described it, or may be incomplete.
 fn note_difference(
     txn: &mut Txn,
     volume: &Object<Volume>,
     found: &FoundVolume,
     now: Time,
 ) -> Result<()> {
-    let (status, pool) = (&volume.status, &found.pool);
-    let (level, finding) = match (status.unfinished_restore(), &found.restore, &found.archive) {
+    let status = &volume.status;
+    let pool = &found.pool;
+    let expected_restore = status.unfinished_restore();
+
+    let (level, finding) = match (expected_restore, &found.restore, &found.archive) {
         (_, Some(_), _) => (Level::Warning, "is incomplete, so its restore continues".to_owned()),
         (_, _, Some(stored)) if !status.is_archived() => {
             (Level::Info, format!("was found in repository \"{}\"", stored.repository))
@@ -235,7 +261,8 @@ fn note_difference(
         }
         _ => return Ok(()),
     };
-    let (text, object) =
-        (format!("volume \"{}\" {finding}", volume.name()), Some(volume.reference()));
+
+    let text = format!("volume \"{}\" {finding}", volume.name());
+    let object = Some(volume.reference());
     events::note(txn, now, EventDraft { actor: CONTROL, level, kind: "volume.found", object, text })
 }

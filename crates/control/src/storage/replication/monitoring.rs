@@ -41,7 +41,8 @@ fn project(volume: &Object<Volume>) -> &str {
 
 fn degraded(state: &Snapshot, _now: Time) -> Vec<Finding> {
     let finding = |volume: &Object<Volume>| {
-        let (name, reason) = (volume.name(), volume.status.degradation()?);
+        let name = volume.name();
+        let reason = volume.status.degradation()?;
         let finding = Finding::new(format!("volume \"{name}\" is degraded: {reason}"));
         Some(finding.label("volume", name).in_project(project(volume)))
     };
@@ -58,6 +59,7 @@ pub fn collect(state: &Snapshot, out: &mut Scrape) {
             ("pool", placement.pool.as_str()),
         ];
         out.record("novacron_volume_current_replicas", &labels, float(set.current.len() as u64));
+
         let replicas = &volume.status.replicas;
         if let Some(percent) = replicas.iter().find_map(|replica| replica.resync_percent) {
             out.record("novacron_volume_resync_ratio", &labels, f64::from(percent) / 100.0);

@@ -66,9 +66,11 @@ pub(crate) fn obstacle(
 ) -> Result<Option<String>> {
     for replicated in volumes.iter().filter(|volume| !volume.placement.nodes.contains(node)) {
         let pool = replicated.pool(state)?;
-        let (name, pool_name) = (replicated.volume.name(), pool.name());
+        let name = replicated.volume.name();
+        let pool_name = pool.name();
         let has_other_sectors =
             |primary: &Name| pool.status.sector_sizes_differ(primary.as_str(), node.as_str());
+
         let reason = if !can_fill_copy(state, replicated) {
             format!("the primary copy of volume \"{name}\" is stale, failed or out of reach")
         } else if replicated.set.is_unconfirmed {
@@ -111,6 +113,7 @@ pub(super) fn replace(
         if let Some(old) = replicated.secondary() {
             drop_copy(&mut next, old, now);
             next.placement.removing.push(old.clone());
+
             let text = format!(
                 "a copy of volume \"{}\" is moving from node \"{old}\" to node \"{node}\"; until \
                  it has been filled, only one copy is current",
@@ -118,19 +121,21 @@ pub(super) fn replace(
             );
             replicated.note(&mut txn, now, "volume.replica_moving", text)?;
         }
+
         next.placement.nodes.push(node.clone());
         next.put(&mut txn, state)?;
     }
     Ok(txn)
 }
 
-/// Brings back the copy that was replaced last, because that of `primary` cannot fill its successor.
+/// Brings back the copy that was replaced last, because the copy on `primary` cannot fill its
+/// successor.
 pub(super) fn undo_replacement(replicated: &mut ReplicatedVolume, primary: &Name) {
     let placement = &mut replicated.placement;
     let is_new = |peer: &&Name| replicated.set.outdated_at(peer).is_none();
-    let new = placement.peer_of(primary).filter(is_new).cloned();
-    let Some((new, old)) = new.zip(placement.removing.last().cloned()) else { return };
-    placement.removing.pop();
+    let Some(new) = placement.peer_of(primary).filter(is_new).cloned() else { return };
+    let Some(old) = placement.removing.pop() else { return };
+
     placement.removing.push(new);
     placement.nodes = vec![primary.clone(), old];
 }
@@ -141,9 +146,13 @@ pub(super) fn siblings(
     replicated: &ReplicatedVolume,
     vm: Option<&Object<Vm>>,
 ) -> Result<Vec<ReplicatedVolume>> {
-    let mut volumes = vm.map(|vm| ReplicatedVolume::of_vm(state, vm)).transpose()?;
-    volumes.take_if(|volumes| volumes.iter().all(|volume| volume.key != replicated.key));
-    Ok(volumes.unwrap_or_else(|| vec![replicated.clone()]))
+    if let Some(vm) = vm {
+        let volumes = ReplicatedVolume::of_vm(state, vm)?;
+        if volumes.iter().any(|volume| volume.key == replicated.key) {
+            return Ok(volumes);
+        }
+    }
+    Ok(vec![replicated.clone()])
 }
 
 /// Moves the secondary copy to where a migration or the VM's other volumes need it, or rebuilds it
@@ -161,6 +170,7 @@ pub(super) fn plan(
         Some(_) => return Ok(Plan::default()),
         None => volumes.iter().find_map(ReplicatedVolume::secondary),
     };
+
     let missing = wanted.filter(|node| !replicated.placement.nodes.contains(node));
     if let Some(node) = missing {
         if obstacle(state, &volumes, node)?.is_none() {
@@ -169,21 +179,31 @@ pub(super) fn plan(
         if migration.is_some() {
             return Ok(Plan::wake(now.plus(MIGRATION_RETRY_DELAY)));
         }
-        // The volumes would otherwise have no pair in common.
+        // With a secondary elsewhere, the VM's volumes would have no pair of nodes in common.
         if replicated.secondary().is_none() && is_lost(state, node) {
             return Ok(Plan::wake(now.plus(RETRY_DELAY)));
         }
     }
-    let retry = missing.map(|_| now.plus(RETRY_DELAY));
-    match rebuild_time(state, replicated)?.filter(|_| migration.is_none()) {
-        None => Ok(Plan { wake: retry, ..Plan::default() }),
-        Some(due) if now < due => Ok(Plan::wake(retry.map_or(due, |retry| retry.min(due)))),
-        Some(_) => match choose(state, &volumes, replicated, vm)? {
-            Some(node) => replace(state, &volumes, &node, now).map(Plan::commit),
-            None => Ok(give_up_secondary(state, replicated, now)?
-                .map_or_else(|| Plan::wake(now.plus(RETRY_DELAY)), Plan::commit)),
-        },
+
+    let retry_at = now.plus(RETRY_DELAY);
+    let rebuild_at = match rebuild_time(state, replicated)? {
+        // A rebuild would take the copy away from the target of a migration.
+        Some(time) if migration.is_none() => time,
+        _ if missing.is_some() => return Ok(Plan::wake(retry_at)),
+        _ => return Ok(Plan::default()),
+    };
+    if now < rebuild_at {
+        let wake = if missing.is_some() { retry_at.min(rebuild_at) } else { rebuild_at };
+        return Ok(Plan::wake(wake));
     }
+
+    if let Some(node) = choose_node(state, &volumes, replicated, vm)? {
+        return replace(state, &volumes, &node, now).map(Plan::commit);
+    }
+    Ok(match give_up_secondary(state, replicated, now)? {
+        Some(txn) => Plan::commit(txn),
+        None => Plan::wake(retry_at),
+    })
 }
 
 /// Drops a secondary that cannot be filled, if a working node waits for that to delete its earlier
@@ -196,9 +216,11 @@ fn give_up_secondary(
     let pool = replicated.pool(state)?;
     let is_awaited = replicated.placement.removing.iter().any(|node| is_up(state, &pool, node));
     let is_safe = can_fill_copy(state, replicated) && !replicated.set.is_unconfirmed;
-    let Some(secondary) = replicated.secondary().filter(|_| is_awaited && is_safe) else {
+    if !is_awaited || !is_safe {
         return Ok(None);
-    };
+    }
+    let Some(secondary) = replicated.secondary() else { return Ok(None) };
+
     let mut next = replicated.clone();
     drop_copy(&mut next, secondary, now);
     next.placement.removing.push(secondary.clone());
@@ -208,14 +230,18 @@ fn give_up_secondary(
 /// When the secondary copy is to be built on another node; `None` while it works or can catch up.
 fn rebuild_time(state: &Snapshot, replicated: &ReplicatedVolume) -> Result<Option<Time>> {
     let Some(secondary) = replicated.secondary() else { return Ok(Some(Time::default())) };
+
     let node = object::get::<Node>(state, None, secondary.as_str())?;
     let report = replicated.volume.status.replica_report(secondary);
     let is_broken = report.is_some_and(|report| report.has_failed() || report.error.is_some());
-    let is_planned = node.is_some_and(|node| node.status.is_in_maintenance());
-    if replicated.set.contains(secondary) || is_planned || !(is_broken || is_lost(state, secondary))
-    {
+    let is_in_maintenance = node.is_some_and(|node| node.status.is_in_maintenance());
+    if replicated.set.contains(secondary) || is_in_maintenance {
         return Ok(None);
     }
+    if !is_broken && !is_lost(state, secondary) {
+        return Ok(None);
+    }
+
     let settings = replicated.pool(state)?.spec.replication.unwrap_or_default();
     let since = replicated.set.outdated_at(secondary).unwrap_or(replicated.placement.created_at);
     Ok(Some(since.plus(settings.rebuild_delay)))
@@ -223,23 +249,33 @@ fn rebuild_time(state: &Snapshot, replicated: &ReplicatedVolume) -> Result<Optio
 
 /// The best node for new copies: one where the VM could restart, in another zone than the primary,
 /// with the most free space.
-fn choose(
+fn choose_node(
     state: &Snapshot,
     volumes: &[ReplicatedVolume],
     replicated: &ReplicatedVolume,
     vm: Option<&Object<Vm>>,
 ) -> Result<Option<Name>> {
     let pool = replicated.pool(state)?;
-    let primary = replicated.primary().map(|node| object::get::<Node>(state, None, node.as_str()));
-    let zone = primary.transpose()?.flatten().and_then(|node| node.spec.zone);
-    let hosts = vm.map(|vm| scheduler::possible_hosts(state, vm)).transpose()?.unwrap_or_default();
+    let primary = match replicated.primary() {
+        Some(name) => object::get::<Node>(state, None, name.as_str())?,
+        None => None,
+    };
+    let primary_zone = primary.and_then(|node| node.spec.zone);
+    let hosts = match vm {
+        Some(vm) => scheduler::possible_hosts(state, vm)?,
+        None => Vec::new(),
+    };
+
+    // Each tuple lists the criteria by priority. Ties go to the first node by name.
     let mut candidates = Vec::new();
     for node in storage_placement::ready_nodes(state) {
         let name = Name::new(node.name())?;
         if !replicated.placement.nodes.contains(&name) && obstacle(state, volumes, &name)?.is_none()
         {
+            let can_run_vm = hosts.contains(&name);
+            let is_in_other_zone = node.spec.zone != primary_zone;
             let free = free_space(&pool, node.name());
-            candidates.push((hosts.contains(&name), node.spec.zone != zone, free, Reverse(name)));
+            candidates.push((can_run_vm, is_in_other_zone, free, Reverse(name)));
         }
     }
     Ok(candidates.into_iter().max().map(|(.., Reverse(name))| name))

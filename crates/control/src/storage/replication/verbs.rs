@@ -12,7 +12,7 @@ use crate::compute::vm;
 use crate::conflict::{self, Operation};
 use crate::storage::volume_copy;
 
-fn replicated(state: &Snapshot, volume: &Object<Volume>) -> Result<ReplicatedVolume> {
+fn expect_replicated(state: &Snapshot, volume: &Object<Volume>) -> Result<ReplicatedVolume> {
     check_not_deleting(volume)?;
     let found = ReplicatedVolume::read(state, volume)?;
     found.filter(|found| !found.placement.nodes.is_empty()).ok_or_else(|| {
@@ -26,31 +26,38 @@ pub fn move_replica(
     volume: &Object<Volume>,
     body: &ReplicaRequest,
 ) -> Result<Admitted> {
-    let (state, project, node) = (request.state, request.project_ref()?, &body.node);
-    let replicated = replicated(state, volume)?;
+    let state = request.state;
+    let project = request.project_ref()?;
+    let node = &body.node;
+    let replicated = expect_replicated(state, volume)?;
     let mut txn = conflict::admit_volume(state, Operation::MoveReplica, volume)?;
+
     object::expect::<Node>(state, None, node.as_str()).map_err(|error| error.at("node"))?;
     if replicated.placement.nodes.contains(node) {
         let message = format!("volume \"{}\" has a copy on node \"{node}\"", volume.name());
         return Err(Error::conflict(message).at("node"));
     }
+
+    // The volumes of a VM share one secondary node, so their copies move together.
     let vm = volume_copy::attached_vm(state, &project, volume)?;
     let volumes = peer::siblings(state, &replicated, vm.as_ref())?;
     if let Some(obstacle) = peer::obstacle(state, &volumes, node)? {
         let message = format!("node \"{node}\" cannot get a copy: {obstacle}");
         return Err(Error::conflict(message).at("node"));
     }
+
     txn.merge(peer::replace(state, &volumes, node, request.now)?);
     Ok(Admitted::done(txn))
 }
 
 /// Asks the primary to compare the copies.
 pub fn verify(request: &mut Request<'_>, volume: &Object<Volume>) -> Result<Admitted> {
-    let mut replicated = replicated(request.state, volume)?;
+    let mut replicated = expect_replicated(request.state, volume)?;
     if let Some(reason) = volume.status.degradation() {
         let message = format!("volume \"{}\" cannot be verified: {reason}", volume.name());
         return Err(Error::conflict(message));
     }
+
     replicated.placement.verify_requested_at = Some(request.now);
     replicated.to_txn(request.state).map(Admitted::done)
 }
@@ -61,24 +68,30 @@ pub fn promote(
     volume: &Object<Volume>,
     body: &ReplicaRequest,
 ) -> Result<Admitted> {
-    let (state, node) = (request.state, &body.node);
-    let replicated = replicated(state, volume)?;
+    let state = request.state;
+    let node = &body.node;
+    let replicated = expect_replicated(state, volume)?;
     if replicated.set.contains(node) {
         let name = volume.name();
         let message = format!("the copy of volume \"{name}\" on node \"{node}\" is current");
         return Err(Error::conflict(message).at("node"));
     }
+
     let vm = volume_copy::attached_vm(state, &request.project_ref()?, volume)?;
     let mut txn = Txn::new();
     if let Some(vm) = &vm {
         require_guest_is_gone(state, &mut txn, vm, node)?;
-        crate::compute::vm::renew_generation_id(request, &mut txn, vm)?;
+        // The guest must be able to tell that its disks have gone back in time.
+        vm::renew_generation_id(request, &mut txn, vm)?;
     }
+
+    // The VM can start on the node only if all of its volumes are current there.
     for mut sibling in peer::siblings(state, &replicated, vm.as_ref())? {
         if sibling.set.contains(node) {
             continue;
         }
         require_last_copy(state, &mut txn, &sibling, node)?;
+
         let name = sibling.volume.name();
         let since = sibling.set.outdated_at(node).unwrap_or(request.now);
         let text = format!(
@@ -86,6 +99,7 @@ pub fn promote(
              {since} may be lost"
         );
         request.record_event(&mut txn, "volume.promoted", &sibling.volume.reference(), text)?;
+
         sibling.set = sibling.set.with_current(&[node], request.now);
         sibling.set.is_forced = true;
         reinstate(&mut sibling, node);
@@ -115,26 +129,28 @@ fn require_last_copy(
 ) -> Result<()> {
     let name = replicated.volume.name();
     let report = replicated.volume.status.replica_report(node);
+
     // A replaced copy is not attached after a boot.
     let is_replaced = replicated.placement.removing.contains(node);
     let is_consistent = report.is_some_and(|report| {
         report.disk == ReplicaDisk::Consistent
-            || is_replaced && report.disk == ReplicaDisk::Detached
+            || (is_replaced && report.disk == ReplicaDisk::Detached)
     });
-    if !is_consistent || replicated.set.outdated_at(node).is_none() {
+    let was_current = replicated.set.outdated_at(node).is_some();
+    if !is_consistent || !was_current {
         let message = format!("node \"{node}\" has no complete copy of volume \"{name}\"");
         return Err(Error::conflict(message).at("node").hint("restore the volume from a backup"));
     }
-    require_unchanged_record(
-        txn,
-        state,
-        &key::section(&replicated.key, &format!("{REPORTS}/{node}")),
-    );
+    let report_key = key::section(&replicated.key, &format!("{REPORTS}/{node}"));
+    require_unchanged_record(txn, state, &report_key);
+
     // If the set is unknown and the histories have diverged, only a user can choose one.
     let Some(other) = replicated.set.current.first() else { return Ok(()) };
     if replicated.set.current.len() > 1 {
         return Err(Error::conflict(format!("volume \"{name}\" has two current copies")));
     }
+
+    // A promotion loses writes, so it is refused while a resync could bring them over.
     let report = replicated.volume.status.replica_report(other);
     if !is_lost(state, other) && !report.is_some_and(ReplicaReport::has_failed) {
         let message =
@@ -155,15 +171,18 @@ fn require_guest_is_gone(
     let Some(host) = vm::node(vm).filter(|host| *host != node && vm::is_live(vm)) else {
         return Ok(());
     };
+
+    // A lost node holds no lease, and a guest that needs one does not run without it.
     let is_leased =
         vm.spec.ha == Ha::Restart && vm.status.runtime.iter().any(|runtime| runtime.leased);
-    let is_gone = fence::is_fenced(state, host) || is_leased && is_lost(state, host);
+    let is_gone = fence::is_fenced(state, host) || (is_leased && is_lost(state, host));
     if !is_gone {
         let message = format!("VM \"{}\" may still be running on node \"{host}\"", vm.name());
         return Err(Error::conflict(message).hint(format!(
             "stop it or, if that host is powered off, run `novacron node fence {host}`"
         )));
     }
+
     fence::require_still_lost(txn, state, host.as_str());
     Ok(())
 }
