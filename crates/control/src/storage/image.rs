@@ -40,7 +40,7 @@ impl Resource for Image {
     fn check_change(old: &Object<Self>, new: &Object<Self>) -> Result<()> {
         check_not_deleting(old)?;
         check_immutable(old, new)?;
-        check(&new.spec)
+        check_spec(&new.spec)
     }
 
     fn delete(
@@ -74,10 +74,12 @@ pub(crate) fn import(
         let allowed = version::require(request.state, STATED_IMAGE_FORMAT, "an image's format");
         allowed.map_err(|error| error.at("spec.format"))?;
     }
-    check(&draft.spec)?;
+    check_spec(&draft.spec)?;
+
     let project = request.project_ref()?;
     reference::pool(request.state, txn, &draft.spec.pool, "spec.pool")?;
     super::pool::check_holds_images(request.state, &draft.spec.pool)?;
+
     let found = object::get::<Image>(request.state, Some(project.uid), &draft.meta.name)?;
     let failed = found.filter(|found| found.status.state == ImageState::Failed);
     let image = if let Some(failed) = failed {
@@ -85,9 +87,10 @@ pub(crate) fn import(
     } else {
         let meta = request.new_meta::<Image>(txn, draft.meta)?;
         let image = Object::<Image> { meta, spec: draft.spec, status: ImageStatus::default() };
-        request.put_new(txn, &image, rows(request.state, &project, &image.spec)?)?;
+        request.put_new(txn, &image, index_rows(request.state, &project, &image.spec)?)?;
         image
     };
+
     let task = task::start(request, txn, Action::Import, &image, 0)?;
     Ok((image, task))
 }
@@ -100,16 +103,18 @@ pub(crate) fn require_unused(
 ) -> Result<()> {
     let users = request.state.indexed(index::IMAGE, &image.meta.uid.to_string(), "");
     if !users.is_empty() {
-        let (name, list) = (image.name(), display_keys(&users));
+        let name = image.name();
+        let list = display_keys(&users);
         return Err(Error::conflict(format!("image \"{name}\" is used by {list}"))
             .hint("delete them first"));
     }
+
     let (key, value) = row(index::IMAGE, &image.meta.uid);
     txn.preconditions.push(Precondition::NoIndex(key, value));
     Ok(())
 }
 
-fn rows(state: &Snapshot, project: &ProjectRef, spec: &ImageSpec) -> Result<Vec<Row>> {
+fn index_rows(state: &Snapshot, project: &ProjectRef, spec: &ImageSpec) -> Result<Vec<Row>> {
     let mut rows = vec![project_row(project), row(index::POOL, &spec.pool)];
     rows.extend(super::vm_image::source_rows(state, project.uid, spec)?);
     Ok(rows)
@@ -125,12 +130,16 @@ fn restart_import(
     draft: Draft<Image>,
 ) -> Result<Object<Image>> {
     let mut meta = failed.meta.clone();
-    (meta.labels, meta.annotations) = (draft.meta.labels, draft.meta.annotations);
+    meta.labels = draft.meta.labels;
+    meta.annotations = draft.meta.annotations;
     check_labels_and_annotations(&meta)?;
     meta.generation += 1;
+
     let image = Object::<Image> { meta, spec: draft.spec, status: ImageStatus::default() };
-    let rows = rows(request.state, project, &image.spec)?;
+    let rows = index_rows(request.state, project, &image.spec)?;
     rewrite(txn, request.state, Some(project.uid), failed, &image, Some(rows))?;
+
+    // Without its status sections, the image is assigned and imported like a new one.
     let image_key = key::object::<Image>(Some(project.uid), failed.name());
     for record in request.state.object_records(&image_key) {
         if record.key.section().is_some() {
@@ -138,6 +147,7 @@ fn restart_import(
             txn.deletes.push(record.key.clone());
         }
     }
+
     let reference = image.reference();
     let text = format!("the import of {} was restarted", display_ref(&reference));
     request.record_event(txn, "image.renewed", &reference, text)?;
@@ -152,26 +162,29 @@ pub(crate) fn plan(state: &Snapshot, image_key: &str) -> Result<Plan> {
     if let Some(txn) = super::image_prefetch::finish(state, image_key, &image) {
         return Ok(Plan::commit(txn));
     }
+
     let location = image.status.location.as_ref();
     if image.meta.deleting.is_some() {
         // Each node removes its status section once it has deleted its copy.
-        let copy_nodes = image.status.copies.iter().map(|copy| copy.node.as_str());
+        let mut copy_nodes = image.status.copies.iter().map(|copy| copy.node.as_str());
         let node_exists = |node| state.get(&key::object::<Node>(None, node)).is_some();
-        if copy_nodes.into_iter().any(node_exists) {
+        if copy_nodes.any(node_exists) {
             return Ok(Plan::default());
         }
+
         let txn =
             storage_placement::finalise(state, &image, image_key, &image.spec.pool, location)?;
         return Ok(txn.map(Plan::commit).unwrap_or_default());
     }
+
     let pool = storage_placement::shared(state, &image.spec.pool)?;
     if let Some(location) = location {
-        let txn = match &pool {
-            Some(pool) => storage_placement::reassign(state, &image, image_key, pool, location)?,
-            None => None,
-        };
+        // Only in a shared pool can another node take over the file.
+        let Some(pool) = &pool else { return Ok(Plan::default()) };
+        let txn = storage_placement::reassign(state, &image, image_key, pool, location)?;
         return Ok(txn.map(Plan::commit).unwrap_or_default());
     }
+
     let node = storage_placement::emptiest_node(state, pool.as_ref());
     let Some(node) = node else { return Ok(Plan::default()) };
     let mut txn = Txn::new();
@@ -179,7 +192,7 @@ pub(crate) fn plan(state: &Snapshot, image_key: &str) -> Result<Plan> {
     Ok(Plan::commit(txn))
 }
 
-fn check(spec: &ImageSpec) -> Result<()> {
+fn check_spec(spec: &ImageSpec) -> Result<()> {
     match &spec.source {
         ImageSource::Url(url) => check_url(url)?,
         ImageSource::Catalogue(name) if !catalogue::is_entry(name) => {
@@ -189,6 +202,7 @@ fn check(spec: &ImageSpec) -> Result<()> {
         }
         ImageSource::Catalogue(_) | ImageSource::Upload {} | ImageSource::Vm(_) => (),
     }
+
     if spec.os.len() > OS_BYTES_MAX || spec.os.chars().any(char::is_control) {
         let message = format!("spec.os must be one line of at most {OS_BYTES_MAX} bytes");
         return Err(Error::invalid("spec.os", message));
@@ -202,6 +216,7 @@ fn check_url(url: &str) -> Result<()> {
     let Some(rest) = rest else {
         return Err(Error::invalid(field, "the image URL must start with http:// or https://"));
     };
+
     let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
     let is_invalid = |c: char| c.is_control() || c.is_whitespace();
     if authority.is_empty() || url.chars().any(is_invalid) || url.len() > URL_BYTES_MAX {

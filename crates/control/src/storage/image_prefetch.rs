@@ -30,6 +30,7 @@ pub(crate) fn request<'a>(
     if version::require(state, TIERING, "").is_err() {
         return Ok(());
     }
+
     let mut wanted = BTreeMap::new();
     for (vm, node) in moves {
         for (image_key, image) in images_of(state, vm)? {
@@ -38,19 +39,14 @@ pub(crate) fn request<'a>(
             }
         }
     }
+
     let task_key = key::object::<Task>(request.scope::<Task>(), &task.to_string());
     for ((image_key, node), prefetch) in wanted.into_iter().take(REQUESTS_MAX) {
         txn.preconditions.push(Precondition::Present(Key::new(&image_key)));
         // The first row also makes the image visible to a worker.
         let rows = vec![row(index::COPY, node), row(index::WAITS_ON, &task_key)];
-        object::put_section(
-            txn,
-            state,
-            &image_key,
-            &format!("{PREFETCH}/{node}"),
-            &prefetch,
-            rows,
-        )?;
+        let section = format!("{PREFETCH}/{node}");
+        object::put_section(txn, state, &image_key, &section, &prefetch, rows)?;
     }
     Ok(())
 }
@@ -60,8 +56,11 @@ fn images_of(state: &Snapshot, vm: &ObjectRef) -> Result<Vec<(String, Object<Ima
     let project = vm.project.as_ref().map_or("", |name| name.as_str());
     let scope = Some(object::expect::<Project>(state, None, project)?.meta.uid);
     let spec = object::expect::<Vm>(state, scope, &vm.name)?.spec;
+
     let mut names: Vec<String> = Vec::new();
-    names.extend(spec.cdroms.iter().filter_map(|it| Some(it.image.as_ref()?.as_str().to_owned())));
+    names.extend(
+        spec.cdroms.iter().filter_map(|cdrom| Some(cdrom.image.as_ref()?.as_str().to_owned())),
+    );
     for name in spec.disks.iter().filter_map(|disk| disk.volume.as_ref()) {
         if let Some(volume) = object::get::<Volume>(state, scope, name.as_str())?
             && volume.spec.format == DiskFormat::Qcow2
@@ -70,13 +69,15 @@ fn images_of(state: &Snapshot, vm: &ObjectRef) -> Result<Vec<(String, Object<Ima
             names.extend(volume.spec.image.map(|image| image.as_str().to_owned()));
         }
     }
-    let own = spec.image.as_ref().map(|image| image.as_str().to_owned());
+
+    // Unless it backs a disk, the VM's own image is needed only for the kernel of a bundle.
+    let vm_image = spec.image.as_ref().map(|image| image.as_str().to_owned());
     let mut images = Vec::new();
-    for name in names.iter().chain(&own) {
+    for name in names.iter().chain(&vm_image) {
         let Some(image) = object::get::<Image>(state, scope, name)? else { continue };
         let content = image.status.content.as_ref();
-        let is_needed =
-            names.contains(name) || content.is_some_and(|it| it.kind == ImageKind::Bundle);
+        let is_bundle = content.is_some_and(|content| content.kind == ImageKind::Bundle);
+        let is_needed = names.contains(name) || is_bundle;
         if is_needed
             && image.status.state == ImageState::Ready
             && storage_placement::shared(state, &image.spec.pool)?.is_none()
@@ -101,5 +102,6 @@ pub(crate) fn finish(state: &Snapshot, image_key: &str, image: &Object<Image>) -
             txn.deletes.push(Key::from(section));
         }
     }
-    (!txn.is_empty()).then_some(txn)
+
+    if txn.is_empty() { None } else { Some(txn) }
 }

@@ -39,17 +39,21 @@ pub(crate) fn of_vm(
     if resolve_pending(state, vm)?.is_some() {
         return Ok(SourceState::Waiting("waiting for its disks".to_owned()));
     }
+
     if let Some(name) = &vm.spec.image {
         let image = get_image(state, project, name)?;
-        let availability = of_image(image.as_ref());
+        let availability = image_state(image.as_ref());
         if availability != SourceState::Ready {
             return Ok(availability);
         }
-        if let Some(Err(error)) = image.map(|image| refuse_iso(&image, "spec.image")) {
+        if let Some(image) = &image
+            && let Err(error) = refuse_iso(image, "spec.image")
+        {
             return Ok(SourceState::Failed(error));
         }
     }
-    for volume in unplaced_volumes(state, project, vm)?.into_iter().map(|(_, volume)| volume) {
+
+    for (_, volume) in unplaced_volumes(state, project, vm)? {
         let availability = of_volume(state, project, &volume)?;
         if availability != SourceState::Ready {
             return Ok(availability);
@@ -67,16 +71,21 @@ pub(crate) fn of_volume(
     if let Some(availability) = volume_copy::source_state(state, project, volume)? {
         return Ok(availability);
     }
+
     let Some(name) = &volume.spec.image else { return Ok(SourceState::Ready) };
     let image = get_image(state, project, name)?;
-    let availability = of_image(image.as_ref());
-    match image.filter(|_| availability == SourceState::Ready) {
-        None => Ok(availability),
-        Some(image) => Ok(match size_from(&image, &volume.spec, "spec") {
-            Ok(_) => SourceState::Ready,
-            Err(error) => SourceState::Failed(error),
-        }),
+    let availability = image_state(image.as_ref());
+    if availability != SourceState::Ready {
+        return Ok(availability);
     }
+
+    // Admission could not check the spec against an image that was still being imported.
+    if let Some(image) = &image
+        && let Err(error) = size_from(image, &volume.spec, "spec")
+    {
+        return Ok(SourceState::Failed(error));
+    }
+    Ok(SourceState::Ready)
 }
 
 /// Why a volume cannot be created on its node yet, if its image is still being transferred there.
@@ -87,9 +96,10 @@ pub(crate) fn transfer_reason(
     node: &Name,
 ) -> Result<Option<String>> {
     let Some(name) = &volume.spec.image else { return Ok(None) };
-    let image = get_image(state, project, name)?;
-    let copies = image.into_iter().flat_map(|image| image.status.copies);
-    let pending = copies.into_iter().find(|copy| copy.node == *node && copy.ready.is_none());
+    let Some(image) = get_image(state, project, name)? else { return Ok(None) };
+
+    let pending =
+        image.status.copies.into_iter().find(|copy| copy.node == *node && copy.ready.is_none());
     Ok(pending.map(|copy| match copy.error {
         Some(error) => format!("image \"{name}\" cannot be copied to node \"{node}\": {error}"),
         None => format!("image \"{name}\" is being copied to node \"{node}\""),
@@ -97,7 +107,7 @@ pub(crate) fn transfer_reason(
 }
 
 /// A missing image does not block here; the code that needs it reports the error.
-fn of_image(image: Option<&Object<Image>>) -> SourceState {
+fn image_state(image: Option<&Object<Image>>) -> SourceState {
     let Some(image) = image else { return SourceState::Ready };
     match image.status.state {
         ImageState::Ready => SourceState::Ready,
@@ -130,22 +140,24 @@ pub(crate) fn resolve_pending(state: &Snapshot, vm: &Object<Vm>) -> Result<Optio
         let Some(image) = image.filter(|image| image.status.state == ImageState::Ready) else {
             continue;
         };
+
         let is_root = disk.owned && vm.spec.image.as_ref() == Some(name);
-        let bundle = image.status.content.as_ref().map(|content| content.kind);
-        let has_no_disk = bundle == Some(ImageKind::Bundle) && disk_of(&image).is_none();
-        match volume.spec.size {
-            Bytes(0) if is_root && has_no_disk => {
+        let kind = image.status.content.as_ref().map(|content| content.kind);
+        let has_no_disk = kind == Some(ImageKind::Bundle) && disk_of(&image).is_none();
+        let has_size = volume.spec.size != Bytes(0);
+
+        // With nothing to copy from, a root disk stays only if its size was given, and is empty.
+        if is_root && has_no_disk {
+            if !has_size {
                 return drop_disk(state, &project, vm, disk, &volume).map(Some);
             }
-            _ if is_root && has_no_disk => {
-                let spec = VolumeSpec { image: None, image_disk: None, ..volume.spec.clone() };
-                return replace_spec(state, &project, &volume, spec).map(Some);
-            }
-            Bytes(0) => {
-                let min_size = if is_root { ROOT_DISK } else { Bytes(0) };
-                return fill_size(state, &project, &volume, min_size);
-            }
-            _ => {}
+            let spec = VolumeSpec { image: None, image_disk: None, ..volume.spec.clone() };
+            return replace_spec(state, &project, &volume, spec).map(Some);
+        }
+
+        if !has_size {
+            let min_size = if is_root { ROOT_DISK } else { Bytes(0) };
+            return fill_size(state, &project, &volume, min_size);
         }
     }
     Ok(None)
@@ -163,6 +175,7 @@ pub(crate) fn fill_size(
     let Some(disk) = image.and_then(|image| size_from(&image, &volume.spec, "spec").ok()) else {
         return Ok(None);
     };
+
     let mut spec = VolumeSpec { size: disk.max(min_size), ..volume.spec.clone() };
     spec.cluster_size = super::cluster_size::resolve(state, &spec, "spec.cluster_size")?;
     replace_spec(state, project, volume, spec).map(Some)
@@ -196,6 +209,8 @@ fn drop_disk(
     new.spec.boot.retain(|name| name != disk.name.as_str());
     let mut txn = Txn::new();
     put_spec(&mut txn, state, vm, new, None)?;
+
+    // Only a volume without a node has no file to clean up.
     object::remove(&mut txn, state, Some(project.uid), volume);
     let volume_key = key::object::<Volume>(Some(project.uid), volume.name());
     let location = key::section(&volume_key, LOCATION);
@@ -213,12 +228,13 @@ fn unplaced_volumes<'a>(
     for disk in &vm.spec.disks {
         let Some(name) = &disk.volume else { continue };
         let volume = object::get::<Volume>(state, Some(project.uid), name.as_str())?;
-        let volume = volume.filter(|volume| {
-            let attachment = volume.status.attachment.as_ref();
-            volume.status.location.is_none()
-                && attachment.is_some_and(|attachment| attachment.vm_uid == vm.meta.uid)
-        });
-        found.extend(volume.map(|volume| (disk, volume)));
+        let Some(volume) = volume else { continue };
+
+        let attachment = volume.status.attachment.as_ref();
+        let is_attached = attachment.is_some_and(|attachment| attachment.vm_uid == vm.meta.uid);
+        if is_attached && volume.status.location.is_none() {
+            found.push((disk, volume));
+        }
     }
     Ok(found)
 }
@@ -237,9 +253,10 @@ pub fn why_pending(state: &Snapshot, task: &TaskSpec) -> Option<String> {
     if target.kind != Vm::KIND {
         return None;
     }
+
     let project = object::get::<Project>(state, None, target.project.as_ref()?.as_str()).ok()??;
     let vm = object::get::<Vm>(state, Some(project.meta.uid), &target.name).ok()??;
-    vm.status.reason.filter(|_| vm.status.state == VmState::Pending)
+    if vm.status.state == VmState::Pending { vm.status.reason } else { None }
 }
 
 /// The uid of the image being imported or the volume being copied that a task's target waits for.
@@ -249,6 +266,7 @@ pub fn awaited_by(state: &Snapshot, task: &TaskSpec) -> Option<Uuid> {
     if !matches!(task.action, Action::Create | Action::Start) {
         return None;
     }
+
     let project = object::get::<Project>(state, None, target.project.as_ref()?.as_str()).ok()??;
     let scope = Some(project.meta.uid);
     let (image, disks, node) = match target.kind.as_str() {
@@ -263,6 +281,7 @@ pub fn awaited_by(state: &Snapshot, task: &TaskSpec) -> Option<Uuid> {
         }
         _ => return None,
     };
+
     let image = image.and_then(|name| object::get::<Image>(state, scope, name.as_str()).ok()?);
     // Also count a transfer from another node to the node that needs the image.
     let is_transferring = |image: &Object<Image>| {
@@ -272,10 +291,12 @@ pub fn awaited_by(state: &Snapshot, task: &TaskSpec) -> Option<Uuid> {
     if let Some(image) = image.filter(|image| is_awaited(image) || is_transferring(image)) {
         return Some(image.meta.uid);
     }
-    let volumes = disks
-        .into_iter()
-        .filter_map(|disk| object::get::<Volume>(state, scope, disk.volume?.as_str()).ok()?);
-    let mut copies = volumes
-        .filter(|volume| volume.status.copying.is_some() || volume.status.restoring.is_some());
-    copies.next().map(|volume| volume.meta.uid)
+
+    for name in disks.iter().filter_map(|disk| disk.volume.as_ref()) {
+        let Ok(Some(volume)) = object::get::<Volume>(state, scope, name.as_str()) else { continue };
+        if volume.status.copying.is_some() || volume.status.restoring.is_some() {
+            return Some(volume.meta.uid);
+        }
+    }
+    None
 }

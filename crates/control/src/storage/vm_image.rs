@@ -32,6 +32,7 @@ pub(super) fn source_rows(
     let source = object::expect::<Vm>(state, Some(project), copy.vm.as_str())?;
     super::encryption::refuse_plain_copy(state, project, &source, "an image of its VM")
         .map_err(|error| error.hint("clone the VM instead"))?;
+
     let mut rows = vec![row(index::COPIES, &source.meta.uid)];
     rows.extend(snapshot_key(project, spec).map(|key| row(index::WAITS_ON, &key)));
     Ok(rows)
@@ -46,14 +47,18 @@ pub(crate) fn plan(state: &StateSnapshot, image_key: &str, now: Time) -> Result<
         Some(snapshot_key) => object::by_key(state, &snapshot_key)?,
         None => None,
     };
+
     let mut txn = Txn::new();
     if image.status.state != ImageState::Importing {
+        // The import is over, so the row that keeps the VM from being renamed or deleted can go.
         let mut rows = state.get(image_key).map(|record| record.index.to_vec()).unwrap_or_default();
         if rows.iter().any(|(name, _)| name == index::COPIES) {
             rows.retain(|(name, _)| name != index::COPIES);
             object::update(&mut txn, state, Some(project.uid), &image, &image, rows)?;
             return Ok(Some(Plan::commit(txn.freeing())));
         }
+
+        // A later pass deletes the snapshot, unless a volume is being copied from it.
         let Some(snapshot) = snapshot.filter(|snapshot| snapshot.meta.deleting.is_none()) else {
             return Ok(None);
         };
@@ -64,12 +69,15 @@ pub(crate) fn plan(state: &StateSnapshot, image_key: &str, now: Time) -> Result<
         rewrite(&mut txn, state, Some(project.uid), &snapshot, &marked, None)?;
         return Ok(Some(Plan::commit(txn.freeing())));
     }
+
     if image.status.location.is_some() {
         return Ok(None);
     }
+    // An idle plan keeps the image planner from assigning a node before the snapshot exists.
     if snapshot.is_some_and(|snapshot| snapshot.status.state == SnapshotState::Creating) {
         return Ok(Some(Plan::default()));
     }
+
     // Without the VM, any node reports the failure.
     let source = object::get::<Vm>(state, Some(project.uid), copy.vm.as_str())?;
     let Some(node) = source.as_ref().and_then(vm::node) else { return Ok(None) };
