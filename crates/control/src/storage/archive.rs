@@ -82,6 +82,7 @@ impl<'a> ArchivedVolume<'a> {
     fn admit(&self, wanted: &ArchiveRequest) -> Result<Txn> {
         version::require(self.state, TIERING, "archiving a volume")?;
         let mut txn = conflict::admit_volume(self.state, Operation::Archive, self.volume)?;
+
         if self.volume.status.replica_placement.is_some() {
             let message = format!("volume \"{}\" is replicated", self.volume.name());
             return Err(
@@ -90,12 +91,15 @@ impl<'a> ArchivedVolume<'a> {
         }
         self.check_unused()?;
         if let Some(earlier) = &self.volume.status.archive {
-            let (name, repository) = (self.volume.name(), &earlier.repository);
+            let name = self.volume.name();
+            let repository = &earlier.repository;
             let message = format!("volume \"{name}\" still has a copy in \"{repository}\"");
             return Err(Error::conflict(message).hint("wait until that copy is deleted"));
         }
+
         repository::resolve(self.state, &mut txn, &wanted.repository, "repository")?;
-        let (scope, key) = (Some(self.project.uid), wanted.key.as_str());
+        let scope = Some(self.project.uid);
+        let key = wanted.key.as_str();
         reference::find::<BackupKey>(self.state, &mut txn, scope, key, "key").map_err(|error| {
             error.hint(format!("create it with `novacron backup key create {key}`"))
         })?;
@@ -116,6 +120,7 @@ impl<'a> ArchivedVolume<'a> {
         {
             rows.push(row(index::WAITS_ON, &key::object::<Vm>(scope, attachment.vm.as_str())));
         }
+
         require_unchanged_record(txn, self.state, &key::section(&self.key, ARCHIVE));
         let archive = VolumeArchive { phase, ..archive.clone() };
         object::put_section(txn, self.state, &self.key, ARCHIVE, &archive, rows)
@@ -128,11 +133,9 @@ impl<'a> ArchivedVolume<'a> {
 
     /// Whether the volume was attached to another VM, or its VM is to run.
     fn is_wanted(&self, archive: &VolumeArchive) -> Result<bool> {
-        let wants = |owner: Object<Vm>| {
-            owner.meta.deleting.is_none()
-                && (Some(owner.meta.uid) != archive.vm_uid || !vm::is_stopped(&owner))
-        };
-        Ok(self.vm()?.is_some_and(wants))
+        let Some(owner) = self.vm()? else { return Ok(false) };
+        let is_other_vm = Some(owner.meta.uid) != archive.vm_uid;
+        Ok(owner.meta.deleting.is_none() && (is_other_vm || !vm::is_stopped(&owner)))
     }
 
     /// The commit point. The archive holds all data, so the volume no longer depends on an image.
@@ -147,13 +150,16 @@ impl<'a> ArchivedVolume<'a> {
         let mut txn = conflict::admit_volume(self.state, Operation::Archive, &new)?;
         self.check_unused()?;
 
-        (new.spec.image, new.spec.image_disk, new.spec.source) = (None, None, None);
+        new.spec.image = None;
+        new.spec.image_disk = None;
+        new.spec.source = None;
         let rows = vec![project_row(&self.project), row(index::POOL, &new.spec.pool)];
         rewrite(&mut txn, self.state, Some(self.project.uid), self.volume, &new, Some(rows))?;
         self.put(&mut txn, archive, ArchivePhase::Archived)?;
         Ok(txn)
     }
 
+    /// Starts the restore of the volume from its archive.
     /// `salvage` is the task of a recall that skips damaged data.
     fn recall(&self, txn: &mut Txn, archive: &VolumeArchive, salvage: Option<Uuid>) -> Result<()> {
         let is_qcow2 = self.volume.spec.format == DiskFormat::Qcow2;
@@ -171,6 +177,7 @@ impl<'a> ArchivedVolume<'a> {
             bandwidth: None,
             skip_damaged: salvage.is_some(),
         };
+
         require_unchanged(txn, Some(self.project.uid), self.volume);
         object::put_section(txn, self.state, &self.key, "restoring", &restore, Vec::new())?;
         self.put(txn, archive, ArchivePhase::Recalling)
@@ -179,10 +186,12 @@ impl<'a> ArchivedVolume<'a> {
     /// Lets a recall start over. A running guest would keep reading from the earlier one.
     fn reset_recall(&self, txn: &mut Txn) -> Result<()> {
         if let Some(owner) = self.vm()?.filter(vm::is_live) {
-            let (name, owner) = (self.volume.name(), owner.name());
+            let name = self.volume.name();
+            let owner = owner.name();
             let message = format!("volume \"{name}\" is in use by VM \"{owner}\"");
             return Err(Error::conflict(message).hint("stop the VM first"));
         }
+
         for section in ["data", "restoring", "restored"] {
             require_unchanged_record(txn, self.state, &key::section(&self.key, section));
         }
@@ -198,6 +207,7 @@ impl<'a> ArchivedVolume<'a> {
         for section in ["data", "restored"] {
             require_unchanged_record(txn, self.state, &key::section(&self.key, section));
         }
+
         if let Some(VolumeData { error: Some(error), ready, .. }) = &status.data {
             // A guest may have written to a volume that was ready, so it is not created again.
             if ready.is_some() {
@@ -208,6 +218,7 @@ impl<'a> ArchivedVolume<'a> {
             }
             txn.deletes.push(Key::from(key::section(&self.key, "data")));
         }
+
         if let Some(progress) = status.restored.clone().filter(|old| old.error.is_some()) {
             let progress = RestoreProgress { error: None, ..progress };
             object::put_section(txn, self.state, &self.key, "restored", &progress, Vec::new())?;
@@ -228,6 +239,7 @@ pub fn check(state: &Snapshot, volume: &Object<Volume>, wanted: &ArchiveRequest)
     ArchivedVolume::new(state, volume)?.admit(wanted).map(drop)
 }
 
+/// Starts the upload of a volume to a repository. The archive has the UID of its task.
 pub fn start(
     request: &mut Request<'_>,
     volume: &Object<Volume>,
@@ -235,15 +247,18 @@ pub fn start(
 ) -> Result<Admitted> {
     let subject = ArchivedVolume::new(request.state, volume)?;
     let mut txn = subject.admit(wanted)?;
+
     // Requests that were admitted on the earlier state of either object must be admitted again.
     rewrite(&mut txn, request.state, Some(subject.project.uid), volume, volume, None)?;
     if let Some(owner) = subject.vm()? {
         vm::put_spec(&mut txn, request.state, &owner, owner.clone(), None)?;
     }
+
     let marker = key::section(&subject.key, unused_volume::UNUSED);
     if request.state.get(&marker).is_some() {
         txn.deletes.push(Key::from(marker));
     }
+
     let archive = VolumeArchive {
         id: task::start(request, &mut txn, Action::Archive, volume, 0)?,
         repository: wanted.repository.clone(),
@@ -253,6 +268,7 @@ pub fn start(
         generation: volume.meta.generation,
     };
     subject.put(&mut txn, &archive, ArchivePhase::Uploading)?;
+
     let text = format!("volume \"{}\" is archived to \"{}\"", volume.name(), wanted.repository);
     request.record_event(&mut txn, "volume.archiving", &volume.reference(), text)?;
     Ok(Admitted::task(txn, archive.id))
@@ -268,13 +284,19 @@ pub fn recall(
     if body.skip_damaged {
         version::require(request.state, BACKUP_INTEGRITY, "skipping damaged data")?;
     }
-    let (subject, name) = (ArchivedVolume::new(request.state, volume)?, volume.name());
-    let archive = volume.status.archive.as_ref().filter(|it| it.phase != ArchivePhase::Discarding);
+
+    let subject = ArchivedVolume::new(request.state, volume)?;
+    let name = volume.name();
+    let archive =
+        volume.status.archive.as_ref().filter(|archive| archive.phase != ArchivePhase::Discarding);
     let archive =
         archive.ok_or_else(|| Error::conflict(format!("volume \"{name}\" is not archived")))?;
+
     let task = task::start(request, &mut txn, Action::Recall, volume, 0)?;
-    let salvage = body.skip_damaged.then_some(task);
-    match (archive.phase, volume.status.archive_report().map(|progress| progress.step)) {
+    let salvage = if body.skip_damaged { Some(task) } else { None };
+    let step = volume.status.archive_report().map(|progress| progress.step);
+    match (archive.phase, step) {
+        // Before the commit point, the pool still has the data.
         (ArchivePhase::Uploading, _) => subject.put(&mut txn, archive, ArchivePhase::Discarding)?,
         (ArchivePhase::Archived, Some(ArchiveStep::Released)) => {
             subject.recall(&mut txn, archive, salvage)?;
@@ -288,10 +310,12 @@ pub fn recall(
         (ArchivePhase::Recalling, _) if recall_error(volume).is_some() => {
             subject.clear_recall_error(&mut txn)?;
         }
+        // The node has yet to delete the pool's copy, which would remove a recalled file.
         (ArchivePhase::Archived, _) => {
             let message = format!("the node of volume \"{name}\" has not finished archiving it");
             return Err(Error::conflict(message).hint("try again when its task is done"));
         }
+        // A recall is under way, so the caller joins it and `txn` is dropped.
         _ => return task::find_or_start(request, volume, Action::Recall),
     }
     Ok(Admitted::task(txn, task))
@@ -310,8 +334,8 @@ pub(crate) fn cancel(state: &Snapshot, txn: &mut Txn, volume: &Object<Volume>) -
 /// Lets the deletion of a volume end although its repository is lost. The data stays there.
 pub(crate) fn abandon(state: &Snapshot, txn: &mut Txn, volume: &Object<Volume>) -> Result<()> {
     if volume.status.archive.is_some() {
-        txn.deletes
-            .push(Key::from(key::section(&ArchivedVolume::new(state, volume)?.key, ARCHIVE)));
+        let subject = ArchivedVolume::new(state, volume)?;
+        txn.deletes.push(Key::from(key::section(&subject.key, ARCHIVE)));
     }
     Ok(())
 }
@@ -326,7 +350,9 @@ pub(super) fn adopt(
     let subject = ArchivedVolume::new(state, volume)?;
     let vm_uid = volume.status.attachment.as_ref().map(|attachment| attachment.vm_uid);
     subject.put(txn, &VolumeArchive { vm_uid, ..archive.clone() }, archive.phase)?;
-    let (id, step) = (archive.id, ArchiveStep::Released);
+
+    let id = archive.id;
+    let step = ArchiveStep::Released;
     let stored = volume.status.archive_report().map(|report| report.stored).unwrap_or_default();
     let progress = ArchiveProgress { id, step, stored, error: None };
     object::put_section(txn, state, &subject.key, PROGRESS, &progress, Vec::new())
@@ -373,11 +399,15 @@ pub(super) fn reassign(
 /// The next step of a volume's archive, if one is due.
 pub(crate) fn plan(state: &Snapshot, volume: &Object<Volume>, now: Time) -> Result<Option<Txn>> {
     let Some(archive) = &volume.status.archive else { return Ok(None) };
-    let (subject, mut txn) = (ArchivedVolume::new(state, volume)?, Txn::new());
+    let subject = ArchivedVolume::new(state, volume)?;
+    let mut txn = Txn::new();
     let step = volume.status.archive_report().map(|progress| progress.step);
     let is_wanted = subject.is_wanted(archive)?;
+
     match (archive.phase, step) {
         (ArchivePhase::Uploading, _) if is_wanted || step.is_some() => {
+            // The commit lets the node delete the pool's copy. If the upload has failed, or the
+            // volume was used or changed meanwhile, the archive is discarded instead.
             if step == Some(ArchiveStep::Stored)
                 && !is_wanted
                 && let Ok(committed) = subject.commit(archive)
@@ -428,26 +458,34 @@ fn recall_error(volume: &Object<Volume>) -> Option<&Error> {
 
 /// Evaluates the task of an archive or a recall.
 pub(crate) fn evaluate_task(task: &Object<Task>, volume: &Object<Volume>) -> Verdict {
-    let status = &volume.status;
-    let phase = status.archive.as_ref().map(|archive| archive.phase);
     if task.spec.action == Action::Recall {
-        return match recall_error(volume) {
-            _ if phase != Some(ArchivePhase::Recalling) => Verdict::Done,
-            Some(error) => {
-                let message =
-                    format!("volume \"{}\" cannot be recalled: {}", volume.name(), error.message);
-                let hint = "the recall is retried automatically; if `novacron backup verify` finds \
-                            damage and there is no replica, recall the rest with --skip-damaged";
-                Verdict::Failed(Error::new(error.code, message).hint(hint))
-            }
-            None => Verdict::Wait,
-        };
+        recall_verdict(volume)
+    } else {
+        archive_verdict(task.meta.uid, volume)
     }
-    let progress = status.archive_progress.as_ref().filter(|it| it.id == task.meta.uid);
+}
+
+fn recall_verdict(volume: &Object<Volume>) -> Verdict {
+    let phase = volume.status.archive.as_ref().map(|archive| archive.phase);
+    if phase != Some(ArchivePhase::Recalling) {
+        return Verdict::Done;
+    }
+    let Some(error) = recall_error(volume) else { return Verdict::Wait };
+
+    let message = format!("volume \"{}\" cannot be recalled: {}", volume.name(), error.message);
+    let hint = "the recall is retried automatically; if `novacron backup verify` finds \
+                damage and there is no replica, recall the rest with --skip-damaged";
+    Verdict::Failed(Error::new(error.code, message).hint(hint))
+}
+
+/// `id` identifies both the archive and its task.
+fn archive_verdict(id: Uuid, volume: &Object<Volume>) -> Verdict {
+    let status = &volume.status;
+    let progress = status.archive_progress.as_ref().filter(|progress| progress.id == id);
     match progress.map(|progress| (progress.step, progress.error.clone())) {
         Some((_, Some(error))) => Verdict::Failed(error.hint("the volume is unchanged")),
         Some((ArchiveStep::Released, _)) => Verdict::Done,
-        _ if status.blocking_archive().is_some_and(|it| it.id == task.meta.uid) => Verdict::Wait,
+        _ if status.blocking_archive().is_some_and(|archive| archive.id == id) => Verdict::Wait,
         _ => {
             let message = format!("volume \"{}\" was used or changed meanwhile", volume.name());
             Verdict::Cancelled(Some(Error::conflict(message)))

@@ -51,6 +51,7 @@ impl Resource for TieringPolicy {
             let message = format!("a cluster can have at most {POLICIES_MAX} tiering policies");
             return Err(Error::conflict(message));
         }
+
         let rows = resolve_spec(request.state, &mut txn, &draft.spec, &[])?;
         let status = TieringPolicyStatus::default();
         request.put_new(&mut txn, &Object::<Self> { meta, spec: draft.spec, status }, rows)?;
@@ -80,6 +81,7 @@ fn resolve_spec(
     for project in spec.projects.iter().filter(|project| !known.contains(project)) {
         reference::find::<Project>(state, txn, None, project, "spec.projects")?;
     }
+
     let Some(name) = &spec.archive_to else { return Ok(Vec::new()) };
     reference::find::<Repository>(state, txn, None, name.as_str(), "spec.archive_to")?;
     Ok(vec![row(index::REPOSITORY, name)])
@@ -93,6 +95,7 @@ pub fn check_step(step: Seconds, field: &str) -> Result<()> {
     Err(Error::invalid(field, "the step must be between 2 s and 1 h, and divide a day evenly"))
 }
 
+/// Validates a spec without its references, and reports the first rule that it breaks.
 fn check_spec(spec: &TieringPolicySpec) -> Result<()> {
     check_step(spec.step, "spec.step")?;
     spec.zone()?;
@@ -101,15 +104,22 @@ fn check_spec(spec: &TieringPolicySpec) -> Result<()> {
         let label = BTreeMap::from([(pin.label.clone(), pin.value.clone())]);
         check_labels(&label).map_err(|error| error.at("spec.pins"))?;
     }
+
     let is_small = |bytes: Option<Bytes>| bytes.is_some_and(|bytes| bytes < Bytes::mib(1));
     let is_long = |time: Seconds| time.0 > 3650 * DAY.0;
-    let (low, high) = (spec.low_watermark, spec.high_watermark);
+    let low = spec.low_watermark;
+    let high = spec.high_watermark;
     let low_rule = format!("must be between 1 and the high watermark ({high}), but is {low}");
+
     let is_contradicted = |pin: &TieringPin| {
         let mut others = spec.pins.iter().filter(|other| other.tier != pin.tier);
         others.any(|other| other.label == pin.label && other.value == pin.value)
     };
+    // The limit bounds this quadratic search. A longer list is refused below.
     let has_conflict = spec.pins.iter().take(32).any(is_contradicted);
+    let has_empty_window = spec.windows.iter().any(|window| window.from == window.to);
+
+    // Each field, whether it is wrong, and the rule that it then breaks.
     let problems = [
         ("high_watermark", !(1..=100).contains(&high), "must be between 1 and 100"),
         ("low_watermark", !(1..=high).contains(&low), low_rule.as_str()),
@@ -123,8 +133,9 @@ fn check_spec(spec: &TieringPolicySpec) -> Result<()> {
         ("pins", spec.pins.len() > 32, "must have at most 32 entries"),
         ("pins", has_conflict, "must not keep the same label on two tiers"),
         ("windows", spec.windows.len() > 32, "must have at most 32 entries"),
-        ("windows", spec.windows.iter().any(|it| it.from == it.to), "must not be empty periods"),
+        ("windows", has_empty_window, "must not be empty periods"),
     ];
+
     match problems.into_iter().find(|(_, is_wrong, _)| *is_wrong) {
         Some((field, _, rule)) => {
             let message = format!("the {} {rule}", field.replace('_', " "));
@@ -146,14 +157,18 @@ pub fn queue(
     moves: &[TieringMove],
     now: Time,
 ) -> Result<Txn> {
-    let (mut txn, status) = (Txn::new(), &policy.status);
+    let mut txn = Txn::new();
+    let status = &policy.status;
     let is_busy = status.moves.iter().any(|entry| entry.finished.is_none());
     if moves.is_empty() || is_busy || !policy.spec.apply || !policy.spec.is_in_window(now) {
         return Ok(txn);
     }
+
+    // Of two plans that were computed from the same budget, only one may be queued.
     let policy_key = key::object::<TieringPolicy>(None, policy.name());
     require_unchanged(&mut txn, None, policy);
     require_unchanged_record(&mut txn, state, &key::section(&policy_key, LAST_NUMBER));
+
     let mut number = status.last_number;
     for planned in moves {
         number += 1;
@@ -161,8 +176,11 @@ pub fn queue(
         object::put_section(&mut txn, state, &policy_key, &move_section(&entry), &entry, vec![])?;
     }
     object::put_section(&mut txn, state, &policy_key, LAST_NUMBER, &number, Vec::new())?;
+
+    // Recent moves stay even beyond the limit, because later plans take them into account.
     let excess = (status.moves.len() + moves.len()).saturating_sub(MOVES_KEPT);
-    for old in status.moves.iter().filter(|it| !policy.spec.is_recent(it, now)).take(excess) {
+    let expired = status.moves.iter().filter(|entry| !policy.spec.is_recent(entry, now));
+    for old in expired.take(excess) {
         txn.deletes.push(Key::from(key::section(&policy_key, &move_section(old))));
     }
     Ok(txn)
@@ -176,13 +194,15 @@ pub fn observe(
     detached: &[ObjectRef],
     now: Time,
 ) -> Result<Txn> {
-    let (mut txn, policy_key) = (Txn::new(), key::object::<TieringPolicy>(None, policy.name()));
+    let mut txn = Txn::new();
+    let policy_key = key::object::<TieringPolicy>(None, policy.name());
     for entry in measured {
         let section = move_section(entry);
         require_unchanged_record(&mut txn, state, &key::section(&policy_key, &section));
         object::put_section(&mut txn, state, &policy_key, &section, entry, Vec::new())?;
     }
-    for (project, volume) in detached.iter().filter_map(|it| find_volume(state, it).ok()) {
+
+    for (project, volume) in detached.iter().filter_map(|volume| find_volume(state, volume).ok()) {
         let volume_key = key::object::<Volume>(Some(project.meta.uid), volume.name());
         require_unchanged(&mut txn, Some(project.meta.uid), &volume);
         let attachment = Key::from(key::section(&volume_key, ATTACHMENT));

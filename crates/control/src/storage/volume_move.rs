@@ -29,19 +29,22 @@ pub fn start(
     volume: &Object<Volume>,
     wanted: &MoveRequest,
 ) -> Result<Admitted> {
-    let (state, project) = (request.state, request.project_ref()?);
+    let state = request.state;
+    let project = request.project_ref()?;
     let (planned, mut txn) = admit::resolve(state, volume, wanted)?;
     let volume_key = key::object::<Volume>(Some(project.uid), volume.name());
     reference::pool(state, &mut txn, &wanted.pool, "pool")?;
     for section in [LOCATION, replication::PLACEMENT] {
         require_unchanged_record(&mut txn, state, &key::section(&volume_key, section));
     }
+
     // Rewriting both objects invalidates concurrent requests that saw no move.
     rewrite(&mut txn, state, Some(project.uid), volume, volume, None)?;
     if let Some(vm) = volume_copy::attached_vm(state, &project, volume)? {
         rewrite(&mut txn, state, Some(project.uid), &vm, &vm, None)?;
     }
     txn = txn.delete(key::section(&volume_key, unused_volume::UNUSED));
+
     let task = task::start(request, &mut txn, Action::Move, volume, 0)?;
     let moving = VolumeMove { task, ..planned };
     object::put_section(&mut txn, state, &volume_key, MOVING, &moving, rows(&moving, &moving.to))?;
@@ -77,8 +80,10 @@ pub(crate) fn cancel(
         let message = format!("volume \"{}\" has been copied already", volume.name());
         return Err(Error::conflict(message).hint("move it back when the task has ended"));
     }
+
     let volume_key = key::object::<Volume>(Some(request.project_ref()?.uid), volume.name());
     let Some(moving) = volume.status.moving else { return Ok(()) };
+    // The node's report is the commit point, so the cancellation must not cross it.
     for section in [MOVING, MOVED] {
         require_unchanged_record(txn, request.state, &key::section(&volume_key, section));
     }
@@ -96,16 +101,20 @@ pub(crate) fn plan(
 ) -> Result<Option<Txn>> {
     let project = ProjectRef::of(state, volume)?;
     let node = volume.status.location.as_ref().map_or(&moving.node, |location| &location.node);
-    let is_removed = state.get(&key::object::<Node>(None, node.as_str())).is_none();
+    let is_node_removed = state.get(&key::object::<Node>(None, node.as_str())).is_none();
     let is_cleaned = volume.status.moved.as_ref().is_some_and(|report| report.cleaned);
-    let mut txn = if volume.move_state() == Some(MoveState::Copied) && volume.spec.pool != moving.to
-    {
+    let is_copied = volume.move_state() == Some(MoveState::Copied);
+
+    // `Copied` is the commit point. After it only the target is whole, so the spec must name that
+    // before the move ends, even if the node is gone.
+    let mut txn = if is_copied && volume.spec.pool != moving.to {
         switch_pool(state, &project, volume, moving, now)?
-    } else if is_cleaned || is_removed {
+    } else if is_cleaned || is_node_removed {
         end_move(state, &project, volume, moving, now)?
     } else {
         return Ok(None);
     };
+
     for section in [MOVING, MOVED] {
         require_unchanged_record(&mut txn, state, &key::section(volume_key, section));
     }
@@ -124,26 +133,35 @@ fn switch_pool(
 ) -> Result<Txn> {
     let volume_key = key::object::<Volume>(Some(project.uid), volume.name());
     let mut moved = volume.clone();
-    (moved.spec.pool, moved.spec.format) = (moving.to.clone(), moving.to_format);
+    moved.spec.pool = moving.to.clone();
+    moved.spec.format = moving.to_format;
     moved.spec.cluster_size = moving.to_cluster_size;
-    let mut index = vec![project_row(project), row(index::POOL, &moving.to)];
+
+    // The image's row keeps it from being deleted while it backs the volume.
+    let mut spec_rows = vec![project_row(project), row(index::POOL, &moving.to)];
     if moving.backed {
         let old = state.get(&volume_key).map(|record| record.index.to_vec()).unwrap_or_default();
-        index.extend(old.into_iter().filter(|(name, _)| name == index::IMAGE));
+        spec_rows.extend(old.into_iter().filter(|(name, _)| name == index::IMAGE));
     } else {
-        (moved.spec.image, moved.spec.image_disk) = (None, None);
+        moved.spec.image = None;
+        moved.spec.image_disk = None;
     }
+
     let mut txn = Txn::new();
-    rewrite(&mut txn, state, Some(project.uid), volume, &moved, Some(index))?;
+    rewrite(&mut txn, state, Some(project.uid), volume, &moved, Some(spec_rows))?;
     object::put_section(&mut txn, state, &volume_key, MOVING, moving, rows(moving, &moving.from))?;
     if !object::expect::<Pool>(state, None, moving.to.as_str())?.spec.survives_node_loss() {
         // The source may be shared, and may have followed its VM to another node.
         storage_placement::relocate(&mut txn, state, &volume_key, &moving.node)?;
     }
-    let (name, VolumeMove { from, to, .. }) = (volume.name(), moving);
+
+    let name = volume.name();
+    let VolumeMove { from, to, .. } = moving;
     let text = format!("volume \"{name}\" moved from pool \"{from}\" to pool \"{to}\"");
-    let (level, kind, object) = (Level::Info, "volume.moved", Some(volume.reference()));
-    events::note(&mut txn, now, EventDraft { actor: CONTROL, level, kind, object, text })?;
+    let object = Some(volume.reference());
+    let event =
+        EventDraft { actor: CONTROL, level: Level::Info, kind: "volume.moved", object, text };
+    events::note(&mut txn, now, event)?;
     Ok(txn)
 }
 
@@ -159,6 +177,8 @@ pub(super) fn end_move(
     let mut txn = Txn::new()
         .delete(key::section(&volume_key, MOVING))
         .delete(key::section(&volume_key, MOVED));
+
+    // A volume that has reached its target has moved, even if the move was cancelled.
     let (result, error) = if volume.spec.pool == moving.to {
         (TaskState::Succeeded, None)
     } else if moving.cancelled {
@@ -168,8 +188,10 @@ pub(super) fn end_move(
         let removed = || Error::unavailable(format!("node \"{}\" was removed", moving.node));
         (TaskState::Failed, Some(reported.unwrap_or_else(removed)))
     };
+
     let task_key = key::object::<Task>(Some(project.uid), &moving.task.to_string());
-    let open = object::by_key::<Task>(state, &task_key)?.filter(|it| it.status.outcome.is_none());
+    let open =
+        object::by_key::<Task>(state, &task_key)?.filter(|task| task.status.outcome.is_none());
     if let Some(open) = open {
         let outcome = Outcome { state: result, finished: now, error };
         txn.merge(task::finish(state, project, &task_key, &open, &outcome)?);

@@ -25,11 +25,13 @@ pub fn check(state: &Snapshot, volume: &Object<Volume>, planned: &TieringMove) -
     }
 }
 
+/// Advances the first unfinished move: starts or skips it, or records the outcome of its task.
 pub(super) fn plan(state: &Snapshot, policy_key: &str, now: Time) -> Result<Plan> {
     let policy = object::by_key::<TieringPolicy>(state, policy_key)?;
     let Some(policy) = policy else { return Ok(Plan::default()) };
     let next = policy.status.moves.iter().find(|entry| entry.finished.is_none());
     let Some(mut entry) = next.cloned() else { return Ok(Plan::default()) };
+
     let mut txn = Txn::new();
     if entry.task.is_some() {
         match outcome(state, &entry) {
@@ -42,15 +44,23 @@ pub(super) fn plan(state: &Snapshot, policy_key: &str, now: Time) -> Result<Plan
     } else {
         match start(state, &policy, &entry, now) {
             Ok(admitted) => {
-                (entry.state, entry.task) = (TieringMoveState::Running, admitted.task);
+                entry.state = TieringMoveState::Running;
+                entry.task = admitted.task;
                 txn = admitted.txn;
             }
             Err(error) => finish(&mut entry, TieringMoveState::Failed, Some(&error), now),
         }
     }
+
+    let mut rows = Vec::new();
+    if entry.finished.is_none()
+        && let Some(task) = task_key(state, &entry)
+    {
+        rows.push(row(index::WAITS_ON, &task));
+    }
+
+    // A move is started in the transaction that records its task, so it never starts twice.
     let section = move_section(&entry);
-    let awaited = task_key(state, &entry).filter(|_| entry.finished.is_none());
-    let rows = awaited.iter().map(|task| row(index::WAITS_ON, task)).collect();
     require_unchanged(&mut txn, None, &policy);
     require_unchanged_record(&mut txn, state, &key::section(policy_key, &section));
     object::put_section(&mut txn, state, policy_key, &section, &entry, rows)?;
@@ -58,7 +68,8 @@ pub(super) fn plan(state: &Snapshot, policy_key: &str, now: Time) -> Result<Plan
 }
 
 fn finish(entry: &mut TieringMove, state: TieringMoveState, error: Option<&Error>, now: Time) {
-    (entry.state, entry.finished) = (state, Some(now));
+    entry.state = state;
+    entry.finished = Some(now);
     entry.error = error.map(|error| error.message.clone());
 }
 
@@ -85,6 +96,7 @@ fn check_current(policy: &Object<TieringPolicy>, entry: &TieringMove, now: Time)
             && earlier.from == entry.to
             && matches!(earlier.state, TieringMoveState::Failed | TieringMoveState::Skipped)
     };
+
     let problem = if entry.generation != policy.meta.generation {
         "the policy was changed"
     } else if !policy.spec.is_in_window(now) {
@@ -97,6 +109,7 @@ fn check_current(policy: &Object<TieringPolicy>, entry: &TieringMove, now: Time)
     Err(Error::conflict(problem))
 }
 
+/// Admits a queued move as a volume move or an archive, in the volume's project.
 fn start(
     state: &Snapshot,
     policy: &Object<TieringPolicy>,
@@ -107,13 +120,15 @@ fn start(
     if volume.spec.pool != entry.from {
         return Err(Error::conflict(format!("the volume is no longer in pool \"{}\"", entry.from)));
     }
-    // Planners may not use randomness.
+
+    // Planners may not use randomness, so UIDs are derived from the volume and the move's number.
     let mut tail = [0; 10];
     tail[2..].copy_from_slice(&(volume.meta.uid.as_u64_pair().1 ^ entry.number).to_be_bytes());
     let mut fresh_uid = || {
         tail[1] += 1;
         uuid::Builder::from_unix_timestamp_millis(now.0.unsigned_abs(), &tail).into_uuid()
     };
+
     let mut request = Request::for_controller(ACTOR, state, now, &project, &mut fresh_uid);
     let mut admitted = if entry.to_tier == StorageTier::Archive {
         archive::start(&mut request, &volume, &ArchiveRequest::to(entry.to.clone()))?
@@ -122,6 +137,7 @@ fn start(
         wanted.bandwidth = policy.spec.bandwidth;
         volume_move::start(&mut request, &volume, &wanted)?
     };
+
     // The reason can name other tenants' volumes, so it is only in the policy.
     let text = format!("a tiering policy moves volume \"{}\" to \"{}\"", volume.name(), entry.to);
     request.record_event(&mut admitted.txn, "volume.tiering", &entry.volume, text)?;

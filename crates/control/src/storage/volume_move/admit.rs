@@ -32,11 +32,13 @@ pub(super) fn resolve(
         Error::invalid("pool", format!("pool \"{}\" does not exist", wanted.pool))
             .hint("see `novacron pool list`")
     })?;
+
     let no_conflict = conflict::admit_volume(state, Operation::Move, volume)?;
     let node = check_volume(volume, wanted)?;
     let project = ProjectRef::of(state, volume)?;
     let from = object::expect::<Pool>(state, None, volume.spec.pool.as_str())?;
     check_no_replicas(volume, &to)?;
+
     let owner = volume_copy::attached_vm(state, &project, volume)?;
     let snapshot = match &owner {
         Some(owner) => {
@@ -45,30 +47,34 @@ pub(super) fn resolve(
         }
         None => None,
     };
-    let image_pool = match &volume.spec.image {
-        Some(name) => object::get::<Image>(state, Some(project.uid), name.as_str())?,
-        None => None,
-    };
-    let image_pool = image_pool.map(|image| image.spec.pool);
+
+    // The target is backed by the image only if the source is. A target that cannot be backed is
+    // flattened: it gets the image's data too.
+    let image_pool = pool_of_image(state, &project, volume)?;
     let is_backed = |pool: &Object<Pool>, format: DiskFormat| {
         let is_reachable = |image_pool: &Name| pool.spec.can_back_with(pool.name(), image_pool);
         format == DiskFormat::Qcow2 && image_pool.as_ref().is_some_and(is_reachable)
     };
-    let (from_format, to_format) = (volume.spec.format, target_format(&from, &to, volume, wanted)?);
+    let from_format = volume.spec.format;
+    let to_format = target_format(&from, &to, volume, wanted)?;
     let backed = is_backed(&from, from_format) && is_backed(&to, to_format);
     let is_flattened = is_backed(&from, from_format) && !backed;
+
     if let Some(snapshot) = &snapshot {
-        let is_file_copied = [(&from, from_format), (&to, to_format)]
-            .iter()
-            .all(|(pool, format)| !pool.spec.kind.is_block() && *format == DiskFormat::Qcow2);
+        let is_file_copied = is_qcow2_file(&from, from_format) && is_qcow2_file(&to, to_format);
         check_snapshots_move(volume, snapshot, is_file_copied, is_flattened)?;
     }
-    // A mirror writes the holes of such a source as zeros, which a thin pool stores.
+
+    // The mirror of a live move writes the holes of a raw or flattened source as zeros, which a
+    // thin pool stores.
     let is_thick = to.spec.kind == PoolKind::Lvm
         && owner.is_some_and(|owner| !vm::is_stopped(&owner))
         && (is_flattened || from_format == DiskFormat::Raw);
     let used = volume.status.data.as_ref().map(|data| data.used).unwrap_or_default();
     check_space(&to, node, if is_thick { volume.spec.size } else { used })?;
+
+    let to_cluster_size =
+        target_cluster_size(state, volume, wanted, to_format, snapshot.as_deref())?;
     let planned = VolumeMove {
         task: Uuid::nil(),
         node: node.clone(),
@@ -76,13 +82,7 @@ pub(super) fn resolve(
         to: wanted.pool.clone(),
         from_format,
         to_format,
-        to_cluster_size: target_cluster_size(
-            state,
-            volume,
-            wanted,
-            to_format,
-            snapshot.as_deref(),
-        )?,
+        to_cluster_size,
         backed,
         snapshots: snapshot.is_some(),
         bandwidth: wanted.bandwidth,
@@ -90,6 +90,21 @@ pub(super) fn resolve(
         cancelled: false,
     };
     Ok((planned, no_conflict))
+}
+
+/// The pool of the image that the volume was created from, if it has one.
+fn pool_of_image(
+    state: &StateSnapshot,
+    project: &ProjectRef,
+    volume: &Object<Volume>,
+) -> Result<Option<Name>> {
+    let Some(name) = &volume.spec.image else { return Ok(None) };
+    let image = object::get::<Image>(state, Some(project.uid), name.as_str())?;
+    Ok(image.map(|image| image.spec.pool))
+}
+
+fn is_qcow2_file(pool: &Object<Pool>, format: DiskFormat) -> bool {
+    !pool.spec.kind.is_block() && format == DiskFormat::Qcow2
 }
 
 fn check_no_replicas(volume: &Object<Volume>, to: &Object<Pool>) -> Result<()> {
@@ -129,10 +144,13 @@ fn check_volume<'a>(volume: &'a Object<Volume>, wanted: &MoveRequest) -> Result<
 
     let status = &volume.status;
     let is_leaving = status.attachment.as_ref().is_some_and(|attachment| attachment.leaving);
-    let location = status.location.as_ref().filter(|_| !is_leaving);
-    location.map(|location| &location.node).ok_or_else(|| not_ready(volume))
+    match &status.location {
+        Some(location) if !is_leaving => Ok(&location.node),
+        _ => Err(not_ready(volume)),
+    }
 }
 
+/// Checks that the VM's driver can move a volume, and that an HA VM could still fail over.
 fn check_vm(owner: &Object<Vm>, volume: &Object<Volume>, to: &Object<Pool>) -> Result<()> {
     if !owner.spec.driver.is_qemu() {
         let message = format!("driver {} does not support volume moves", owner.spec.driver);
@@ -142,10 +160,15 @@ fn check_vm(owner: &Object<Vm>, volume: &Object<Volume>, to: &Object<Pool>) -> R
         return Ok(());
     }
 
+    let problem = if to.spec.survives_node_loss() {
+        to.status.ha_problem()
+    } else {
+        Some("it is local to each node".to_owned())
+    };
+    let Some(problem) = problem else { return Ok(()) };
+
     let name = owner.name();
     let pool = to.name();
-    let local = (!to.spec.survives_node_loss()).then(|| "it is local to each node".to_owned());
-    let Some(problem) = local.or_else(|| to.status.ha_problem()) else { return Ok(()) };
     let message = format!(
         "volume \"{}\" belongs to VM \"{name}\", which could not fail over from pool \"{pool}\": \
          {problem}",
@@ -207,7 +230,9 @@ fn target_format(
         (None, None) if from.spec.kind.is_block() => DiskFormat::Qcow2,
         (None, None) => volume.spec.format,
     };
-    check_stays_encrypted(volume, format).map(|()| format)
+
+    check_stays_encrypted(volume, format)?;
+    Ok(format)
 }
 
 /// A qcow2 volume keeps its cluster size unless the request names another.
@@ -241,6 +266,7 @@ fn check_space(pool: &Object<Pool>, node: &Name, needed: Bytes) -> Result<()> {
             .at("pool")
             .hint(format!("see `novacron pool show {name}`")));
     };
+
     if usage.free < needed {
         let message = format!("pool \"{name}\" has less than the {needed} that the volume needs");
         return Err(Error::new(Code::StorageFull, message).at("pool").hint("free space in it"));
