@@ -26,6 +26,7 @@ impl Resource for Pool {
             }
             None => {}
         }
+
         let mut txn = Txn::new();
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
         let pool = Object::<Self> { meta, spec: draft.spec, status: pool::PoolStatus::default() };
@@ -57,7 +58,7 @@ impl Resource for Pool {
     ) -> Result<Admitted> {
         backend::resolve(request, &mut new.spec, Some(&old.spec))?;
         Self::check_change(old, &new)?;
-        let mut txn = Txn::new();
+
         if let (Some(before), Some(after)) = (&old.spec.san, &new.spec.san)
             && san_settings::needs_other_device(before, after)
             && !request.state.indexed(index::POOL, old.name(), "").is_empty()
@@ -65,6 +66,8 @@ impl Resource for Pool {
             let message = "a second iSCSI portal can be added only while the pool is empty";
             return Err(Error::conflict(message).at("spec.san.portals"));
         }
+
+        let mut txn = Txn::new();
         request.put_changed(&mut txn, old, &new, None)?;
         Ok(Admitted::done(txn))
     }
@@ -78,12 +81,14 @@ impl Resource for Pool {
         if name == pool::DEFAULT {
             return Err(Error::conflict(format!("built-in pool \"{name}\" cannot be deleted")));
         }
+
         let contents = request.state.indexed(index::POOL, name, "");
         if !contents.is_empty() {
             let list = display_keys(&contents);
             return Err(Error::conflict(format!("pool \"{name}\" holds {list}"))
                 .hint("move its volumes to another pool; only an empty pool can be deleted"));
         }
+
         let (key, value) = row(index::POOL, name);
         let mut txn = Txn::new().require(Precondition::NoIndex(key, value));
         request.remove(&mut txn, old)?;
@@ -120,11 +125,12 @@ fn check_path(state: &Snapshot, path: &str) -> Result<()> {
         return Err(Error::invalid(field, "the pool path must be an absolute directory path")
             .hint("write it without \".\" and \"..\", such as /srv/novacron"));
     }
-    let same = |pool: &Object<Pool>| {
+
+    let has_same_path = |pool: &Object<Pool>| {
         let other = pool.spec.path.as_deref();
         other.is_some_and(|other| other.trim_end_matches('/') == path.trim_end_matches('/'))
     };
-    if let Some(pool) = object::list::<Pool>(state, None).iter().find(|pool| same(pool)) {
+    if let Some(pool) = object::list::<Pool>(state, None).iter().find(|pool| has_same_path(pool)) {
         let message = format!("the directory belongs to pool \"{}\"", pool.name());
         return Err(Error::conflict(message).at(field));
     }

@@ -58,6 +58,7 @@ pub(crate) fn volume_of_vm(state: &Snapshot, vm: &Object<Vm>) -> Result<Option<N
     if !has_pool(state) {
         return Ok(None);
     }
+
     let project = Some(ProjectRef::of(state, vm)?.uid);
     for name in vm.spec.disks.iter().filter_map(|disk| disk.volume.as_ref()) {
         let Some(volume) = object::get::<Volume>(state, project, name.as_str())? else { continue };
@@ -74,16 +75,20 @@ pub(crate) fn volume_of_vm(state: &Snapshot, vm: &Object<Vm>) -> Result<Option<N
 pub(crate) fn plan(state: &Snapshot, pool_key: &str) -> Result<Plan> {
     let pool = pool_key.rsplit('/').next().unwrap_or_default();
     let Some(lock) = read_lock(state, pool) else { return Ok(Plan::default()) };
+
     for listed in lock.boot_ids.keys() {
         let name = listed.as_str();
         let node = object::get::<Node>(state, None, name)?;
         if node.is_some_and(|node| !node.status.is_off()) {
             continue;
         }
+
+        // A node that returns meanwhile may write to the LUN again, and must keep its claims.
         let mut txn = Txn::new().freeing();
         require_unchanged_record(&mut txn, state, &SanLock::key(pool));
         require_unchanged_record(&mut txn, state, &key::object::<Node>(None, name));
         require_still_lost(&mut txn, state, name);
+
         let mut rest = lock.without(name);
         if let Some(ended) = &mut rest.ended_since_restore {
             ended.insert(listed.clone());
@@ -94,7 +99,8 @@ pub(crate) fn plan(state: &Snapshot, pool_key: &str) -> Result<Plan> {
     Ok(Plan::default())
 }
 
-/// After a restore of the state: any node may have joined or booted again since, and have volumes open.
+/// Marks every node's boot as unknown after a restore of the state: any node may have joined or
+/// booted again since, and have volumes open.
 pub(super) fn forget_boot_ids(txn: &mut Txn, state: &Snapshot) -> Result<()> {
     for pool in pool_names(state) {
         let Some(mut lock) = read_lock(state, pool) else { continue };
@@ -113,6 +119,7 @@ pub(crate) fn is_own_change(state: &Snapshot, node: &str, put: &Put) -> bool {
     let pool = put.key.as_str().strip_prefix(SanLock::PREFIX);
     let Some(old) = pool.and_then(|pool| read_lock(state, pool)) else { return false };
     let Ok(new) = serde_json::from_str::<SanLock>(put.value.get()) else { return false };
+
     let is_listed = new.boot_ids.keys().any(|name| name.as_str() == node);
     is_listed && put.index.is_empty() && new.without(node) == old.without(node)
 }
@@ -146,6 +153,7 @@ pub(super) fn reason(state: &Snapshot, pool: &Object<Pool>) -> Option<String> {
         let node = nodes.find(|node| pool.status.nodes.len() > 1 && !can_be_fenced(node))?;
         Some(format!("node \"{node}\" has no power fencing, so a failover needs `node fence`"))
     };
+
     stuck_lock(state, pool.name())
         .or_else(|| failed_paths(pool).next().map(|(_, text)| text))
         .or_else(|| pool.status.reason.clone())

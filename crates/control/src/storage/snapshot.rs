@@ -23,6 +23,7 @@ use crate::task;
 pub(crate) mod memory;
 
 impl Resource for Snapshot {
+    /// Admits a snapshot, whose name must have the form `VM.SNAPSHOT`.
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
         let project = request.project_ref()?;
         let owner = draft.meta.name.split_once('.').map_or("", |(owner, _)| owner);
@@ -33,6 +34,7 @@ impl Resource for Snapshot {
         }
         let vm = object::get::<Vm>(request.state, Some(project.uid), draft.spec.vm.as_str())?;
         let vm = vm.ok_or_else(|| Error::not_found("vm", draft.spec.vm.as_str()).at("spec.vm"))?;
+
         if draft.spec.parent.is_some() {
             return Err(Error::invalid("spec.parent", "a snapshot's parent is set automatically")
                 .hint("leave it out"));
@@ -42,6 +44,7 @@ impl Resource for Snapshot {
             return Err(Error::invalid("spec.memory_volume", message).hint("leave it out"));
         }
         check_description(request.state, &draft.spec)?;
+
         let mut txn = Txn::new();
         let snapshot = take(request, &mut txn, &vm, draft)?;
         let task = task::start(request, &mut txn, Action::Snapshot, &snapshot, 0)?;
@@ -102,6 +105,7 @@ pub(crate) fn take(
 ) -> Result<Object<Snapshot>> {
     txn.merge(conflict::admit_vm(request.state, Operation::Snapshot, vm)?);
     check_snapshot_support(request.state, vm)?;
+
     let project = request.project_ref()?;
     let meta = request.new_meta::<Snapshot>(txn, draft.meta)?;
     let mut spec = SnapshotSpec { parent: parent(request.state, vm), ..draft.spec };
@@ -126,15 +130,14 @@ fn parent(state: &StateSnapshot, vm: &Object<Vm>) -> Option<String> {
     let all = object::indexed::<Snapshot>(state, index::VM, &vm.meta.uid.to_string());
     let usable = all.iter().filter(|snapshot| snapshot.meta.deleting.is_none());
     let newest = usable.max_by_key(|snapshot| (snapshot.meta.created, snapshot.meta.uid));
+
     let orders = &vm.status.orders;
-    match newest {
-        Some(newest)
-            if orders.restore_at.is_none_or(|restored_at| restored_at < newest.meta.created) =>
-        {
-            Some(newest.meta.name.clone())
-        }
-        _ => orders.restore_from.clone(),
+    if let Some(newest) = newest
+        && orders.restore_at.is_none_or(|restored_at| restored_at < newest.meta.created)
+    {
+        return Some(newest.meta.name.clone());
     }
+    orders.restore_from.clone()
 }
 
 /// The VM must have a node whose driver can take snapshots.
@@ -143,6 +146,7 @@ fn check_snapshot_support(state: &StateSnapshot, vm: &Object<Vm>) -> Result<()> 
     if vm.spec.driver.is_remote() {
         return Ok(());
     }
+
     let name = vm.name();
     let node = vm.status.placement.as_ref().and_then(|placement| placement.node.as_ref());
     let Some(node) = node else {
@@ -150,6 +154,7 @@ fn check_snapshot_support(state: &StateSnapshot, vm: &Object<Vm>) -> Result<()> 
             "VM \"{name}\" has no disks yet: it waits for a node"
         )));
     };
+
     let report = object::expect::<Node>(state, None, node.as_str())?.status.report;
     let mut drivers = report.iter().flat_map(|report| &report.hypervisors);
     if drivers.any(|driver| driver.powers.iter().any(|capability| capability == "snapshots")) {
@@ -178,6 +183,8 @@ pub(crate) fn plan(state: &StateSnapshot, object_key: &str, now: Time) -> Result
         let cleanup = volume_copy::delete_if_unused(state, &project, &snapshot, now)?;
         return Ok(cleanup.map(Plan::commit).unwrap_or_default());
     }
+
+    // The index row holds the UID, which tells the snapshot's VM from a later one with its name.
     let vm = object::get::<Vm>(state, Some(project.uid), snapshot.spec.vm.as_str())?;
     let vm_row = row(index::VM, &vm.as_ref().map(|vm| vm.meta.uid).unwrap_or_default());
     let vm_exists = state.get(object_key).is_some_and(|record| record.index.contains(&vm_row));
@@ -189,7 +196,8 @@ pub(crate) fn plan(state: &StateSnapshot, object_key: &str, now: Time) -> Result
     if vm_exists && !cleaned {
         return Ok(Plan::default());
     }
-    let mut txn = Txn { frees: true, ..Txn::new() };
+
+    let mut txn = Txn::new().freeing();
     memory::delete_volume(state, &mut txn, &project, &snapshot, now)?;
     object::remove(&mut txn, state, Some(project.uid), &snapshot);
     Ok(Plan::commit(txn))

@@ -32,12 +32,14 @@ pub(super) fn resolve(
     if spec.kind.is_block() || spec.tier.is_some() || spec.cost.is_some() {
         version::require(request.state, POOL_BACKENDS, "a pool with LVM, RBD, a tier or a cost")?;
     }
+
     let field = "spec.encrypt_volumes";
     crate::storage::encryption::require_version(request.state, spec.encrypt_volumes, field)?;
     if spec.encrypt_volumes && matches!(spec.kind, PoolKind::Lvm | PoolKind::Rbd) {
         return Err(Error::invalid(field, "volumes in LVM and RBD pools cannot be encrypted")
             .hint("encrypt the disks below the pool with dm-crypt"));
     }
+
     if spec.kind == PoolKind::Drbd {
         version::require(request.state, REPLICATED_POOLS, "a replicated pool")?;
         check_replication(spec.replication.get_or_insert_default())?;
@@ -45,37 +47,31 @@ pub(super) fn resolve(
             return Err(Error::invalid("spec.lvm", "a replicated pool requires an LVM thin pool"));
         }
     } else if spec.replication.is_some() {
-        return Err(Error::invalid(
-            "spec.replication",
-            "only a replicated pool has these settings",
-        ));
+        let message = "only a replicated pool has these settings";
+        return Err(Error::invalid("spec.replication", message));
     }
-    let sections = [
-        ("lvm", matches!(spec.kind, PoolKind::Lvm | PoolKind::Drbd), spec.lvm.is_some()),
-        ("rbd", spec.kind == PoolKind::Rbd, spec.rbd.is_some()),
-        ("san", spec.kind == PoolKind::San, spec.san.is_some()),
-    ];
-    if let Some((name, ..)) = sections.iter().find(|(_, wanted, given)| wanted != given) {
-        let message = format!("`kind: {name}` and the settings in `{name}` require each other");
-        return Err(Error::invalid(format!("spec.{name}"), message));
-    }
-    if spec.kind.is_block() && spec.path.is_some() {
-        return Err(Error::invalid("spec.path", "only a directory pool has a path"));
-    }
-    if let Some(lvm) = spec.lvm.as_ref().filter(|_| old.is_none()) {
+    check_settings_match_kind(spec)?;
+
+    // On an update, the pool would be found to conflict with itself.
+    if old.is_none()
+        && let Some(lvm) = &spec.lvm
+    {
         check_lvm(request, lvm, spec.shared)?;
     }
+
     if let Some(rbd) = &mut spec.rbd {
         check_rbd(rbd)?;
         let stored = old.and_then(|old| old.rbd.as_ref()?.key.clone());
         rbd.key = request.secret("spec.rbd.key", rbd.key.take(), stored)?;
         spec.shared = true;
     }
+
     if let Some(san) = &mut spec.san {
         version::require(request.state, SAN_POOLS, "a SAN pool")?;
         if san.has_portal_targets() {
             version::require(request.state, PORTAL_TARGETS, "a portal with its own target")?;
         }
+
         let old = old.and_then(|old| old.san.as_ref());
         san_settings::check(request.state, san, old)?;
         let stored = old.and_then(|old| old.chap_password.clone());
@@ -86,9 +82,30 @@ pub(super) fn resolve(
     Ok(())
 }
 
+/// Checks that the spec has the settings of its kind of pool, and those of no other.
+fn check_settings_match_kind(spec: &PoolSpec) -> Result<()> {
+    let sections = [
+        ("lvm", matches!(spec.kind, PoolKind::Lvm | PoolKind::Drbd), spec.lvm.is_some()),
+        ("rbd", spec.kind == PoolKind::Rbd, spec.rbd.is_some()),
+        ("san", spec.kind == PoolKind::San, spec.san.is_some()),
+    ];
+    for (name, is_required, is_given) in sections {
+        if is_required != is_given {
+            let message = format!("`kind: {name}` and the settings in `{name}` require each other");
+            return Err(Error::invalid(format!("spec.{name}"), message));
+        }
+    }
+
+    if spec.kind.is_block() && spec.path.is_some() {
+        return Err(Error::invalid("spec.path", "only a directory pool has a path"));
+    }
+    Ok(())
+}
+
 fn check_replication(settings: &ReplicationSettings) -> Result<()> {
     if !RESYNC_RATES.contains(&settings.resync_rate) {
-        let (min, max) = (RESYNC_RATES.start(), RESYNC_RATES.end());
+        let min = RESYNC_RATES.start();
+        let max = RESYNC_RATES.end();
         let message = format!("the resync rate must be {min} to {max} per second");
         return Err(Error::invalid("spec.replication.resync_rate", message));
     }
@@ -110,6 +127,7 @@ fn check_lvm(request: &Request<'_>, lvm: &LvmPool, shared: bool) -> Result<()> {
     }
     check_name("spec.lvm.volume_group", &lvm.volume_group, VOLUME_GROUP_MAX)?;
     check_name("spec.lvm.thin_pool", &lvm.thin_pool, NAME_MAX)?;
+
     let pools = object::list::<Pool>(request.state, None);
     if let Some(other) = pools.iter().find(|pool| pool.spec.lvm.as_ref() == Some(lvm)) {
         let message = format!("the thin pool belongs to pool \"{}\"", other.name());
@@ -125,10 +143,13 @@ fn check_rbd(rbd: &RbdPool) -> Result<()> {
         let message = format!("give the Ceph user without \"client.\": {short}");
         return Err(Error::invalid("spec.rbd.user", message));
     }
-    if rbd.monitors.len() > MONITORS_MAX || !rbd.monitors.iter().all(|it| is_address(it)) {
+
+    if rbd.monitors.len() > MONITORS_MAX || !rbd.monitors.iter().all(|monitor| is_address(monitor))
+    {
         let message = format!("give up to {MONITORS_MAX} monitors, each as HOST or HOST:PORT");
         return Err(Error::invalid("spec.rbd.monitors", message));
     }
+
     let is_base64 = |byte: u8| byte.is_ascii_alphanumeric() || b"+/=".contains(&byte);
     match &rbd.key {
         Some(Secret::Plain(key))

@@ -54,6 +54,7 @@ fn check_device(san: &SanSettings) -> Result<()> {
         let message = "a device has no portals, target or LUN number";
         return Err(Error::invalid("spec.san.transport", message));
     }
+
     let path = san.device.as_deref().unwrap_or_default();
     let is_plain = path.len() <= DEVICE_MAX && !path.chars().any(char::is_control);
     if !is_plain || !path.starts_with("/dev/") || path.split('/').any(|part| part == "..") {
@@ -68,6 +69,7 @@ fn check_portals(san: &SanSettings) -> Result<()> {
     if san.device.is_some() {
         return Err(Error::invalid("spec.san.device", "give either portals or a device"));
     }
+
     let is_usable = |address: &SocketAddr| {
         address.port() != 0 && !address.ip().is_unspecified() && !address.ip().is_multicast()
     };
@@ -82,16 +84,18 @@ fn check_portals(san: &SanSettings) -> Result<()> {
     Ok(())
 }
 
+/// Validates the target names, and the iSCSI LUN number or NVMe namespace ID.
 fn check_target(san: &SanSettings) -> Result<()> {
     let is_iscsi = san.transport == SanTransport::Iscsi;
     let prefixes: &[&str] = if is_iscsi { &["iqn.", "eui.", "naa."] } else { &["nqn."] };
-    let target = san.target.as_deref().unwrap_or_default();
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_.:-".contains(&byte);
     let is_valid = |name: &str| {
         name.len() <= TARGET_MAX
             && name.bytes().all(is_allowed)
             && prefixes.iter().any(|prefix| name.starts_with(prefix))
     };
+
+    let target = san.target.as_deref().unwrap_or_default();
     if !is_valid(target) {
         let example = format!("{}2026-01.com.example:vms", prefixes[0]);
         let message = format!("give the target's qualified name, such as {example}");
@@ -101,6 +105,7 @@ fn check_target(san: &SanSettings) -> Result<()> {
         let message = "only an iSCSI portal can name its own target, as ADDRESS/IQN";
         return Err(Error::invalid("spec.san.portals", message));
     }
+
     if is_iscsi && san.lun_number() > ISCSI_LUN_MAX {
         let message = format!("the LUN number must be at most {ISCSI_LUN_MAX}");
         return Err(Error::invalid("spec.san.lun", message));
@@ -120,6 +125,7 @@ fn check_chap(san: &SanSettings) -> Result<()> {
     if has_password && san.transport != SanTransport::Iscsi {
         return Err(Error::invalid("spec.san.chap_user", "only iSCSI has CHAP"));
     }
+
     if let Some(user) = &san.chap_user {
         check_credential("spec.san.chap_user", "user", user)?;
     }
@@ -145,10 +151,10 @@ fn check_credential(field: &str, what: &str, text: &str) -> Result<()> {
 fn check_unused(state: &Snapshot, san: &SanSettings) -> Result<()> {
     let is_same = |other: &SanSettings| {
         let is_shared = |target: &str| other.portal_targets().any(|known| known == target);
-        (other.target == san.target || san.portal_targets().any(is_shared))
-            && other.device == san.device
-            && other.lun_number() == san.lun_number()
+        let has_same_target = other.target == san.target || san.portal_targets().any(is_shared);
+        has_same_target && other.device == san.device && other.lun_number() == san.lun_number()
     };
+
     let pools = object::list::<Pool>(state, None);
     let Some(other) = pools.iter().find(|pool| pool.spec.san.as_ref().is_some_and(is_same)) else {
         return Ok(());

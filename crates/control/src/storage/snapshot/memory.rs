@@ -39,6 +39,7 @@ pub(super) fn create_volume(
     let project = request.project_ref()?;
     crate::storage::encryption::refuse_plain_copy(state, project.uid, vm, "the saved memory")
         .map_err(|error| error.at(FIELD).hint("take the snapshot without memory"))?;
+
     let size = memory.0 + memory.0 / HEADER_DIVISOR + DEVICE_STATE.0;
     let mut spec = VolumeSpec {
         size: Bytes(size.next_multiple_of(Bytes::mib(1).0)),
@@ -52,6 +53,7 @@ pub(super) fn create_volume(
         cluster_size: None,
     };
     let rows = volume::resolve_spec(request, txn, &project, &mut spec, FIELD)?;
+
     let draft = DraftMeta {
         // The tail of a `UUIDv7` is random.
         name: format!("memory-{}", &snapshot.simple().to_string()[20..]),
@@ -61,16 +63,12 @@ pub(super) fn create_volume(
     let meta = request.new_meta::<Volume>(txn, draft)?;
     let created = Object::<Volume> { meta, spec, status: VolumeStatus::default() };
     object::create(txn, Some(project.uid), &created, rows)?;
+
+    // The volume is not attached, so its planner would not choose the guest's node.
     let volume_key = key::object::<Volume>(Some(project.uid), created.name());
     let location = Location { node: node.clone() };
-    object::put_section(
-        txn,
-        state,
-        &volume_key,
-        LOCATION,
-        &location,
-        vec![row(index::NODE, node)],
-    )?;
+    let node_rows = vec![row(index::NODE, node)];
+    object::put_section(txn, state, &volume_key, LOCATION, &location, node_rows)?;
     Ok(created.meta.uid)
 }
 
@@ -83,12 +81,15 @@ fn running_guest(vm: &Object<Vm>) -> Result<(&Name, Bytes)> {
     if !vm.spec.driver.is_qemu() {
         return Err(refused("only QEMU guests support that"));
     }
-    let is_live = matches!(vm.status.state, VmState::Running | VmState::Paused);
+
+    let not_running = || refused("it is not running");
+    if !matches!(vm.status.state, VmState::Running | VmState::Paused) {
+        return Err(not_running());
+    }
+    let node = crate::compute::vm::node(vm).ok_or_else(not_running)?;
     let hardware = vm.status.runtime.as_ref().and_then(|runtime| runtime.hardware.as_ref());
-    let Some((node, hardware)) = crate::compute::vm::node(vm).zip(hardware).filter(|_| is_live)
-    else {
-        return Err(refused("it is not running"));
-    };
+    let hardware = hardware.ok_or_else(not_running)?;
+
     if !hardware.devices.is_empty() {
         return Err(refused("it has host devices"));
     }
@@ -144,26 +145,29 @@ pub(crate) fn require_readable(
         let message = format!("the memory of snapshot \"{}\" {reason}", snapshot.name());
         Error::conflict(message).at("memory").hint("restore only the disks with --no-memory")
     };
+
     let found = volume_of(state, project, snapshot).ok_or_else(|| refused("was deleted"))?;
     if found.status.state != VolumeState::Ready || found.status.moving.is_some() {
         return Err(refused(&format!("is in volume \"{}\", which is not ready", found.name())));
     }
+
     let pool = object::expect::<Pool>(state, None, found.spec.pool.as_str())?.spec;
     if !matches!(pool.kind, PoolKind::Dir | PoolKind::Lvm) {
         let hint = format!("move volume \"{}\" to another pool", found.name());
         return Err(refused("is in a Ceph, SAN or replicated pool").hint(hint));
     }
-    let node = found.status.location.as_ref().map(|location| &location.node);
-    if let Some(node) =
-        node.filter(|node| !pool.shared && Some(*node) != crate::compute::vm::node(vm))
+
+    if !pool.shared
+        && let Some(Location { node }) = &found.status.location
+        && Some(node) != crate::compute::vm::node(vm)
     {
-        return Err(refused(&format!("is on node \"{node}\", which the VM has left")).hint(
-            format!(
-                "run `novacron migrate {} --to {node}`, or restore only the disks with --no-memory",
-                vm.name()
-            ),
-        ));
+        let hint = format!(
+            "run `novacron migrate {} --to {node}`, or restore only the disks with --no-memory",
+            vm.name()
+        );
+        return Err(refused(&format!("is on node \"{node}\", which the VM has left")).hint(hint));
     }
+
     require_unchanged(txn, Some(project.uid), &found);
     Ok(())
 }
