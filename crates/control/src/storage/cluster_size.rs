@@ -17,7 +17,8 @@ pub(crate) fn resolve(state: &Snapshot, spec: &VolumeSpec, field: &str) -> Resul
     let Some(requested) = spec.cluster_size else {
         // A copy has inherited the cluster size of its source, so that it can be a reflink.
         let has_choice = spec.source.is_none() && is_supported(state, spec.format);
-        return Ok(Some(recommended(spec.size)).filter(|size| has_choice && *size != MIN));
+        let size = recommended(spec.size);
+        return Ok(if has_choice && size != MIN { Some(size) } else { None });
     };
 
     if spec.format != DiskFormat::Qcow2 {

@@ -31,23 +31,30 @@ pub(super) fn resolve(
     path: &str,
 ) -> Result<()> {
     let field = format!("{path}.encrypted");
-    if spec.encrypted == Some(false) && require_version(state, true, &field).is_err() {
+
+    // A cluster that cannot encrypt yet does not store the field.
+    if spec.encrypted == Some(false) && version::require(state, ENCRYPTED_VOLUMES, "").is_err() {
         spec.encrypted = None;
     }
+
     let pool = object::get::<Pool>(state, None, spec.pool.as_str())?;
     let project = object::get::<Project>(state, None, project.name.as_str())?;
     let is_default = pool.as_ref().is_some_and(|pool| pool.spec.encrypt_volumes)
         || project.is_some_and(|project| project.spec.encrypt_volumes);
+
     // A copy of a raw volume is raw, so the default does not apply.
     let is_raw = spec.format == DiskFormat::Raw;
-    let is_implied = is_default && spec.encrypted.is_none() && !(is_raw && spec.source.is_some());
+    let is_raw_copy = is_raw && spec.source.is_some();
+    let is_implied = is_default && spec.encrypted.is_none() && !is_raw_copy;
     if is_implied {
         spec.encrypted = Some(true);
     }
+
     require_version(state, spec.is_encrypted(), &field)?;
     if !spec.is_encrypted() || !is_raw {
         return Ok(());
     }
+
     let message = if pool.is_some_and(|pool| pool.spec.kind.required_format().is_some()) {
         format!("volumes in pool \"{}\" are raw, and cannot be encrypted", spec.pool)
     } else {
@@ -76,14 +83,14 @@ pub(crate) fn refuse_plain_copy(
     vm: &Object<Vm>,
     what: &str,
 ) -> Result<()> {
-    encrypted_volume(state, project, vm).map_or(Ok(()), |name| {
-        Err(Error::conflict(format!("volume \"{name}\" is encrypted, but {what} would not be")))
-    })
+    let Some(name) = encrypted_volume(state, project, vm) else { return Ok(()) };
+    Err(Error::conflict(format!("volume \"{name}\" is encrypted, but {what} would not be")))
 }
 
 /// Asks the volume's node to replace its key.
 pub fn rotate_key(request: &mut Request<'_>, volume: &Object<Volume>) -> Result<Admitted> {
-    let (state, name) = (request.state, volume.name());
+    let state = request.state;
+    let name = volume.name();
     if !volume.spec.is_encrypted() {
         return Err(Error::conflict(format!("volume \"{name}\" is not encrypted")).hint(format!(
             "make an encrypted copy: `novacron volume clone {name} NEW --encrypted`"
@@ -103,8 +110,11 @@ pub(crate) fn evaluate_task(task: &Object<Task>, volume: &Object<Volume>) -> Ver
     if volume.status.pending_key_rotation() != Some(task.meta.uid) {
         return Verdict::Done;
     }
-    let error = volume.status.encryption.as_ref().and_then(|encryption| encryption.error.clone());
-    error.map_or(Verdict::Wait, |error| Verdict::Failed(error.hint("the node keeps trying")))
+
+    match volume.status.encryption.as_ref().and_then(|encryption| encryption.error.clone()) {
+        Some(error) => Verdict::Failed(error.hint("the node keeps trying")),
+        None => Verdict::Wait,
+    }
 }
 
 /// The UID of the volume, if `node` stores it and so may generate its key.
@@ -136,7 +146,9 @@ pub(crate) fn vm_key(state: &Snapshot, volume_key: &str) -> Option<String> {
 }
 
 fn read(state: &Snapshot, volume_key: &str) -> Option<Object<Volume>> {
-    KindId::of_key(volume_key).filter(|id| *id == KindId::Volume)?;
+    if KindId::of_key(volume_key) != Some(KindId::Volume) {
+        return None;
+    }
     object::by_key(state, volume_key).ok()?
 }
 

@@ -58,7 +58,8 @@ pub(crate) fn restricted(state: &Snapshot, name: &Name) -> Result<Option<Object<
 
     let reports = &pool.status.nodes;
     let failed = reports.iter().filter(|report| report.usage.error.is_some()).count();
-    if pool.spec.kind.is_block() || (1..reports.len()).contains(&failed) {
+    let fails_on_some_nodes = (1..reports.len()).contains(&failed);
+    if pool.spec.kind.is_block() || fails_on_some_nodes {
         return Ok(Some(pool));
     }
     shared(state, name)
@@ -69,6 +70,7 @@ pub(crate) fn restricted(state: &Snapshot, name: &Name) -> Result<Option<Object<
 pub(crate) fn emptiest_node(state: &Snapshot, pool: Option<&Object<Pool>>) -> Option<Name> {
     let mut nodes = ready_nodes(state);
     nodes.retain(|node| pool.is_none_or(|pool| can_access(pool, node.name())));
+
     let name = |node: &Object<Node>| Name::new(node.name()).ok();
     if let [only] = nodes.as_slice() {
         return name(only);
@@ -90,6 +92,7 @@ pub(crate) fn assign_node<K: Kind>(
     txn.preconditions.push(Precondition::At(Key::new(object_key), object.meta.revision));
     let node_key = key::object::<Node>(None, node.as_str());
     txn.preconditions.push(Precondition::Present(Key::from(node_key)));
+
     let location = Location { node: node.clone() };
     object::put_section(txn, state, object_key, LOCATION, &location, vec![row(index::NODE, node)])
 }
@@ -125,9 +128,11 @@ pub(crate) fn reassign<K: Kind>(
     if node.as_ref().is_some_and(is_usable) {
         return Ok(None);
     }
+
     let successor =
         emptiest_node(state, Some(pool)).filter(|successor| *successor != location.node);
     let Some(successor) = successor else { return Ok(None) };
+
     let mut txn = Txn { frees: deleting, ..Txn::new() };
     relocate(&mut txn, state, object_key, &successor)?;
     Ok(Some(txn))
@@ -168,16 +173,22 @@ pub(crate) fn finalise<K: Kind>(
     location: Option<&Location>,
 ) -> Result<Option<Txn>> {
     let cleaned = state.get(&key::section(object_key, key::CLEANED)).is_some();
-    if let (false, Some(location), Some(pool)) = (cleaned, location, shared(state, pool)?) {
+    let shared_pool = shared(state, pool)?;
+    if !cleaned
+        && let Some(location) = location
+        && let Some(pool) = shared_pool
+    {
         return reassign(state, object, object_key, &pool, location);
     }
     if location.is_some_and(|location| !is_cleaned(state, object_key, &location.node)) {
         return Ok(None);
     }
-    let mut txn = Txn { frees: true, ..Txn::new() };
+
+    let mut txn = Txn::new().freeing();
     let scope = crate::admission::ProjectRef::of(state, object)?.uid;
     object::remove(&mut txn, state, Some(scope), object);
     if location.is_none() {
+        // A node that is assigned meanwhile could create a file that nothing would delete.
         txn.preconditions.push(Precondition::Absent(Key::from(key::section(object_key, LOCATION))));
     }
     Ok(Some(txn))

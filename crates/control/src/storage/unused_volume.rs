@@ -37,6 +37,7 @@ pub(crate) fn mark(
     {
         return Ok(());
     }
+
     let volume_key = key::object::<Volume>(Some(project), volume.name());
     object::put_section(txn, state, &volume_key, UNUSED, &true, Vec::new())
 }
@@ -64,22 +65,28 @@ pub(crate) fn bind_to_node(
             continue;
         }
         let Some(volume) = object::by_key::<Volume>(state, &volume_key)? else { continue };
+
         require_unchanged_record(txn, state, &marker);
         let marker = Key::from(marker);
         if !txn.deletes.contains(&marker) {
             txn.deletes.push(marker);
         }
+
         let Some(location) = &volume.status.location else { continue };
         let pool = &volume.spec.pool;
         if location.node == *node || storage_placement::shared(state, pool)?.is_some() {
             continue;
         }
+
+        // Without its data section, the volume is created anew on the VM's node.
         volume_copy::require_no_copies(state, txn, &volume)?;
         storage_placement::relocate(txn, state, &volume_key, node)?;
         txn.deletes.push(Key::from(key::section(&volume_key, DATA)));
         let file = LeftoverFile { volume: volume.meta.uid, pool: pool.clone() };
         leftovers.entry(location.node.clone()).or_default().push(file);
     }
+
+    // A VM has one clean-up request for each node, so files that are still pending must stay in it.
     let vm_key = key::object::<Vm>(Some(project), vm.name());
     for (previous, mut files) in leftovers {
         let pending = vm.status.left.iter().filter(|left| left.node == previous);

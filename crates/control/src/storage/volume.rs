@@ -42,6 +42,7 @@ impl Resource for Volume {
         let copying =
             volume_copy::resolve_source(request, &mut txn, &project, &mut spec, "spec", None)?;
         let rows = resolve_spec(request, &mut txn, &project, &mut spec, "spec")?;
+
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
         let volume = Object::<Self> { meta, spec, status: VolumeStatus::default() };
         request.put_new(&mut txn, &volume, rows)?;
@@ -49,25 +50,30 @@ impl Resource for Volume {
         if let Some(copying) = &copying {
             volume_copy::start(&mut txn, request.state, &project, &volume, copying)?;
         }
+
         let task = task::start(request, &mut txn, Action::Create, &volume, 0)?;
         Ok(Admitted::task(txn, task))
     }
 
+    /// Changes a volume's metadata, I/O limits or size. Only a resize has a task.
     fn update(
         request: &mut Request<'_>,
         old: &Object<Self>,
         mut new: Object<Self>,
     ) -> Result<Admitted> {
         check_not_deleting(old)?;
+
         if old.spec.size != new.spec.size {
             new.spec.size = whole_sectors(new.spec.size, "spec")?;
         }
+        // An absent value and `false` mean the same, and must not count as a change.
         if old.spec.is_encrypted() == new.spec.is_encrypted() {
             new.spec.encrypted = old.spec.encrypted;
         }
         // A client that does not know the field leaves it out.
         new.spec.cluster_size = new.spec.cluster_size.or(old.spec.cluster_size);
         check_immutable(old, &new)?;
+
         let mut txn = Txn::new();
         if old.spec.size != new.spec.size {
             check_new_size(old, new.spec.size)?;
@@ -75,20 +81,26 @@ impl Resource for Volume {
         } else if old.spec != new.spec {
             txn = conflict::admit_volume(request.state, Operation::SetLimits, old)?;
         }
+
         check_limits(new.spec.limits.as_ref(), "spec.limits")?;
         if old.spec.limits != new.spec.limits {
             check_driver_applies_limits(request, &new)?;
         }
+
         request.put_changed(&mut txn, old, &new, None)?;
         if old.spec.size == new.spec.size {
             return Ok(Admitted::done(txn));
         }
+
+        // The task refers to the generation that this change creates.
         let mut resized = new;
         resized.meta.generation = old.meta.generation + 1;
         let task = task::start(request, &mut txn, Action::Resize, &resized, 0)?;
         Ok(Admitted::task(txn, task))
     }
 
+    /// Starts the deletion of a volume. Repeating it with `force` leaves the volume's archive in
+    /// its repository, so that the deletion can end although that is lost.
     fn delete(
         request: &mut Request<'_>,
         old: &Object<Self>,
@@ -98,7 +110,8 @@ impl Resource for Volume {
             let mut admitted = task::find_or_start(request, old, Action::Delete)?;
             if options.force {
                 if let Some(archive) = old.status.needed_archive() {
-                    let (txn, scope) = (&mut admitted.txn, request.scope::<Self>());
+                    let txn = &mut admitted.txn;
+                    let scope = request.scope::<Self>();
                     mark_data_kept(request.state, txn, scope, &archive.key, request.now)?;
                 }
                 super::archive::abandon(request.state, &mut admitted.txn, old)?;
@@ -106,7 +119,9 @@ impl Resource for Volume {
             return Ok(admitted);
         }
 
-        if let Some(snapshot) = memory::owner_of(request.state, old)?.filter(|_| !options.force) {
+        if let Some(snapshot) = memory::owner_of(request.state, old)?
+            && !options.force
+        {
             let message = format!(
                 "volume \"{}\" holds the memory of snapshot \"{}\"",
                 old.name(),
@@ -131,14 +146,16 @@ impl Resource for Volume {
         if status.state != VolumeState::Creating {
             return;
         }
+
         if let Some(location) = &status.location {
             let project = ProjectRef::of(state, volume);
-            let availability = project.and_then(|project| {
+            let transfer = project.and_then(|project| {
                 pending_image::transfer_reason(state, &project, volume, &location.node)
             });
-            volume.status.reason = availability.ok().flatten();
+            volume.status.reason = transfer.ok().flatten();
             return;
         }
+
         let availability = ProjectRef::of(state, volume)
             .and_then(|project| pending_image::of_volume(state, &project, volume));
         volume.status.reason = match availability {
@@ -160,22 +177,21 @@ pub(crate) fn resolve_spec(
 ) -> Result<Vec<Row>> {
     spec.size = whole_sectors(spec.size, path)?;
     check_limits(spec.limits.as_ref(), &format!("{path}.limits"))?;
+
+    // The pool may dictate the format, on which encryption depends.
     reference::pool(request.state, txn, &spec.pool, &format!("{path}.pool"))?;
     let pool = object::get::<Pool>(request.state, None, spec.pool.as_str())?;
     spec.format = pool.and_then(|pool| pool.spec.kind.required_format()).unwrap_or(spec.format);
     super::encryption::resolve(request.state, project, spec, path)?;
+
     let mut rows = vec![project_row(project), row(index::POOL, &spec.pool)];
     let mut is_size_known = true;
     if let Some(name) = &spec.image {
-        let image = reference::ready_or_pending_image(
-            request,
-            txn,
-            project,
-            name,
-            &format!("{path}.image"),
-        )?;
+        let field = format!("{path}.image");
+        let image = reference::ready_or_pending_image(request, txn, project, name, &field)?;
         rows.push(row(index::IMAGE, &image.meta.uid));
         if is_awaited(&image) {
+            // The planner fills in a missing size after the import.
             is_size_known = spec.size != Bytes(0);
         } else {
             spec.size = size_from(&image, spec, path)?;
@@ -221,7 +237,8 @@ const BANDWIDTH_MAX: Bytes = Bytes::gib(1 << 10);
 
 fn check_driver_applies_limits(request: &Request<'_>, volume: &Object<Volume>) -> Result<()> {
     let limits = volume.spec.limits.as_ref();
-    let is_limited = limits.is_some_and(|it| it.iops.is_some() || it.bandwidth.is_some());
+    let is_limited =
+        limits.is_some_and(|limits| limits.iops.is_some() || limits.bandwidth.is_some());
     match volume_copy::attached_vm(request.state, &request.project_ref()?, volume)? {
         Some(vm) if is_limited && !vm.spec.driver.is_qemu() => {
             let message = format!("driver {} does not support I/O limits", vm.spec.driver);
@@ -246,7 +263,8 @@ fn check_limits(limits: Option<&IoLimits>, path: &str) -> Result<()> {
 
 /// Volumes can only grow, because shrinking would lose data.
 fn check_new_size(old: &Object<Volume>, size: Bytes) -> Result<()> {
-    let (name, current) = (old.name(), old.spec.size);
+    let name = old.name();
+    let current = old.spec.size;
     if current == Bytes(0) {
         let message = format!("volume \"{name}\" has no size until its image is imported");
         return Err(Error::conflict(message).at("spec.size").hint("wait until it is ready"));
@@ -261,8 +279,10 @@ fn check_new_size(old: &Object<Volume>, size: Bytes) -> Result<()> {
 
 /// The size of a volume made from an image: the image's unless a larger one is asked for.
 pub(crate) fn size_from(image: &Object<Image>, spec: &VolumeSpec, path: &str) -> Result<Bytes> {
-    let (name, requested) = (image.name(), spec.size);
+    let name = image.name();
+    let requested = spec.size;
     refuse_iso(image, &format!("{path}.image"))?;
+
     let content = image.status.content.as_ref();
     let virtual_size = match &spec.image_disk {
         None => content.map(|content| content.virtual_size).unwrap_or_default(),
@@ -277,6 +297,7 @@ pub(crate) fn size_from(image: &Object<Image>, spec: &VolumeSpec, path: &str) ->
         let message = format!("image \"{name}\" has no disk");
         return Err(Error::invalid(format!("{path}.image"), message));
     }
+
     if requested == Bytes(0) {
         return Ok(virtual_size);
     }
@@ -327,6 +348,7 @@ pub(crate) fn attach(
 ) -> Result<()> {
     let section = key::section(volume_key, ATTACHMENT);
     txn.preconditions.push(Precondition::Absent(Key::new(section)));
+
     let marker = key::section(volume_key, unused_volume::UNUSED);
     if crate::compute::vm::node(vm).is_some() && state.get(&marker).is_some() {
         txn.deletes.push(Key::from(marker));
@@ -335,6 +357,7 @@ pub(crate) fn attach(
     if state.get(&detached_since).is_some() {
         txn.deletes.push(Key::from(detached_since));
     }
+
     let attachment = Attachment { vm: Name::new(vm.name())?, vm_uid: vm.meta.uid, leaving: false };
     object::put_section(txn, state, volume_key, ATTACHMENT, &attachment, Vec::new())
 }
@@ -356,45 +379,59 @@ pub(crate) fn assign_to_vm_node(
     (vm, node): (&str, &Name),
     now: Time,
 ) -> Result<()> {
-    let location = volume.status.location.as_ref();
-    let Some(Location { node: current }) = location.filter(|location| location.node != *node)
-    else {
+    let Some(Location { node: current }) = &volume.status.location else { return Ok(()) };
+    if current == node {
         return Ok(());
+    }
+
+    let name = volume.name();
+    let refuse = |hint: String| -> Result<()> {
+        let message = format!(
+            "volume \"{name}\" is on node \"{current}\", but VM \"{vm}\" is on node \"{node}\""
+        );
+        Err(Error::conflict(message).at("volume").hint(hint))
     };
-    let pool = object::expect::<Pool>(state, None, volume.spec.pool.as_str())?;
     let migrate = format!("migrate the VM with `novacron migrate {vm} --to {current}`");
-    let hint = if !can_use_pool(&pool, node) {
-        format!("node \"{node}\" cannot use pool \"{}\"; {migrate}", pool.name())
-    } else if let Some(replicated) =
-        ReplicatedVolume::read(state, volume)?.filter(|_| pool.spec.replication.is_some())
+
+    let pool = object::expect::<Pool>(state, None, volume.spec.pool.as_str())?;
+    if !can_use_pool(&pool, node) {
+        return refuse(format!("node \"{node}\" cannot use pool \"{}\"; {migrate}", pool.name()));
+    }
+
+    if let Some(replicated) = ReplicatedVolume::read(state, volume)?
+        && pool.spec.replication.is_some()
     {
         if replicated.set.contains(node) && volume.status.state == VolumeState::Ready {
             return replicated.relocate(txn, state, node, now);
         }
-        let name = volume.name();
-        format!(
+        return refuse(format!(
             "it needs a current copy there; see `novacron volume move-replica {name} --to {node}`"
-        )
-    } else if volume.status.is_released() {
+        ));
+    }
+
+    // The data of a released volume is only in its archive, which another node can recall.
+    if volume.status.is_released() {
         return super::archive::relocate(txn, state, volume_key, node);
-    } else if pool.spec.shared && super::archive::is_being_released(state, volume) {
-        format!("wait until node \"{current}\" has finished archiving it, or remove that node")
-    } else if pool.spec.shared
-        && matches!(volume.status.state, VolumeState::Ready | VolumeState::Archived)
-    {
+    }
+
+    if pool.spec.shared {
+        // The present node has yet to delete the pool's copy, which would remove a recalled file.
+        if super::archive::is_being_released(state, volume) {
+            return refuse(format!(
+                "wait until node \"{current}\" has finished archiving it, or remove that node"
+            ));
+        }
+        if !matches!(volume.status.state, VolumeState::Ready | VolumeState::Archived) {
+            return refuse("wait until the volume is ready".to_owned());
+        }
         return storage_placement::relocate(txn, state, volume_key, node);
-    } else if pool.spec.shared {
-        "wait until the volume is ready".to_owned()
-    } else if unused_volume::is_movable(state, volume_key, volume) {
+    }
+
+    // An unused volume has no data to lose, so it can be created anew on the VM's node.
+    if unused_volume::is_movable(state, volume_key, volume) {
         return Ok(());
-    } else {
-        format!("the volume may contain data and is in a local pool; {migrate}")
-    };
-    let name = volume.name();
-    let message = format!(
-        "volume \"{name}\" is on node \"{current}\", but VM \"{vm}\" is on node \"{node}\""
-    );
-    Err(Error::conflict(message).at("volume").hint(hint))
+    }
+    refuse(format!("the volume may contain data and is in a local pool; {migrate}"))
 }
 
 /// The volume planner.
@@ -402,61 +439,79 @@ pub(crate) fn plan(state: &Snapshot, volume_key: &str, now: Time) -> Result<Plan
     let Some(volume) = object::by_key::<Volume>(state, volume_key)? else {
         return Ok(Plan::default());
     };
+
+    // A deleted volume stays until its replicated copies are gone.
     let copies = replication::plan(state, volume_key, &volume, now)?;
     let is_deleting = volume.meta.deleting.is_some() && volume.status.search_requested_at.is_none();
-    if copies.txn.is_some() || is_deleting && volume.status.replica_placement.is_some() {
+    let is_deleting_copies = is_deleting && volume.status.replica_placement.is_some();
+    if copies.txn.is_some() || is_deleting_copies {
         return Ok(copies);
     }
+
     let plan = plan_lifecycle(state, volume_key, &volume, now)?;
     Ok(Plan { wake: plan.wake.into_iter().chain(copies.wake).min(), ..plan })
 }
 
-/// Assigns a new volume to a node; removes a deleted volume once its file is gone.
+/// Takes the next step of a volume's search, move, deletion, archive, restore, copy or creation, in
+/// that order of priority.
 fn plan_lifecycle(
     state: &Snapshot,
     volume_key: &str,
     volume: &Object<Volume>,
     now: Time,
 ) -> Result<Plan> {
+    // A restored state may be older than the storage, so all other work waits for the search.
     if volume.status.search_requested_at.is_some() {
         let plan = volume_search::plan(state, volume_key, volume, now)?;
-        let Some(location) = volume.status.location.as_ref().filter(|_| plan.txn.is_none()) else {
-            return Ok(plan);
-        };
-        return Ok(reassign(state, volume, volume_key, location)?.map_or(plan, Plan::commit));
+        if plan.txn.is_none()
+            && let Some(location) = &volume.status.location
+            && let Some(txn) = reassign(state, volume, volume_key, location)?
+        {
+            return Ok(Plan::commit(txn));
+        }
+        return Ok(plan);
     }
+
     if let Some(moving) = &volume.status.moving {
         let txn = volume_move::plan(state, volume_key, volume, moving, now)?;
         return Ok(txn.map(Plan::commit).unwrap_or_default());
     }
+
     let location = volume.status.location.as_ref();
     if volume.meta.deleting.is_some() {
         let txn =
             storage_placement::finalise(state, volume, volume_key, &volume.spec.pool, location)?;
         return Ok(txn.map(Plan::commit).unwrap_or_default());
     }
+
     if let Some(txn) = super::archive::plan(state, volume, now)? {
         return Ok(Plan::commit(txn));
     }
     if let Some(txn) = crate::backup::restore::finish(state, volume_key, volume) {
         return Ok(Plan::commit(txn));
     }
-    if let Some(location) = location {
-        let txn = match volume_copy::finish(volume_key, volume) {
-            Some(txn) => Some(txn),
-            None => reassign(state, volume, volume_key, location)?,
-        };
-        return Ok(txn.map(Plan::commit).unwrap_or_default());
+
+    let Some(location) = location else { return plan_creation(state, volume_key, volume) };
+    if let Some(txn) = volume_copy::finish(volume_key, volume) {
+        return Ok(Plan::commit(txn));
     }
+    let txn = reassign(state, volume, volume_key, location)?;
+    Ok(txn.map(Plan::commit).unwrap_or_default())
+}
+
+/// Assigns a new volume to a node, once its source is ready and its size is known.
+fn plan_creation(state: &Snapshot, volume_key: &str, volume: &Object<Volume>) -> Result<Plan> {
     let project = ProjectRef::of(state, volume)?;
     if pending_image::of_volume(state, &project, volume)? != SourceState::Ready {
         return Ok(Plan::default());
     }
     let Some(node) = node_for(state, volume)? else { return Ok(Plan::default()) };
+
     if volume.spec.size == Bytes(0) {
         let sized = pending_image::fill_size(state, &project, volume, Bytes(0))?;
         return Ok(sized.map(Plan::commit).unwrap_or_default());
     }
+
     let mut txn = Txn::new();
     // The volume must be on its VM's node, also if it is attached concurrently.
     require_unchanged_record(&mut txn, state, &key::section(volume_key, ATTACHMENT));
@@ -475,6 +530,7 @@ fn reassign(
     if volume.meta.deleting.is_none() && super::archive::is_being_released(state, volume) {
         return Ok(None);
     }
+
     match storage_placement::shared(state, &volume.spec.pool)? {
         Some(pool) if volume.status.attachment.is_none() => {
             storage_placement::reassign(state, volume, volume_key, &pool, location)
@@ -496,22 +552,27 @@ fn node_for(state: &Snapshot, volume: &Object<Volume>) -> Result<Option<Name>> {
             return Ok(vm.status.placement.and_then(|placement| placement.node));
         }
     }
+
     if let Some(source) = volume_copy::source(state, &project, volume)? {
         return Ok(source.status.location.map(|location| location.node));
     }
+
     let pool = storage_placement::restricted(state, &volume.spec.pool)?;
     let image = match &volume.spec.image {
         Some(image) => object::get::<Image>(state, Some(project.uid), image.as_str())?,
         None => None,
     };
-    let image_node = image.and_then(|image| image.status.location).map(|location| location.node);
-    let fits = |node: &Name| {
+    if let Some(Location { node }) = image.and_then(|image| image.status.location) {
         let has_access =
             pool.as_ref().is_none_or(|pool| storage_placement::can_access(pool, node.as_str()));
-        has_access
+        if has_access
             && storage_placement::ready_nodes(state)
                 .iter()
                 .any(|ready| ready.name() == node.as_str())
-    };
-    Ok(image_node.filter(fits).or_else(|| storage_placement::emptiest_node(state, pool.as_ref())))
+        {
+            return Ok(Some(node));
+        }
+    }
+
+    Ok(storage_placement::emptiest_node(state, pool.as_ref()))
 }

@@ -38,7 +38,7 @@ pub(crate) fn snapshot_of_vm(
     let belongs_to_vm =
         state.get(&snapshot_key).is_some_and(|record| record.index.contains(&vm_row));
     let found = object::get::<Snapshot>(state, Some(project.uid), name)?;
-    Ok(found.filter(|_| belongs_to_vm))
+    Ok(if belongs_to_vm { found } else { None })
 }
 
 pub(crate) fn attached_vm(
@@ -63,16 +63,15 @@ pub(crate) fn start(
     let Some(source) = &volume.spec.source else { return Ok(()) };
     let waits_on = key::object::<Volume>(Some(project.uid), source.volume.as_str());
     let mut rows = vec![row(index::COPIES, &copying.volume_uid), row(index::WAITS_ON, &waits_on)];
+
     if let Some(uid) = &copying.snapshot_uid {
         rows.push(row(index::COPIES, uid));
         let found = object::get::<Volume>(state, Some(project.uid), source.volume.as_str())?;
-        let name = found.and_then(|found| snapshot_name(&found, source));
-        rows.extend(
-            name.map(|name| {
-                row(index::WAITS_ON, &key::object::<Snapshot>(Some(project.uid), &name))
-            }),
-        );
+        if let Some(name) = found.and_then(|found| snapshot_name(&found, source)) {
+            rows.push(row(index::WAITS_ON, &key::object::<Snapshot>(Some(project.uid), &name)));
+        }
     }
+
     let volume_key = key::object::<Volume>(Some(project.uid), volume.name());
     object::put_section(txn, state, &volume_key, COPYING, copying, rows)
 }
@@ -83,18 +82,22 @@ pub(crate) fn source(
     project: &ProjectRef,
     volume: &Object<Volume>,
 ) -> Result<Option<Object<Volume>>> {
-    let (Some(source), Some(copying)) = (&volume.spec.source, &volume.status.copying) else {
-        return Ok(None);
-    };
-    let found = object::get::<Volume>(state, Some(project.uid), source.volume.as_str())?;
-    found.filter(|found| found.meta.uid == copying.volume_uid).map(Some).ok_or_else(|| {
-        Error::conflict(format!("the source volume \"{}\" no longer exists", source.volume))
-    })
+    let Some(source) = &volume.spec.source else { return Ok(None) };
+    let Some(copying) = &volume.status.copying else { return Ok(None) };
+
+    match object::get::<Volume>(state, Some(project.uid), source.volume.as_str())? {
+        Some(found) if found.meta.uid == copying.volume_uid => Ok(Some(found)),
+        _ => {
+            let message = format!("the source volume \"{}\" no longer exists", source.volume);
+            Err(Error::conflict(message))
+        }
+    }
 }
 
 /// The full snapshot name `VM.SNAPSHOT`, where `VM` is the VM that the source is attached to.
 fn snapshot_name(from: &Object<Volume>, source: &VolumeSource) -> Option<String> {
-    let (attachment, short) = from.status.attachment.as_ref().zip(source.snapshot.as_ref())?;
+    let attachment = from.status.attachment.as_ref()?;
+    let short = source.snapshot.as_ref()?;
     Some(format!("{}.{short}", attachment.vm))
 }
 
@@ -106,9 +109,11 @@ fn failure(source: &Object<Volume>) -> Option<Error> {
 
 /// Releases the source once the copy is ready.
 pub(crate) fn finish(object_key: &str, volume: &Object<Volume>) -> Option<Txn> {
-    volume.status.copying.as_ref()?;
-    let ready = volume.status.data.as_ref().is_some_and(|data| data.ready.is_some());
-    ready.then(|| Txn::new().delete(key::section(object_key, COPYING)))
+    let is_ready = volume.status.data.as_ref().is_some_and(|data| data.ready.is_some());
+    if volume.status.copying.is_none() || !is_ready {
+        return None;
+    }
+    Some(Txn::new().delete(key::section(object_key, COPYING)))
 }
 
 /// Checks that no copy is being made from this object.

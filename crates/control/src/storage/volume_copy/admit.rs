@@ -45,13 +45,16 @@ pub(crate) fn resolve_source(
         (Some(_), None) => Some(resolve_snapshot(request, txn, project, &found, &source, path)?),
         (None, None) => None,
     };
+
     inherit_from_source(&found, spec, path)?;
     Ok(Some(Copying { volume_uid: found.meta.uid, snapshot_uid }))
 }
 
-/// A copy has the pool, format and image of its source; only its size may be larger.
+/// Fills a copy's omitted fields from its source. It must have the same pool, format and image, and
+/// at least the same size.
 fn inherit_from_source(source: &Object<Volume>, spec: &mut VolumeSpec, path: &str) -> Result<()> {
-    let (name, original) = (source.name(), &source.spec);
+    let name = source.name();
+    let original = &source.spec;
     if spec.pool != original.pool {
         let message = format!("a copy must be in the pool of its source: \"{}\"", original.pool);
         return Err(Error::invalid(format!("{path}.pool"), message));
@@ -63,8 +66,9 @@ fn inherit_from_source(source: &Object<Volume>, spec: &mut VolumeSpec, path: &st
     }
     spec.cluster_size = spec.cluster_size.or(original.cluster_size);
 
-    let other_disk = spec.image_disk.is_some() && spec.image_disk != original.image_disk;
-    if other_disk || spec.image.is_some() && spec.image != original.image {
+    let names_other_disk = spec.image_disk.is_some() && spec.image_disk != original.image_disk;
+    let names_other_image = spec.image.is_some() && spec.image != original.image;
+    if names_other_disk || names_other_image {
         let message = "a copy inherits the image of its source; omit the image";
         return Err(Error::invalid(format!("{path}.image"), message));
     }
@@ -74,9 +78,11 @@ fn inherit_from_source(source: &Object<Volume>, spec: &mut VolumeSpec, path: &st
             .at(format!("{path}.source.volume"))
             .hint("wait until it is ready"));
     }
+
     spec.encrypted = spec.encrypted.or(original.encrypted);
     spec.image.clone_from(&original.image);
     spec.image_disk.clone_from(&original.image_disk);
+
     if spec.size == Bytes(0) {
         spec.size = original.size;
     }
@@ -105,6 +111,7 @@ fn resolve_snapshot(
         let message = format!("volume \"{name}\" is not attached to a VM and has no snapshots");
         return Err(Error::conflict(message).at(field).hint("copy it without naming a snapshot"));
     };
+
     let full = format!("{}.{short}", vm.name());
     let snapshot = snapshot_of_vm(request.state, project, &vm, &full)?;
     let snapshot = snapshot.ok_or_else(|| Error::not_found(Snapshot::KIND, &full).at(&field))?;
@@ -112,11 +119,14 @@ fn resolve_snapshot(
     if snapshot.status.state != SnapshotState::Ready {
         return Err(Error::conflict(format!("snapshot \"{full}\" is not ready")).at(field));
     }
-    let covered = snapshot.status.data.iter().flat_map(|data| &data.volumes);
-    if !covered.into_iter().any(|covered_name| covered_name.as_str() == name) {
+
+    let mut covered = snapshot.status.data.iter().flat_map(|data| &data.volumes);
+    if !covered.any(|covered_name| covered_name.as_str() == name) {
         let message = format!("snapshot \"{full}\" does not cover volume \"{name}\"");
         return Err(Error::conflict(message).at(field));
     }
+
+    // A deletion that is committed first would not see this copy.
     require_unchanged(txn, Some(project.uid), &snapshot);
     Ok(snapshot.meta.uid)
 }

@@ -51,11 +51,12 @@ pub(crate) fn delete_if_unused(
     snapshot: &Object<Snapshot>,
     now: Time,
 ) -> Result<Option<Txn>> {
-    let mut txn = Txn { frees: true, ..Txn::new() };
+    let mut txn = Txn::new().freeing();
     if snapshot.status.taken_for.is_none() || require_no_copies(state, &mut txn, snapshot).is_err()
     {
         return Ok(None);
     }
+
     let marked = object::mark_deleting(snapshot, now);
     rewrite(&mut txn, state, Some(project.uid), snapshot, &marked, None)?;
     Ok(Some(txn))

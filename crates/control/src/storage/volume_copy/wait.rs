@@ -19,54 +19,53 @@ pub(crate) fn source_state(
         Ok(None) => return Ok(None),
         Err(error) => return Ok(Some(SourceState::Failed(error))),
     };
+
     if let Some(error) = failure(&from) {
         return Ok(Some(SourceState::Failed(error)));
     }
     if from.status.data.as_ref().is_none_or(|data| data.ready.is_none()) {
         return Ok(Some(SourceState::Waiting(format!("waiting for volume \"{}\"", from.name()))));
     }
-    of_snapshot(state, project, volume, &from).map(Some)
+    snapshot_state(state, project, volume, &from).map(Some)
 }
 
 /// The availability of the source snapshot, if the copy has one.
-fn of_snapshot(
+fn snapshot_state(
     state: &StateSnapshot,
     project: &ProjectRef,
     volume: &Object<Volume>,
     from: &Object<Volume>,
 ) -> Result<SourceState> {
+    let Some(source) = &volume.spec.source else { return Ok(SourceState::Ready) };
     let uid = volume.status.copying.as_ref().and_then(|copying| copying.snapshot_uid);
-    let (Some(source), Some(uid)) = (&volume.spec.source, uid) else {
-        return Ok(SourceState::Ready);
-    };
+    let Some(uid) = uid else { return Ok(SourceState::Ready) };
+
     let name = snapshot_name(from, source).unwrap_or_default();
     let found = object::get::<Snapshot>(state, Some(project.uid), &name)?;
     let Some(snapshot) = found.filter(|found| found.meta.uid == uid) else {
         let message = format!("the source snapshot \"{name}\" no longer exists");
         return Ok(SourceState::Failed(Error::conflict(message)));
     };
-    let included = snapshot.status.data.as_ref().map_or(&[][..], |data| &data.volumes);
-    let lacks =
-        !included.is_empty() && included.iter().all(|included| included.as_str() != from.name());
-    if lacks {
+
+    // A snapshot that has not been taken yet lists no volumes.
+    if let Some(data) = &snapshot.status.data
+        && !data.volumes.is_empty()
+        && data.volumes.iter().all(|included| included.as_str() != from.name())
+    {
         let message = format!("snapshot \"{name}\" does not include volume \"{}\"", from.name());
         return Ok(SourceState::Failed(
             Error::conflict(message).hint("the volume was not attached at snapshot time"),
         ));
     }
+
     Ok(match snapshot.status.state {
         SnapshotState::Ready => SourceState::Ready,
         SnapshotState::Creating => SourceState::Waiting(format!("waiting for snapshot \"{name}\"")),
         SnapshotState::Failed | SnapshotState::Deleting => {
-            let data = snapshot.status.data;
-            let error = data.and_then(|data| data.error);
-            let reason =
-                error.as_ref().map_or("it is being deleted", |error| error.message.as_str());
-            let message = format!("snapshot \"{name}\" cannot be copied: {reason}");
-            SourceState::Failed(Error {
-                message,
-                ..error.clone().unwrap_or_else(|| Error::conflict(""))
-            })
+            let reported = snapshot.status.data.and_then(|data| data.error);
+            let cause = reported.unwrap_or_else(|| Error::conflict("it is being deleted"));
+            let message = format!("snapshot \"{name}\" cannot be copied: {}", cause.message);
+            SourceState::Failed(Error { message, ..cause })
         }
     })
 }
