@@ -95,9 +95,10 @@ impl SanPool {
 
             // Reading the threshold runs `dmsetup`, whereas this counter is cheap.
             let written = mapping.sectors_written();
-            let is_check_due = local
-                .checked_at_sectors
-                .is_none_or(|checked| written.abs_diff(checked) >= CHECK_INTERVAL.0 / SECTOR);
+            let is_check_due = match (written, local.checked_at_sectors) {
+                (Some(now), Some(checked)) => now.abs_diff(checked) >= CHECK_INTERVAL.0 / SECTOR,
+                _ => true,
+            };
             let is_backing_off = Instant::now() < local.grow_at;
             if is_backing_off || !is_check_due {
                 continue;
@@ -109,7 +110,7 @@ impl SanPool {
             match self.grow_if_crossed(&mapping).await {
                 Ok(has_grown) => {
                     if !has_grown {
-                        local.checked_at_sectors = Some(written);
+                        local.checked_at_sectors = written;
                     }
                 }
                 Err(error) => {
@@ -236,8 +237,12 @@ impl SanPool {
         let extent = layout.extent;
         drop(layout);
 
+        let Some(written_before) = mapping.sectors_written() else {
+            let message = format!("cannot read the I/O statistics of {}", mapping.name);
+            return Err(Error::unavailable(message));
+        };
+
         // A device without an image would measure as empty, so `required_size` refuses it.
-        let written_before = mapping.sectors_written();
         device::required_size(&mapping.path()).await?;
         let geometry = geometry(&mapping.path()).await?;
         let image_end = on_device(&mapping.path(), device::image_end).await?;
@@ -253,7 +258,7 @@ impl SanPool {
         self.load(&mapping, &volume, size).await?;
 
         // A write since the measurement may have gone beyond the new end.
-        if mapping.sectors_written() != written_before {
+        if mapping.sectors_written() != Some(written_before) {
             tracing::debug!(volume = %mapping.volume, "a write has cancelled the trim");
             return self.load(&mapping, &volume, volume.size()).await;
         }

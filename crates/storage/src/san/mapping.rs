@@ -136,17 +136,19 @@ impl Mapping {
         Path::new("/dev/mapper").join(&self.name)
     }
 
-    /// One field of a sysfs attribute; zero if it cannot be read.
-    fn read_number(&self, attribute: &str, field: usize) -> u64 {
-        let text = fs::read_to_string(self.sysfs.join(attribute)).unwrap_or_default();
-        text.split_whitespace().nth(field).and_then(|word| word.parse().ok()).unwrap_or(0)
+    /// One field of a sysfs attribute; `None` if it cannot be read.
+    fn read_number(&self, attribute: &str, field: usize) -> Option<u64> {
+        let text = fs::read_to_string(self.sysfs.join(attribute)).ok()?;
+        text.split_whitespace().nth(field)?.parse().ok()
     }
 
+    /// The device's size; zero if it cannot be read.
     pub fn size(&self) -> Bytes {
-        Bytes(self.read_number("size", 0) * SECTOR)
+        Bytes(self.read_number("size", 0).unwrap_or(0) * SECTOR)
     }
 
-    pub fn sectors_written(&self) -> u64 {
+    /// The device's count of written sectors; `None` if it cannot be read.
+    pub fn sectors_written(&self) -> Option<u64> {
         self.read_number("stat", SECTORS_WRITTEN_FIELD)
     }
 
@@ -284,6 +286,18 @@ mod tests {
 
         fs::create_dir_all(devices.path().join("dm-0/dm/name")).unwrap();
         Mapping::list_in(devices.path(), "pool").unwrap_err();
+    }
+
+    #[test]
+    fn an_unreadable_write_counter_is_not_zero() {
+        let device = tempfile::tempdir().unwrap();
+        let sysfs = device.path().to_owned();
+        let mapping =
+            Mapping { name: String::new(), volume: Uuid::nil(), id: String::new(), sysfs };
+        assert_eq!(mapping.sectors_written(), None);
+
+        fs::write(device.path().join("stat"), "9 0 72 1 2 0 16 1 0 1 1\n").unwrap();
+        assert_eq!(mapping.sectors_written(), Some(16));
     }
 
     #[test]
