@@ -146,8 +146,8 @@ pub struct SanPool {
 struct LocalVolume {
     /// When its device was last handed out, or was seen open.
     used_at: Instant,
-    /// Its unused extents have been returned since then.
-    is_trimmed: bool,
+    /// A trim has run since then, whether or not it succeeded.
+    has_tried_trim: bool,
     /// The device's count of written sectors when its threshold was last read.
     checked_at_sectors: Option<u64>,
     /// When it may try to grow again after a failure.
@@ -157,7 +157,7 @@ struct LocalVolume {
 impl LocalVolume {
     fn touch(&mut self) {
         self.used_at = Instant::now();
-        self.is_trimmed = false;
+        self.has_tried_trim = false;
         self.checked_at_sectors = None;
     }
 }
@@ -278,7 +278,7 @@ impl SanPool {
         let now = Instant::now();
         let new = || LocalVolume {
             used_at: now,
-            is_trimmed: false,
+            has_tried_trim: false,
             checked_at_sectors: None,
             grow_at: now,
         };

@@ -88,8 +88,8 @@ impl SanPool {
         let Some(mut local) = self.try_lock_volume(mapping.volume) else { return Ok(()) };
 
         let is_assigned = self.coordinator.assignment(mapping.volume).is_some();
-        let was_trimmed = local.is_trimmed;
-        let delay = if was_trimmed { RELEASE_DELAY } else { TRIM_DELAY };
+        let is_second_pass = local.has_tried_trim;
+        let delay = if is_second_pass { RELEASE_DELAY } else { TRIM_DELAY };
         if is_assigned && local.used_at.elapsed() < delay {
             return Ok(());
         }
@@ -107,9 +107,9 @@ impl SanPool {
         // A partial volume may have no image to measure. A failed trim must not keep the volume
         // from its next node, so it is reported last.
         let trim_result = if mapping.is_partial() { Ok(()) } else { self.trim(mapping).await };
-        local.is_trimmed = trim_result.is_ok();
+        local.has_tried_trim = true;
 
-        if !is_assigned || was_trimmed {
+        if !is_assigned || is_second_pass {
             let reason = if is_assigned { "idle" } else { "not assigned to this node" };
             mapping.remove(reason).await?;
             self.release(&mapping.id).await?;
