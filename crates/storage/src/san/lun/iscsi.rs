@@ -19,6 +19,7 @@ const PACKAGE: &str = "open-iscsi";
 const NO_RECORD: i32 = 21;
 /// Where the distributions keep open-iscsi's records.
 const DATABASES: [&str; 2] = ["/etc/iscsi/nodes", "/var/lib/iscsi/nodes"];
+/// These also tell our records from the operator's; see [`is_own_record`].
 const SETTINGS: [(&str, &str); 2] = [
     // The daemon logs in after each boot, so a host boots without waiting for the array.
     ("node.startup", "manual"),
@@ -67,10 +68,12 @@ fn is_outdated(session: &Path, chap: Option<&Chap>) -> bool {
 }
 
 /// Logs in through each path that has no session, or a failed one with outdated credentials.
-/// Leaves working sessions alone, also those of the operator.
+/// Leaves working sessions alone, and all of the operator's, since a logout removes their devices.
 pub(super) async fn log_in(paths: &[IscsiPath], chap: Option<&Chap>) -> Result<()> {
     for path in paths {
-        if session(path).is_some_and(|session| is_outdated(&session, chap)) {
+        if session(path).is_some_and(|session| is_outdated(&session, chap))
+            && read_record(path).await?.as_deref().is_some_and(is_own_record)
+        {
             iscsiadm(path, &["--logout"]).await?;
             tracing::info!(
                 portal = %path.portal,
@@ -125,12 +128,19 @@ async fn run_on_session(session: &Path, action: &str) -> Result<()> {
     run(PACKAGE, &["iscsiadm", "--mode", "session", "--sid", id, action]).await.map(drop)
 }
 
-async fn has_record(path: &IscsiPath) -> Result<bool> {
+/// The settings in open-iscsi's record for the path, as lines of `NAME = VALUE`.
+async fn read_record(path: &IscsiPath) -> Result<Option<String>> {
     let output = iscsiadm_output(path, &["--op", "show"]).await?;
     if output.code == Some(NO_RECORD) {
-        return Ok(false);
+        return Ok(None);
     }
-    output.text().map(|_| true)
+    output.text().map(Some)
+}
+
+/// Whether [`configure`] wrote the record. Records name no owner, so this goes by their settings.
+fn is_own_record(record: &str) -> bool {
+    let has_setting = |setting| record.lines().any(|line| line.split_once(" = ") == Some(setting));
+    SETTINGS.into_iter().all(has_setting)
 }
 
 async fn iscsiadm(path: &IscsiPath, args: &[&str]) -> Result<()> {
@@ -189,4 +199,19 @@ fn store_password(target: &str, placeholder: &str, password: &str) -> Result<()>
         return Err(Error::unavailable(message));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_without_our_settings_is_the_operators() {
+        let record = |retries: u32| {
+            format!("node.startup = manual\nnode.session.initial_login_retry_max = {retries}\n")
+        };
+        assert!(is_own_record(&record(1)));
+        assert!(!is_own_record(&record(8)));
+        assert!(!is_own_record(&record(12)));
+    }
 }

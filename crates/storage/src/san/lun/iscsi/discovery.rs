@@ -12,7 +12,7 @@ use novacron_model::{Error, Result};
 use tokio::time::{Instant, sleep};
 
 use super::{
-    PACKAGE, configure, disk, has_record, iscsiadm, rescan, run_on_session, session, start_session,
+    PACKAGE, configure, disk, iscsiadm, read_record, rescan, run_on_session, session, start_session,
 };
 use crate::dir::blocking;
 use crate::io_error;
@@ -91,7 +91,7 @@ async fn scan_target(
     if session(path).is_some() {
         return add_luns(discovery, path).await;
     }
-    if has_record(path).await? {
+    if read_record(path).await?.is_some() {
         return scan_in_new_session(discovery, path).await;
     }
 
