@@ -168,7 +168,7 @@ impl DirPool {
         self.inner.path.join("volumes").join(format!("{uid}.{}", format.as_str()))
     }
 
-    fn image_path(&self, uid: Uuid) -> PathBuf {
+    pub(crate) fn image_path(&self, uid: Uuid) -> PathBuf {
         self.inner.path.join("images").join(uid.to_string())
     }
 
@@ -549,7 +549,7 @@ impl DirPool {
         blocking(move || {
             // Rename first, so that a crash leaves no partial image in `images`.
             remove_any(&trash)?;
-            if path.exists() {
+            if files::exists(&path)? {
                 fs::rename(&path, &trash).map_err(io_error::at(&path, "remove"))?;
                 sync_dir(&dir)?;
             }
@@ -612,22 +612,43 @@ fn remove_leftovers(incoming: &Path) -> Result<()> {
     for entry in fs::read_dir(incoming).map_err(io_error::at(incoming, "read"))? {
         let path = entry.map_err(io_error::at(incoming, "read"))?.path();
 
-        let is_received = path.join(ARRIVED).exists() && path.join(crate::image::SOURCE).exists();
-        if is_received {
-            remove_any(&path.join(crate::image::WORK))?;
-            remove_any(&path.join(crate::image::UNPACKED))?;
-            continue;
+        match classify_staged(&path) {
+            Ok(Staged::ReceivedSource) => {
+                remove_any(&path.join(crate::image::WORK))?;
+                remove_any(&path.join(crate::image::UNPACKED))?;
+            }
+            Ok(Staged::ResumableUpload) => {}
+            Ok(Staged::Leftover) => {
+                tracing::info!(path = %path.display(), "removing files left by a crash");
+                remove_any(&path)?;
+            }
+            // The pool opens nevertheless, because its volumes do not depend on these files.
+            Err(error) => tracing::warn!(%error, "keeping staged files that cannot be read"),
         }
-
-        let is_resumable = path.join(UPLOAD).exists() && !crate::image::is_stale(&path);
-        if is_resumable {
-            continue;
-        }
-
-        tracing::info!(path = %path.display(), "removing files left by a crash");
-        remove_any(&path)?;
     }
     Ok(())
+}
+
+/// What an entry of `incoming` holds.
+enum Staged {
+    ReceivedSource,
+    ResumableUpload,
+    Leftover,
+}
+
+fn classify_staged(path: &Path) -> Result<Staged> {
+    if path.is_file() {
+        return Ok(Staged::Leftover);
+    }
+
+    let contains = |name: &str| files::exists(&path.join(name));
+    if contains(ARRIVED)? && contains(crate::image::SOURCE)? {
+        Ok(Staged::ReceivedSource)
+    } else if contains(UPLOAD)? && !crate::image::is_stale(path)? {
+        Ok(Staged::ResumableUpload)
+    } else {
+        Ok(Staged::Leftover)
+    }
 }
 
 /// The virtual size of a new volume: the requested one or else its base's, rounded up to a sector.

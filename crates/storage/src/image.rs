@@ -293,7 +293,7 @@ impl Importer {
         let staging = self.pool.staging(image);
         let Ok(_lock) = self.locks.lock_image(image) else { return Ok(()) };
 
-        if self.received_source(image)?.is_none() && staging.exists() && is_stale(&staging) {
+        if self.received_source(image)?.is_none() && staging.exists() && is_stale(&staging)? {
             tracing::info!(%image, "removing an abandoned upload");
             self.discard_upload(image, &staging);
         }

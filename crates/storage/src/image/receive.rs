@@ -24,6 +24,7 @@ use super::{
 };
 use crate::catalogue::{both_failed, cannot_reach, fetch_sum};
 use crate::dir::ARRIVED;
+use crate::dir::files::exists;
 use crate::io_error;
 
 /// The name of the partially received source file.
@@ -188,7 +189,7 @@ pub async fn accept(staging: &Path, received: &ReceivedSource, wanted: Option<&s
 pub fn received_source(staging: &Path) -> Result<Option<ReceivedSource>> {
     let path = staging.join(ARRIVED);
     // A record without its source is left over from a crash during removal of the directory.
-    if !path.exists() || !staging.join(SOURCE).exists() {
+    if !exists(&path)? || !exists(&staging.join(SOURCE))? {
         return Ok(None);
     }
 

@@ -60,8 +60,12 @@ pub struct ImageFiles {
 impl ImageFiles {
     /// Returns the image's files if it is published in the pool.
     pub fn open(pool: &DirPool, image: Uuid) -> Result<Option<Self>> {
-        let dir = pool.image(image);
-        dir.map(|dir| Self::read(&dir)).transpose()
+        // An image that counts as missing is imported again, and deleted if that fails.
+        let dir = pool.image_path(image);
+        if !crate::dir::files::exists(&dir)? {
+            return Ok(None);
+        }
+        Self::read(&dir).map(Some)
     }
 
     /// Reads the record in an image's directory.

@@ -10,6 +10,7 @@
 //! a host crash, only synced data is reliable, and the rest is truncated.
 
 use std::fs::{self, OpenOptions};
+use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
 
@@ -26,6 +27,7 @@ use super::receive::{PART, accept, record};
 use super::sink::{AtEnd, Sink, Written};
 use super::{Progress, boot, report};
 use crate::dir::UPLOAD;
+use crate::dir::files::exists;
 use crate::io_error;
 
 /// How long an incomplete upload is kept for its client to resume.
@@ -58,10 +60,18 @@ pub fn uploaded(staging: &Path) -> Result<Uploaded> {
 }
 
 /// Whether an upload has been idle for so long that it counts as abandoned.
-pub fn is_stale(staging: &Path) -> bool {
-    let modified = |name| fs::metadata(staging.join(name)).and_then(|meta| meta.modified()).ok();
-    let newest = modified(UPLOAD).max(modified(PART));
-    newest.is_none_or(|time| time.elapsed().is_ok_and(|age| age > UPLOAD_RETENTION))
+pub fn is_stale(staging: &Path) -> Result<bool> {
+    let modified = |name: &str| {
+        let path = staging.join(name);
+        match fs::metadata(&path).and_then(|meta| meta.modified()) {
+            Ok(time) => Ok(Some(time)),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(io_error::from_io(&path, "read", &error)),
+        }
+    };
+
+    let newest = modified(UPLOAD)?.max(modified(PART)?);
+    Ok(newest.is_none_or(|time| time.elapsed().is_ok_and(|age| age > UPLOAD_RETENTION)))
 }
 
 /// Checks that a part starts where the previous one ended. Changes nothing.
@@ -169,7 +179,7 @@ pub async fn finish(staging: &Path, sink: Sink, sha256: Option<&str>) -> Result<
 impl State {
     fn read(staging: &Path) -> Result<Option<Self>> {
         let path = staging.join(UPLOAD);
-        if !path.exists() || !staging.join(PART).exists() {
+        if !exists(&path)? || !exists(&staging.join(PART))? {
             return Ok(None);
         }
 

@@ -144,6 +144,21 @@ async fn open_removes_only_crash_leftovers() {
 }
 
 #[tokio::test]
+async fn open_keeps_staged_files_that_it_cannot_read() {
+    let fixture = fixture().await;
+    for record in ["arrival.json", "upload.json"] {
+        let staging = fixture.pool.staging(Uuid::now_v7());
+        fs::create_dir(&staging).unwrap();
+        // A link to itself cannot be read, even by root.
+        std::os::unix::fs::symlink(record, staging.join(record)).unwrap();
+    }
+    drop(fixture.pool);
+
+    DirPool::open(&fixture.path, QemuImg::default()).await.unwrap();
+    assert_eq!(names(&fixture.path.join("incoming")).len(), 2);
+}
+
+#[tokio::test]
 async fn directory_with_foreign_files_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     fs::create_dir(dir.path().join("incoming")).unwrap();
