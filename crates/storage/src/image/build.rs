@@ -58,7 +58,7 @@ impl Importer {
             None
         };
 
-        let files = FileSet::downloaded(staging);
+        let files = FileSet::downloaded(staging)?;
         let mut build = Build { work: &work.path, unpacked: &unpacked.path, files, progress };
         record.unconverted = if format.is_some_and(ImageFormat::is_raw) {
             // A raw disk may begin with anything, even a tar archive, so it is never unpacked.

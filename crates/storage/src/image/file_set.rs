@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::io::Read;
+use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
 use novacron_model::storage::image::ImageFormat;
@@ -87,17 +87,20 @@ impl FileSet {
     }
 
     /// The files that [`download_referenced`] stored, if any.
-    pub fn downloaded(staging: &Path) -> Self {
-        let Ok(entries) = std::fs::read_dir(staging.join(REFERENCED)) else {
-            return Self::default();
+    pub fn downloaded(staging: &Path) -> Result<Self> {
+        let path = staging.join(REFERENCED);
+        let entries = match std::fs::read_dir(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Self::default()),
+            entries => entries.map_err(io_error::at(&path, "read"))?,
         };
 
         let mut files = Files::new();
-        for entry in entries.flatten() {
+        for entry in entries {
+            let entry = entry.map_err(io_error::at(&path, "read"))?;
             let name = entry.file_name().to_string_lossy().replace(STORED_SLASH, "/");
             files.insert(name, entry.path());
         }
-        Self { files, directory: String::new() }
+        Ok(Self { files, directory: String::new() })
     }
 
     /// The file that a descriptor references by `name`.
@@ -278,6 +281,15 @@ fn sibling_url(url: &str, name: &str) -> Result<Url> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_unreadable_directory_does_not_count_as_empty() {
+        let staging = tempfile::tempdir().unwrap();
+        assert!(FileSet::downloaded(staging.path()).unwrap().files.is_empty());
+
+        File::create(staging.path().join(REFERENCED)).unwrap();
+        FileSet::downloaded(staging.path()).unwrap_err();
+    }
 
     #[test]
     fn a_referenced_name_is_escaped_once() {
