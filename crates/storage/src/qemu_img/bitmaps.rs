@@ -28,7 +28,9 @@ impl QemuImg {
         }
 
         let output = self.run_on_top_layer(&["info", "--output=json"], path, None, None).await?;
-        let info: Value = serde_json::from_slice(&output).unwrap_or_default();
+        let info: Value = serde_json::from_slice(&output).map_err(|error| {
+            Error::internal(format!("the output of `qemu-img info` is not understood: {error}"))
+        })?;
         let Some(entries) = info["format-specific"]["data"]["bitmaps"].as_array() else {
             return Ok(Vec::new());
         };
