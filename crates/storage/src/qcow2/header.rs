@@ -108,15 +108,21 @@ impl Header {
 
 /// Rejects a volume whose header would make root open another file: an external data file, or a
 /// backing file unless `may_name_image`. An attacker who controls a guest's QEMU can write such a
-/// header. An unreadable file passes; the program that opens it reports the error.
+/// header. A missing file passes; the program that opens it reports the error.
 pub fn check_names((path, format): (&Path, DiskFormat), may_name_image: bool) -> Result<()> {
     if format != DiskFormat::Qcow2 {
         return Ok(());
     }
 
     let mut bytes = [0; VERSION_3 as usize];
-    let read = File::open(path).and_then(|file| read_up_to(&file, &mut bytes, 0));
-    if read.is_err() || bytes[..4] != MAGIC {
+    if let Err(error) = File::open(path).and_then(|file| read_up_to(&file, &mut bytes, 0))
+        && error.kind() != io::ErrorKind::NotFound
+    {
+        // The error may be over by the time that QEMU reads the unchecked header.
+        let message = format!("cannot read {}: {error}", path.display());
+        return Err(Error::unavailable(message).with_source(error));
+    }
+    if bytes[..4] != MAGIC {
         return Ok(());
     }
 
@@ -271,4 +277,18 @@ fn read_up_to(file: &File, buffer: &mut [u8], at: u64) -> io::Result<usize> {
 fn damaged_header(what: &str) -> Error {
     Error::invalid("spec.source", format!("the image's qcow2 header is damaged: {what}"))
         .hint("check the file with `qemu-img check FILE` where it was made")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unreadable_header_does_not_pass_the_check() {
+        let directory = tempfile::tempdir().unwrap();
+        let check = |path: &Path| check_names((path, DiskFormat::Qcow2), true);
+
+        check(&directory.path().join("missing")).unwrap();
+        check(directory.path()).unwrap_err();
+    }
 }
