@@ -313,3 +313,23 @@ fn limits_are_checked_and_changed() {
     let limits = world.get::<Volume>("data").spec.limits.unwrap();
     assert_eq!((limits.iops, limits.bandwidth.unwrap().0), (None, 100 << 20));
 }
+
+#[test]
+fn a_reverted_unplug_gives_an_ha_vm_no_local_disk() {
+    let mut world = world();
+    let root = Name::new("web-root").unwrap();
+    let body = DetachRequest { volume: root.clone() };
+    world.vm_action("web", |request, vm| vm::detach(request, vm, &body)).unwrap();
+    world.set::<Vm>("web", &json!({"ha": "restart"})).unwrap();
+
+    let web = world.get::<Vm>("web");
+    let error = Error::unsupported("the disk's bus does not support unplugging");
+    let generation = web.meta.generation;
+    let refused = vec![RefusedChange { device: "root".to_owned(), generation, error }];
+    let runtime = Runtime { refused, ..web.status.runtime.unwrap() };
+    world.report(&world.key::<Vm>("web"), "runtime", &runtime);
+
+    let body = AttachRequest { volume: root, disk: None, bus: None };
+    let text = error_text(world.vm_action("web", |request, vm| vm::attach(request, vm, &body)));
+    assert!(text.contains("is on local pool"), "{text}");
+}

@@ -142,6 +142,8 @@ fn cancel_detach(
     let mut new = vm.clone();
     reinsert_disk(&mut new, disk);
     hardware::check(&new.spec).map_err(|error| error.at("volume"))?;
+    // HA may have been turned on while the disk was not in the spec.
+    ha::check(request.state, &project, &new.spec, &[]).map_err(|error| error.at("volume"))?;
 
     let mut txn = Txn::new();
     let new = put_spec(&mut txn, request.state, vm, new, None)?;
