@@ -39,7 +39,7 @@ pub fn attach(
     let mut txn = conflict::admit_vm(request.state, Operation::AddDisk, vm)?;
     let project = request.project_ref()?;
     if let Some((volume, disk)) = kept_by_guest(request.state, &project, vm, &body.volume)? {
-        return cancel_detach(request, vm, body, &volume, disk);
+        return cancel_detach(request, txn, vm, body, &volume, disk);
     }
 
     let volume =
@@ -121,6 +121,7 @@ fn kept_by_guest(
 /// Reverts a pending detach: restores the disk's position and its place in the boot order.
 fn cancel_detach(
     request: &mut Request<'_>,
+    mut txn: Txn,
     vm: &Object<Vm>,
     body: &AttachRequest,
     volume: &Object<Volume>,
@@ -145,7 +146,6 @@ fn cancel_detach(
     // HA may have been turned on while the disk was not in the spec.
     ha::check(request.state, &project, &new.spec, &[]).map_err(|error| error.at("volume"))?;
 
-    let mut txn = Txn::new();
     let new = put_spec(&mut txn, request.state, vm, new, None)?;
 
     // The guest must still have the disk at commit, and the volume must not have been freed.
