@@ -3,7 +3,8 @@
 use novacron_control::backup::{pin, restore, secrets};
 use novacron_control::cluster::maintenance;
 use novacron_control::compute::vm;
-use novacron_model::compute::vm::Run;
+use novacron_model::backup::{DEFINITION, VmDefinition};
+use novacron_model::compute::vm::{Ha, Run};
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::{
     Backup, BackupJob, Image, Network, Node, Project, Repository, Result, Snapshot, Vm, Volume,
@@ -225,4 +226,20 @@ fn a_backup_is_attached_to_a_restored_copy_of_its_vm_but_not_to_a_namesake() {
     let body = serde_json::from_value(json!({"name": "clone", "run": "stopped"})).unwrap();
     site.world.vm_action("web", |request, copy| vm::clone(request, copy, &body)).unwrap();
     assert!(site.world.get::<Vm>("clone").meta.annotations.is_empty());
+}
+
+#[test]
+fn a_restore_says_why_it_turns_ha_off() {
+    let mut world = site().world;
+    let mut web = world.get::<Vm>("web");
+    web.spec.ha = Ha::Restart;
+    let definition = VmDefinition { spec: web.spec, labels: web.meta.labels };
+    world.report(&world.key::<Backup>("one"), DEFINITION, &definition);
+
+    let task = restore_one(&mut world, json!({"name": "copy"})).unwrap();
+
+    assert_eq!(world.get::<Vm>("copy").spec.ha, Ha::None);
+    let log = world.task(task).status.log;
+    let reason = "high availability is off: disk \"root\" is on local pool";
+    assert!(log.iter().any(|line| line.text.starts_with(reason)), "{log:?}");
 }

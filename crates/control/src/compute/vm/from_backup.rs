@@ -76,9 +76,11 @@ pub(crate) fn create_from_backup(
     rows.extend(hardware::rows(state, txn, &project, &mut spec, None)?);
 
     let (disks, targets) = create_volumes(request, txn, source, name, &mut spec)?;
-    if spec.ha != Ha::None && ha::check(state, &project, &spec, &disks.created).is_err() {
+    if spec.ha != Ha::None
+        && let Err(error) = ha::check(state, &project, &spec, &disks.created)
+    {
         spec.ha = Ha::None;
-        log.push("high availability is off, because the disks are not on shared storage".into());
+        log.push(format!("high availability is off: {}", error.message));
     }
 
     log.extend(super::hardware_version::lower_to_supported(state, &mut spec));
