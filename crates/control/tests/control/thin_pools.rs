@@ -2,7 +2,7 @@
 
 use novacron_control::storage::replication::verbs::move_replica;
 use novacron_model::storage::replication::ReplicaRequest;
-use novacron_model::{Bytes, Name, Pool, Vm, Volume};
+use novacron_model::{Bytes, Name, Node, Pool, Vm, Volume};
 use serde_json::json;
 
 use super::fixture::World;
@@ -103,4 +103,23 @@ fn a_copy_needs_space_for_its_whole_device_only_with_large_chunks() {
 
     admit_move(Bytes::mib(2), Bytes(device_size.0 + 1)).unwrap();
     admit_move(Bytes::mib(1), too_little).unwrap();
+}
+
+#[test]
+fn a_vm_with_an_initial_node_gets_a_standby_in_its_required_zone() {
+    let mut world = with_sector_sizes(&[512; 3]);
+    for (node, zone) in [("a", "east"), ("b", "west"), ("c", "east")] {
+        world.set::<Node>(node, &json!({"zone": zone})).unwrap();
+    }
+
+    let disk = json!({"name": "root", "size": Bytes::gib(1), "pool": "mirror"});
+    let spec = json!({"run": "running", "ha": "restart", "disks": [disk],
+        "initial_node": "a", "on": {"zone": "east"}});
+    world.create::<Vm>("web", spec).unwrap();
+    world.run_planners();
+
+    let placement = world.get::<Volume>("web-root").status.replica_placement.unwrap();
+    let mut nodes: Vec<&str> = placement.nodes.iter().map(Name::as_str).collect();
+    nodes.sort_unstable();
+    assert_eq!(nodes, ["a", "c"]);
 }

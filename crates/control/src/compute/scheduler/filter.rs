@@ -16,7 +16,7 @@ use super::request::PlacementRequest;
 type Filter = for<'a> fn(&'a CandidateNode, &'a PlacementRequest<'a>) -> Result<(), Rejection<'a>>;
 
 /// Ordered by usefulness to the user: if a VM's disks are elsewhere, no other reason matters.
-static FILTERS: [Filter; 14] = [
+static FILTERS: [Filter; 15] = [
     not_excluded,
     storage::local_disks,
     schedulable,
@@ -25,6 +25,7 @@ static FILTERS: [Filter; 14] = [
     storage::shared_pools,
     storage::destination_pools,
     networks::check,
+    node_selector::initial_node,
     node_selector::check,
     groups::check,
     devices::check,

@@ -4,7 +4,9 @@ use novacron_model::compute::vm::VmNodeSelector;
 
 use super::{CandidateNode, PlacementRequest, Rejection};
 
-pub(super) fn check<'a>(
+/// Checks the node that a new VM asks for. This is a filter of its own, because the choice of a
+/// standby node ignores it but must still check the zone and the labels.
+pub(super) fn initial_node<'a>(
     candidate: &'a CandidateNode,
     request: &'a PlacementRequest<'a>,
 ) -> Result<(), Rejection<'a>> {
@@ -13,7 +15,13 @@ pub(super) fn check<'a>(
     {
         return Err(Rejection::NotChosen(node));
     }
+    Ok(())
+}
 
+pub(super) fn check<'a>(
+    candidate: &'a CandidateNode,
+    request: &'a PlacementRequest<'a>,
+) -> Result<(), Rejection<'a>> {
     match &request.constraints.on {
         Some(on) if !on.preferred => matches(candidate, on),
         _ => Ok(()),
