@@ -3,7 +3,8 @@
 use novacron_control::autoscaling::template;
 use novacron_control::compute::{scheduler, vm};
 use novacron_model::cluster::member::MemberRole;
-use novacron_model::{Bytes, Result, Template, Vm, Volume};
+use novacron_model::{Bytes, DiscoveredVm, Result, Template, Vm, Volume};
+use novacron_store::{Key, Put, Txn};
 use serde_json::{Value, from_value, json};
 use uuid::Uuid;
 
@@ -194,4 +195,20 @@ fn only_a_new_vm_gets_the_latest_hardware_unasked() {
     }
     let refused = error_text(world.set::<Vm>("old", &json!({"hardware_version": 3})));
     assert!(refused.contains("between 1 and 2"), "{refused}");
+}
+
+#[test]
+fn an_imported_vm_does_not_start_while_its_source_cannot_be_read() {
+    let mut world = two_nodes();
+    let source = json!({"hypervisor": "vc", "id": "vm-1", "uuid": "4201"});
+    world.create::<Vm>("web", json!({"run": "stopped", "import_source": source})).unwrap();
+    world.run();
+    world.fork().vm_action("web", vm::start).unwrap();
+
+    let source_key = Key::from(world.key::<DiscoveredVm>("vc.vm-1"));
+    let mut txn = Txn::new();
+    txn.puts.push(Put::json(source_key, &json!({"spec": "damaged"})).unwrap());
+    world.commit(&txn).unwrap();
+
+    world.vm_action("web", vm::start).unwrap_err();
 }

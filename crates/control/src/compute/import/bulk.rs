@@ -328,6 +328,23 @@ fn find_copy(state: &Snapshot, project: &ProjectRef, entry: &ImportedVm) -> Opti
     object::list::<Vm>(state, Some(project.uid)).into_iter().find(|vm| vm.meta.uid == uid)
 }
 
+/// Fails if a VM that [`find_copy`] has skipped, because it cannot be decoded, may be the copy.
+fn check_no_unreadable_copy(
+    state: &Snapshot,
+    project: &ProjectRef,
+    entry: &ImportedVm,
+) -> Result<()> {
+    object::get::<Vm>(state, Some(project.uid), entry.name.as_str())?;
+
+    if entry.may_have_run {
+        let prefix = key::prefix::<Vm>(Some(project.uid));
+        for record in state.scan(&prefix, &prefix).filter(|record| record.key.section().is_none()) {
+            object::by_key::<Vm>(state, record.key.as_str())?;
+        }
+    }
+    Ok(())
+}
+
 /// Decides whether a plan's task has ended. A verb's task waits for the requests of all its VMs,
 /// and fails if any of them has failed.
 pub(crate) fn goal(state: &Snapshot, project: &ProjectRef, task: &Object<Task>) -> Result<Verdict> {

@@ -14,11 +14,12 @@ use crate::admission::ProjectRef;
 use crate::compute::vm;
 
 /// The source as its hypervisor last reported it; `None` if it no longer exists.
-pub(super) fn find_source(state: &Snapshot, source: &ImportSource) -> Option<VmInfo> {
+pub(super) fn find_source(state: &Snapshot, source: &ImportSource) -> Result<Option<VmInfo>> {
     let name = object_name(source.hypervisor.as_str(), &source.id);
-    let found = object::get::<DiscoveredVm>(state, None, &name).ok()??.spec.vm;
+    let found =
+        object::get::<DiscoveredVm>(state, None, &name)?.map(|discovered| discovered.spec.vm);
     // The hypervisor may have reused the ID for another VM.
-    if found.uuid == source.uuid { Some(found) } else { None }
+    Ok(found.filter(|info| info.uuid == source.uuid))
 }
 
 /// The VMs of all projects that were imported from the VM with this UUID.
@@ -49,7 +50,7 @@ pub(crate) fn check_start(state: &Snapshot, vm: &Object<Vm>) -> Result<()> {
         return check_copies_stopped(state, vm, remote);
     }
 
-    let Some(source) = running_source(state, vm) else { return Ok(()) };
+    let Some(source) = running_source(state, vm)? else { return Ok(()) };
     let name = vm.name();
     let message = format!("VM \"{name}\" cannot be connected while its source {source} may run");
     Err(Error::conflict(message).hint(format!(
@@ -85,28 +86,28 @@ pub(crate) fn warning(state: &Snapshot, vm: &Object<Vm>) -> Option<String> {
         return None;
     }
 
-    let source = running_source(state, vm)?;
+    let source = running_source(state, vm).ok()??;
     Some(format!("its source {source} may be running too, with the same addresses"))
 }
 
 /// Describes the source of a VM with a connected NIC, unless that source is off.
-fn running_source(state: &Snapshot, vm: &Object<Vm>) -> Option<String> {
-    let source = vm.spec.import_source.as_ref()?;
+fn running_source(state: &Snapshot, vm: &Object<Vm>) -> Result<Option<String>> {
+    let Some(source) = &vm.spec.import_source else { return Ok(None) };
     if !has_connected_nic(&vm.spec) {
-        return None;
-    }
-
-    let info = find_source(state, source)?;
-    if !matches!(info.power, PowerState::Running | PowerState::Unknown) {
-        return None;
+        return Ok(None);
     }
 
     // The plan that locks a copy asks the hypervisor itself, because the inventory lags. The lock
     // is read from the store, because the plan removes it from the `vm` that it submits.
-    let project = ProjectRef::of(state, vm).ok()?;
+    let project = ProjectRef::of(state, vm)?;
     let lock = key::section(&key::object::<Vm>(Some(project.uid), vm.name()), ImportLock::SECTION);
     if state.get(&lock).is_some() {
-        return None;
+        return Ok(None);
     }
-    Some(format!("\"{}\" on hypervisor \"{}\"", info.name, source.hypervisor))
+
+    let Some(info) = find_source(state, source)? else { return Ok(None) };
+    if !matches!(info.power, PowerState::Running | PowerState::Unknown) {
+        return Ok(None);
+    }
+    Ok(Some(format!("\"{}\" on hypervisor \"{}\"", info.name, source.hypervisor)))
 }

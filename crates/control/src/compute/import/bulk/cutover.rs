@@ -351,7 +351,7 @@ impl VmReconciler<'_, '_> {
 
     fn is_source_shown_as_off(&self) -> bool {
         let source = self.any_copy().and_then(|copy| copy.spec.import_source);
-        let source = source.and_then(|source| find_source(self.controller.state, &source));
+        let source = source.and_then(|source| find_source(self.controller.state, &source).ok()?);
         source.is_some_and(|source| source.power == PowerState::Stopped)
     }
 }

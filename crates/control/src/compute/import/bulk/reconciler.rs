@@ -11,7 +11,7 @@ use novacron_model::{
 };
 use novacron_store::{Key, Snapshot, Txn, object};
 
-use super::find_copy;
+use super::{check_no_unreadable_copy, find_copy};
 use crate::admission::{ProjectRef, require_unchanged_record};
 use crate::compute::vm;
 use crate::controller::Controller;
@@ -207,7 +207,14 @@ impl<'b> VmReconciler<'_, 'b> {
 
     /// Stops the copy and locks it. Returns whether its node has confirmed that no guest runs.
     pub fn stop_copy(&mut self, timeout: Seconds) -> Result<bool> {
-        let Some(copy) = self.any_copy() else { return Ok(true) };
+        let Some(copy) = self.any_copy() else {
+            // A copy that cannot be read may still run, so a rollback must not start its source.
+            let absence =
+                check_no_unreadable_copy(self.controller.state, self.project, &self.entry);
+            self.entry.wait_reason = absence.err().map(|error| error.message);
+            return Ok(self.entry.wait_reason.is_none());
+        };
+
         self.entry.wait_reason = self.controller.check_node(&copy).err().map(|error| error.message);
         // The guest of a VM that is being deleted may run until the VM is gone.
         if copy.meta.deleting.is_some() {

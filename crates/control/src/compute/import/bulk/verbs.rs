@@ -167,7 +167,7 @@ fn check_source_can_start(
         id: entry.source_id.clone(),
         uuid: entry.source_uuid.clone(),
     };
-    if find_source(request.state, &source).is_none() {
+    if find_source(request.state, &source)?.is_none() {
         let message = format!("the source of VM \"{}\" no longer exists", entry.name);
         return Err(Error::conflict(message).hint("name the other VMs to roll back"));
     }
