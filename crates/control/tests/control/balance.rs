@@ -3,8 +3,10 @@
 use novacron_control::compute::{balance, capacity};
 use novacron_control::task;
 use novacron_model::compute::balance::Balance;
+use novacron_model::compute::vm::migration::ARRIVAL;
+use novacron_model::compute::vm::{MigrationSide, SideState};
 use novacron_model::request::BalanceRequest;
-use novacron_model::{Bytes, Project, Result, Vm};
+use novacron_model::{Bytes, Error, Project, Result, Vm};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
@@ -95,4 +97,27 @@ fn cancelled_balance_starts_no_more_moves() {
     let result = world.task(task).status.balance.unwrap();
     assert_eq!(result.moves.iter().filter(|vm_move| vm_move.task.is_some()).count(), 2);
     assert!(result.measured.unwrap() < result.before);
+}
+
+#[test]
+fn a_balance_fails_only_if_all_its_migrations_fail() {
+    // These gains take one move and two moves. The first migration fails.
+    for (gain, outcome) in [(1, "failed: no route"), (15, "succeeded")] {
+        let mut world = world();
+        let task = apply(&mut world, Some(gain)).unwrap();
+        world.run_planners();
+
+        let first = world.task(task).status.balance.unwrap().moves.remove(0);
+        let report = MigrationSide {
+            task: first.task.unwrap(),
+            state: SideState::Ready,
+            error: Some(Error::unavailable("no route")),
+            passage: None,
+            pace: None,
+        };
+        world.report(&world.key::<Vm>(&first.vm.name), ARRIVAL, &report);
+        world.run();
+
+        assert_eq!(world.outcome(task), outcome);
+    }
 }

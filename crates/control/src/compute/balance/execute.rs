@@ -119,7 +119,7 @@ fn start_move(state: &Snapshot, vm_move: &mut Move, now: Time) -> Txn {
     }
 }
 
-/// Records the result in `balance` and ends the task, which fails only if every move was refused.
+/// Records the result in `balance` and ends the task, which fails only if every move has failed.
 fn finish_task(
     snapshot: &Snapshot,
     task_key: &str,
@@ -131,11 +131,12 @@ fn finish_task(
     balance.measured = balance.load.is_none().then(|| imbalance(snapshot));
     balance.summary = final_summary(snapshot, balance);
 
-    let any_started = balance.moves.iter().any(|vm_move| vm_move.task.is_some());
-    let refused = balance.moves.iter().find_map(|vm_move| vm_move.refused.clone());
-    let (state, error) = match refused {
+    let errors: Vec<Error> =
+        balance.moves.iter().filter_map(|vm_move| move_error(snapshot, vm_move)).collect();
+    let all_failed = errors.len() == balance.moves.len();
+    let (state, error) = match errors.into_iter().next() {
         _ if task.spec.cancel => (TaskState::Cancelled, None),
-        Some(error) if !any_started => (TaskState::Failed, Some(error)),
+        Some(error) if all_failed => (TaskState::Failed, Some(error)),
         _ => (TaskState::Succeeded, None),
     };
 
@@ -143,6 +144,16 @@ fn finish_task(
     task.status.balance = Some(balance.clone());
     let project = ProjectRef::of(snapshot, &task)?;
     task::finish(snapshot, &project, task_key, &task, &Outcome { state, finished: now, error })
+}
+
+/// Why a move was refused, or why its migration has failed.
+fn move_error(state: &Snapshot, vm_move: &Move) -> Option<Error> {
+    let Some(task_uid) = vm_move.task else { return vm_move.refused.clone() };
+
+    let project_name = vm_move.vm.project.as_ref()?;
+    let project = object::get::<Project>(state, None, project_name.as_str()).ok()??;
+    let task = object::get::<Task>(state, Some(project.meta.uid), &task_uid.to_string()).ok()??;
+    task.status.outcome?.error
 }
 
 /// Describes the measured imbalance or, without one, how many VMs have reached their targets.
