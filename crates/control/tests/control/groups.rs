@@ -87,6 +87,20 @@ fn vms_of_a_strict_affinity_follow_the_first() {
 }
 
 #[test]
+fn the_first_vm_of_a_strict_zone_affinity_gets_a_zone_if_there_is_one() {
+    for (zone, expected) in [(Some("east"), "a n2"), (None, "a n1")] {
+        let mut world = World::new(&[("n1", 64, 64), ("n2", 4, 4)]);
+        world.set::<Node>("n2", &json!({"zone": zone})).unwrap();
+        group(&mut world, "app", json!({"policy": "affinity", "over": "zone"}));
+
+        create(&mut world, "a", &["app"]);
+        world.run();
+
+        assert_eq!(places(&world), expected);
+    }
+}
+
+#[test]
 fn anti_affinity_applies_to_zones() {
     let mut world = World::new(&[("n1", 8, 64), ("n2", 8, 32), ("n3", 8, 16), ("n4", 8, 64)]);
     for (node, zone) in [("n1", "east"), ("n2", "east"), ("n3", "west")] {

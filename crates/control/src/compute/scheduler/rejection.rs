@@ -45,7 +45,7 @@ pub(crate) enum Rejection<'a> {
     AntiAffinity(&'a str, &'a str, &'static str),
     /// (group, `node` or `zone`, the name of that node or zone)
     Affinity(&'a str, &'static str, &'a str),
-    /// The group keeps VMs apart by zone.
+    /// This group's rule applies to zones.
     NoZone(&'a str),
     Memory(Bytes),
     Cpus(u32),

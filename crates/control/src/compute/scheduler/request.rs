@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use novacron_model::compute::group::GroupPolicy;
+use novacron_model::compute::group::{GroupPolicy, GroupTopology};
 use novacron_model::compute::vm::{CellShare, Placement};
 use novacron_model::storage::replication::FailoverReservation;
 use novacron_model::{Group, Name, Object, Vm};
@@ -39,6 +39,8 @@ pub(crate) struct GroupConstraint<'a> {
     /// The locations of the other members. Affinity ignores members on unschedulable nodes, so the
     /// first VM to move leads the others.
     pub others: BTreeMap<&'a str, &'a MembersAtLocation>,
+    /// The group applies to zones, and some node of the cluster has one.
+    pub has_zones: bool,
 }
 
 impl<'a> GroupConstraint<'a> {
@@ -50,7 +52,10 @@ impl<'a> GroupConstraint<'a> {
 
         let others = members.others.iter().map(|(location, vms)| (location.as_str(), vms));
         let others = others.filter(|(location, _)| is_relevant(location)).collect();
-        Self { group: &members.group, others }
+
+        let has_zones = spec.over == GroupTopology::Zone
+            && cache.candidate_nodes().iter().any(|candidate| candidate.node.spec.zone.is_some());
+        Self { group: &members.group, others, has_zones }
     }
 }
 

@@ -11,12 +11,13 @@ pub(super) fn check<'a>(
     request: &'a PlacementRequest<'a>,
 ) -> Result<(), Rejection<'a>> {
     let mut strict = request.groups.iter().filter(|constraint| !constraint.group.spec.preferred);
-    strict.try_for_each(|constraint| check_group(candidate, constraint))
+    strict.try_for_each(|constraint| check_group(candidate, request, constraint))
 }
 
 /// Checks that the VM would keep one group's rule on this node.
 fn check_group<'a>(
     candidate: &CandidateNode,
+    request: &PlacementRequest<'_>,
     constraint: &'a GroupConstraint<'a>,
 ) -> Result<(), Rejection<'a>> {
     let name = constraint.group.name();
@@ -34,8 +35,16 @@ fn check_group<'a>(
             None => Ok(()),
         },
         (GroupPolicy::Affinity, location) => {
-            // The first member may go anywhere.
-            let Some((elsewhere, _)) = constraint.others.first_key_value() else { return Ok(()) };
+            let Some((elsewhere, _)) = constraint.others.first_key_value() else {
+                // The others can follow the first member only if it is in a zone. A VM that has a
+                // node is exempt, so that one outside all zones can still fail over.
+                let needs_zone = constraint.has_zones && request.current.is_none();
+                if needs_zone && location.is_none() {
+                    return Err(Rejection::NoZone(name));
+                }
+                return Ok(());
+            };
+
             if location.is_some_and(|location| constraint.others.contains_key(location)) {
                 return Ok(());
             }
