@@ -122,7 +122,10 @@ pub(crate) async fn run(node: Arc<Node>) {
     while !node.shutdown.is_cancelled() {
         let result = report(&node, started, &mut queries, &mut host).await;
         let delay = match result {
-            Ok(()) => node.config.timing.usage,
+            Ok(()) => {
+                backoff.reset();
+                node.config.timing.usage
+            }
             Err(error) => {
                 tracing::debug!(%error, "node not reported yet");
                 backoff.next_delay()
