@@ -85,13 +85,16 @@ impl AgentHandle {
     async fn driver_log(&self, vm: &Object<Vm>, tail: u64, follow: bool) -> Result<ByteStream> {
         let uid = vm.meta.uid;
         let hypervisor = self.node.driver(vm).clone();
-        let before = hypervisor.log(uid, tail).await?;
-        let first = futures::stream::iter([Ok(bytes::Bytes::from(before))]);
+
+        // One read gives both the first output and the place to follow from, so there is no gap.
+        let log = hypervisor.log(uid, tail.max(LOG_WINDOW)).await?;
+        let before = bytes::Bytes::copy_from_slice(last_bytes(&log, tail));
+        let first = futures::stream::iter([Ok(before)]);
         if !follow {
             return Ok(first.boxed());
         }
 
-        let seen = hypervisor.log(uid, LOG_WINDOW).await?;
+        let seen = last_bytes(&log, LOG_WINDOW).to_vec();
         let after =
             futures::stream::unfold((hypervisor, seen), move |(hypervisor, seen)| async move {
                 loop {
@@ -274,6 +277,11 @@ fn unsupported(what: &str) -> Error {
 fn read_stream(read: impl AsyncRead + Send + 'static) -> ByteStream {
     let broken = |error: std::io::Error| Error::unavailable(format!("the stream broke: {error}"));
     ReaderStream::new(read).map(move |chunk| chunk.map_err(broken)).boxed()
+}
+
+fn last_bytes(log: &[u8], limit: u64) -> &[u8] {
+    let limit = usize::try_from(limit).unwrap_or(usize::MAX);
+    &log[log.len().saturating_sub(limit)..]
 }
 
 /// The bytes of `current`, the tail of a log, that are not in `seen`, an earlier tail.
