@@ -17,7 +17,7 @@ mod transfer;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use novacron_model::BulkImport;
+use novacron_model::{BulkImport, Result};
 use novacron_store::{Key, object};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument;
@@ -33,7 +33,15 @@ pub(crate) async fn run(node: Arc<Node>, mut slot: ActorSlot) {
     let mut running: BTreeMap<job::JobId, AbortOnDropHandle<()>> = BTreeMap::new();
     while !node.shutdown.is_cancelled() {
         slot.clear_wakeup();
-        let wanted = open_jobs(&node, slot.object_key());
+        let wanted = match open_jobs(&node, slot.object_key()) {
+            Ok(jobs) => jobs,
+            Err(error) => {
+                // This withdraws no job: an interrupted conversion could not be repeated.
+                tracing::warn!(%error, "cannot read the import plan");
+                node.shutdown.run_until_cancelled(slot.wait_for_wakeup()).await;
+                continue;
+            }
+        };
 
         // A VM's next job must not overlap with the one before.
         let is_withdrawn = |id: &job::JobId| wanted.iter().all(|job| job.id() != *id);
@@ -65,8 +73,8 @@ pub(crate) async fn run(node: Arc<Node>, mut slot: ActorSlot) {
 }
 
 /// This node's jobs that have no result yet.
-fn open_jobs(node: &Arc<Node>, key: &Key) -> Vec<Job> {
-    let plan = object::by_key::<BulkImport>(&node.store.snapshot(), key.as_str());
-    let Ok(Some(plan)) = plan else { return Vec::new() };
-    plan.status.vms.iter().filter_map(|entry| Job::open(node, key, &plan, entry)).collect()
+fn open_jobs(node: &Arc<Node>, key: &Key) -> Result<Vec<Job>> {
+    let plan = object::by_key::<BulkImport>(&node.store.snapshot(), key.as_str())?;
+    let Some(plan) = plan else { return Ok(Vec::new()) };
+    Ok(plan.status.vms.iter().filter_map(|entry| Job::open(node, key, &plan, entry)).collect())
 }
