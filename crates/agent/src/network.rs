@@ -166,12 +166,15 @@ async fn report_all(
                 };
                 report(node, &state, &key, &network, current).await
             }
-            Ok(_) => Ok(()),
+            Ok(_) => continue,
             Err(error) => Err(error),
         };
-        if let Err(error) = result {
-            tracing::warn!(%key, %error, "network not reported");
-            all_reported = false;
+        match result {
+            Ok(is_stored) => all_reported &= is_stored,
+            Err(error) => {
+                tracing::warn!(%key, %error, "network not reported");
+                all_reported = false;
+            }
         }
     }
     all_reported
@@ -233,16 +236,17 @@ async fn check(node: &Node, network: &Object<Network>, failures: &Failures) -> R
 }
 
 /// Stores this node's status of a network if it has changed, with an event if its reason has.
+/// Returns `false` if the commit has failed.
 async fn report(
     node: &Node,
     state: &Snapshot,
     key: &Key,
     network: &Object<Network>,
     current: NetworkNode,
-) -> Result<()> {
+) -> Result<bool> {
     let before = network.status.on(node.name());
     if before == Some(&current) {
-        return Ok(());
+        return Ok(true);
     }
 
     let section = format!("{}/{}", network::NODES, node.name());
@@ -263,6 +267,7 @@ async fn report(
 
     if let Err(error) = node.commit(txn).await {
         report::warn(key, &error);
+        return Ok(false);
     }
-    Ok(())
+    Ok(true)
 }

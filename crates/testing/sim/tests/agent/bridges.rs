@@ -147,3 +147,18 @@ async fn a_removed_node_does_not_report_its_networks_again() {
     tokio::time::sleep(std::time::Duration::from_mins(1)).await;
     assert!(network(&fixture, "lan").status.nodes.is_empty());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_report_that_was_not_stored_is_retried_before_the_next_periodic_pass() {
+    let fixture = Fixture::new().await;
+    make_network(&fixture, "lan", "br0").await;
+
+    fixture.store.set_full(true);
+    fixture.machine.world.remove_bridge("br0");
+    tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    assert_eq!(network(&fixture, "lan").status.state, NetworkState::Ready);
+
+    fixture.store.set_full(false);
+    tokio::time::sleep(std::time::Duration::from_secs(5)).await;
+    assert_eq!(network(&fixture, "lan").status.state, NetworkState::Failed);
+}
