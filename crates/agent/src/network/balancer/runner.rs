@@ -29,6 +29,9 @@ use crate::report;
 const FAST_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How often the proxy may fail to respond before that is reported.
 const FAILURES_MAX: u32 = 5;
+/// How long the certificates may fail to load before that is reported. The report makes the
+/// controller revert a new spec, which a brief failure must not cause.
+const CERTIFICATE_GRACE: Duration = Duration::from_secs(10);
 
 /// The inputs of one pass.
 pub(super) struct Context<'a> {
@@ -41,6 +44,7 @@ pub(super) struct Context<'a> {
 pub(super) struct Runner {
     proxy: Arc<Proxy>,
     certificates: Certificates,
+    certificates_failing_since: Option<Instant>,
     /// Since when each target that is not active has had its mode, by id.
     leaving: BTreeMap<String, (TargetMode, Instant)>,
     bans: events::BanEvents,
@@ -57,6 +61,7 @@ impl Runner {
         Self {
             proxy,
             certificates: Certificates::new(acme),
+            certificates_failing_since: None,
             leaving: BTreeMap::new(),
             bans: events::BanEvents::default(),
             failures: 0,
@@ -96,12 +101,23 @@ impl Runner {
         self.drain_timeout = balancer.spec.drain_timeout.0;
 
         let address = placement.address.parse().map_err(|_| Error::internal("invalid address"))?;
-        let certificates = self.certificates.load(&context).await?;
+        let certificates = match self.certificates.load(&context).await {
+            Ok(certificates) => certificates,
+            Err(error) => {
+                self.report_certificate_error(&context, &error).await?;
+                return Err(error);
+            }
+        };
+        self.certificates_failing_since = None;
+
         let challenges = self.certificates.challenges.clone();
         let inputs = Inputs { address, targets: &selection.targets, certificates, challenges };
         let config = config::build(&balancer.spec, inputs)?;
 
-        let mut report = self.base_report(&context, &config);
+        let mut report = self.base_report(&context);
+        report.certificate_expiry = certificate_expiry(&config);
+        report.certificate_warnings = certificate_warnings(node, &config);
+
         let mut new_events = Vec::new();
         match self.proxy.apply(config.clone()).await {
             Ok(Applied { status, firewall_error }) => {
@@ -139,6 +155,25 @@ impl Runner {
         Ok(if is_busy && report.error.is_none() { FAST_POLL_INTERVAL } else { POLL_INTERVAL })
     }
 
+    /// Reports a lasting failure to load the certificates. Without them the proxy can be neither
+    /// configured nor restarted.
+    async fn report_certificate_error(
+        &mut self,
+        context: &Context<'_>,
+        error: &Error,
+    ) -> Result<()> {
+        let since = *self.certificates_failing_since.get_or_insert_with(Instant::now);
+        if since.elapsed() < CERTIFICATE_GRACE {
+            return Ok(());
+        }
+
+        let node = context.node.name();
+        let message = format!("node \"{node}\" cannot load the certificates: {error}");
+        let mut report = self.base_report(context);
+        report.error = Some(Error::unavailable(message));
+        store_report(context, &report, Vec::new()).await
+    }
+
     /// The refusal of a spec that has never worked. Another attempt could take the port of a
     /// program that is just restarting.
     fn final_refusal(&self, context: &Context<'_>) -> Result<Option<ProxyReport>> {
@@ -163,10 +198,8 @@ impl Runner {
     }
 
     /// The report if the configuration cannot be applied, apart from the error.
-    fn base_report(&self, context: &Context<'_>, config: &Config) -> ProxyReport {
+    fn base_report(&self, context: &Context<'_>) -> ProxyReport {
         let previous = context.balancer.status.current_report();
-        let expiries =
-            config.certificates.iter().filter_map(|certificate| Validity::of(&certificate.chain));
         ProxyReport {
             node: context.node.config.node.clone(),
             observed_generation: context.balancer.meta.generation,
@@ -174,8 +207,8 @@ impl Runner {
             selection_version: previous.map_or(0, |report| report.selection_version),
             pid: previous.and_then(|report| report.pid),
             targets: previous.map(|report| report.targets.clone()).unwrap_or_default(),
-            certificate_expiry: expiries.map(|validity| Time(validity.not_after)).min(),
-            certificate_warnings: certificate_warnings(context.node, config),
+            certificate_expiry: previous.and_then(|report| report.certificate_expiry),
+            certificate_warnings: Vec::new(),
             acme_error: self.certificates.error.clone(),
             firewall_error: None,
         }
@@ -243,6 +276,13 @@ impl Runner {
         let has_timed_out = since.elapsed().as_secs() >= self.drain_timeout;
         live.active == 0 || has_timed_out || can_migrate_undrained(target, targets, status)
     }
+}
+
+/// When the first of the certificates expires.
+fn certificate_expiry(config: &Config) -> Option<Time> {
+    let validities =
+        config.certificates.iter().filter_map(|certificate| Validity::of(&certificate.chain));
+    validities.map(|validity| Time(validity.not_after)).min()
 }
 
 fn certificate_warnings(node: &Node, config: &Config) -> Vec<String> {
