@@ -13,6 +13,7 @@ use novacron_store::{CommitError, Key, Precondition, Snapshot, Txn, object, vers
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
+use super::claim;
 use super::decide::decide;
 use super::drain::DrainTimer;
 use super::effect::{self, EffectContext};
@@ -61,6 +62,8 @@ struct Actor {
     failed_effect: Option<Effect>,
     /// What the guest's registration with the watchdogs was last chosen for.
     registration: Option<Registration>,
+    /// The guest has migrated here, and its disks may still have the source's claims.
+    is_claim_due: bool,
     probe: GuestAgentProbe,
     drain: DrainTimer,
     start_order: StartOrder,
@@ -151,6 +154,7 @@ pub(crate) async fn run(node: Arc<Node>, slot: ActorSlot) {
         started_handle: None,
         failed_effect: None,
         registration: None,
+        is_claim_due: false,
         probe: GuestAgentProbe::default(),
         drain: DrainTimer::default(),
         start_order: StartOrder::default(),
@@ -241,6 +245,11 @@ impl Actor {
 
         let Step::Do(effect) = then else {
             let has_guest = observations.guest.is_some();
+            // This follows any resume, so that it does not add to the migration's downtime.
+            if has_guest && self.is_claim_due {
+                self.is_claim_due = false;
+                claim::record_after_migration(&node, &state, &key, &vm).await;
+            }
             return Ok(self.next_without_effect(&then, predecessor.is_some(), has_guest));
         };
         let context = EffectContext {
@@ -525,6 +534,7 @@ impl Actor {
 
         self.uid = Some(vm.meta.uid);
         self.epoch = epoch;
+        self.is_claim_due = epoch.is_some() && vm.status.is_switched_over();
         self.failed_effect = None;
         self.local_state = ActorState::default();
         self.slot.register_guest(vm.meta.uid);

@@ -3,13 +3,19 @@
 //! that the VM has moved. Claims do not stop a QEMU that already has the disks open; leases and
 //! fencing do.
 
+use std::time::Duration;
+
 use novacron_model::compute::vm::Disk;
 use novacron_model::{Error, Object, Result, Vm, Volume};
 use novacron_store::{Key, Snapshot};
+use tokio::time::timeout;
 
 use super::{machine, storage_migration};
 use crate::node::Node;
 use crate::storage::pool::Claim;
+
+/// How long the claims of a running guest may delay its actor.
+const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Records the VM's epoch next to these disks; fails if a later epoch is recorded.
 pub(super) async fn record(
@@ -26,6 +32,24 @@ pub(super) async fn record(
         result.map_err(|error| with_volume_name(&volume, error))?;
     }
     Ok(())
+}
+
+/// Claims the disks of a guest that has migrated here. The switchover has usually done so, but not
+/// if the planner committed it, or it was interrupted after its commit. A failure is only logged.
+pub(super) async fn record_after_migration(
+    node: &Node,
+    state: &Snapshot,
+    key: &Key,
+    vm: &Object<Vm>,
+) {
+    let hardware = vm.status.runtime.as_ref().and_then(|runtime| runtime.hardware.as_ref());
+    let disks = hardware.map_or(&vm.spec.disks, |hardware| &hardware.disks);
+
+    let recorded = timeout(TIMEOUT, record(node, state, key, vm, disks)).await;
+    let timed_out = |_| Error::unavailable("a pool is not responding");
+    if let Err(error) = recorded.map_err(timed_out).flatten() {
+        tracing::warn!(%error, "disk claims may keep the old epoch until the next start");
+    }
 }
 
 /// Cuts off the VM's earlier guests from its disks, where the storage can do that.

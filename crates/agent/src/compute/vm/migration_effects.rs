@@ -234,7 +234,7 @@ pub(super) async fn switch_over(context: EffectContext<'_>) -> Result<()> {
     let arrived = incoming_vm(vm);
     let claimed = claim::record(node, state, key, &arrived, &arrived.spec.disks).await;
     if let Err(error) = claimed {
-        warn!(%error, "disk claims keep the old epoch until next start");
+        warn!(%error, "cannot claim the disks after the switchover; retrying");
     }
     Ok(())
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
-use novacron_agent::storage::pool::{Opening, PoolVolumeRequest};
+use novacron_agent::storage::pool::{Claim, Opening, Pool as OpenPool, PoolVolumeRequest};
 use novacron_agent::{AgentHandle, Clock, Pools, Timing};
 use novacron_control::cluster::maintenance;
 use novacron_control::cluster::node::register;
@@ -117,6 +117,21 @@ impl MigrationFixture {
 
     fn node(&self) -> String {
         self.vm().status.placement.unwrap().node.unwrap().to_string()
+    }
+
+    /// The default pool of the second machine.
+    async fn target_pool(&self) -> Arc<dyn OpenPool> {
+        let pool = self.user.get::<Pool>("default").unwrap().unwrap();
+        let opening = Opening {
+            name: "default",
+            uid: pool.meta.uid,
+            spec: &pool.spec,
+            node: "n2",
+            was_opened: false,
+            all_pools: &[],
+            coordinator: None,
+        };
+        self.machines[1].pools.open(&opening).await.unwrap()
     }
 
     async fn migrate(&self, to: &str) -> Uuid {
@@ -538,17 +553,7 @@ async fn migration_does_not_overwrite_an_unrelated_file() {
     let mut fixture = MigrationFixture::with(1).await;
     let volume = object::list::<Volume>(&fixture.user.store.snapshot(), None).remove(0);
     let (uid, size, format) = (volume.meta.uid, volume.spec.size, volume.spec.format);
-    let pool = fixture.user.get::<Pool>("default").unwrap().unwrap();
-    let opening = Opening {
-        name: "default",
-        uid: pool.meta.uid,
-        spec: &pool.spec,
-        node: "n2",
-        was_opened: false,
-        all_pools: &[],
-        coordinator: None,
-    };
-    let target_pool = fixture.machines[1].pools.open(&opening).await.unwrap();
+    let target_pool = fixture.target_pool().await;
     target_pool
         .volumes()
         .ensure_volume(&PoolVolumeRequest {
@@ -655,4 +660,32 @@ async fn incoming_process_accepts_only_its_source() {
     connection.read_exact(&mut response).await.unwrap();
     assert!(String::from_utf8(response).unwrap().contains("expects no such guest"));
     fixture.wait_until_stable(task, "the real source").await;
+}
+
+/// Covers both commits of the switchover: by the target, and by the planner after its report.
+#[tokio::test(start_paused = true)]
+async fn a_restarted_target_claims_the_disks_of_its_new_guest() {
+    let mut arrivals = 0;
+    for millis in crash_times() {
+        let mut fixture = MigrationFixture::with(1).await;
+        let vm = fixture.vm();
+        let source_claim = Claim { vm: vm.meta.uid, epoch: vm.status.placement.unwrap().epoch };
+
+        let task = fixture.migrate("n2").await;
+        fixture.advance(millis).await;
+        fixture.restart_daemons(Victim::Target).await;
+        let what = format!("after {millis} ms");
+        fixture.wait_until_stable(task, &what).await;
+        if fixture.node() != "n2" {
+            continue;
+        }
+        arrivals += 1;
+        fixture.advance(100).await;
+
+        let volume = object::list::<Volume>(&fixture.user.store.snapshot(), None).remove(0);
+        let pool = fixture.target_pool().await;
+        let checked = pool.volumes().check_claim(volume.meta.uid, &source_claim).await;
+        assert!(checked.is_err(), "{what}: the source's epoch may still open the disk");
+    }
+    assert!(arrivals > 0);
 }
