@@ -98,7 +98,9 @@ impl Restore<'_> {
 
     /// Verifies the backup unless an earlier attempt has got past that, and writes the volume.
     async fn overwrite(&self) -> Result<()> {
-        if self.volume.status.restore_progress(self.source.request).is_none() {
+        let progress = self.volume.status.restore_progress(self.source.request);
+        let has_failed = progress.is_some_and(|progress| progress.error.is_some());
+        if progress.is_none() {
             let verified = if self.is_first() {
                 self.verify().await
             } else {
@@ -110,6 +112,10 @@ impl Restore<'_> {
 
             // After this report the disk may have changed, so the restore is never abandoned.
             self.report(RestorePhase::Writing, None).await?;
+        } else if has_failed && self.is_first() && self.has_waiting_volumes()? {
+            // The error may be that of the verification, and the waiting volumes would take a
+            // successful write for proof that the whole backup is intact.
+            self.verify().await?;
         }
 
         let _locks = self.node.volume_locks.lock(vec![self.volume.meta.uid]).await;
@@ -135,14 +141,27 @@ impl Restore<'_> {
         self.report(RestorePhase::Abandoned, Some(error)).await
     }
 
+    /// The volumes that still take part in this restore.
+    fn volumes(&self) -> Result<Vec<Object<Volume>>> {
+        let project = Some(project_of(self.key)?);
+        let mut volumes = object::list::<Volume>(&self.node.store.snapshot(), project);
+        volumes.retain(|volume| {
+            let restore = volume.status.restoring.as_ref();
+            restore.is_some_and(|restore| restore.request == self.source.request)
+        });
+        Ok(volumes)
+    }
+
+    /// Whether any volume has neither begun nor abandoned this restore.
+    fn has_waiting_volumes(&self) -> Result<bool> {
+        let request = self.source.request;
+        Ok(self.volumes()?.iter().any(|volume| volume.status.restore_progress(request).is_none()))
+    }
+
     /// Checks that all volumes of the restore can be written.
     async fn verify_keys(&self) -> Result<()> {
-        let project = Some(project_of(self.key)?);
-        for volume in object::list::<Volume>(&self.node.store.snapshot(), project) {
-            let restore = volume.status.restoring.as_ref();
-            if restore.is_some_and(|restore| restore.request == self.source.request) {
-                volume_key::verify(self.node, self.key, &volume).await?;
-            }
+        for volume in self.volumes()? {
+            volume_key::verify(self.node, self.key, &volume).await?;
         }
         Ok(())
     }
@@ -165,7 +184,7 @@ impl Restore<'_> {
         Ok(())
     }
 
-    /// Waits for the result of the first volume's verification.
+    /// Waits for the result of the first volume's verification, and repeats it if that is unclear.
     async fn wait_for_verification(&self) -> Result<()> {
         let project = Some(project_of(self.key)?);
         let name = self.source.first_volume.as_str();
@@ -179,6 +198,11 @@ impl Restore<'_> {
                     ..
                 }) => {
                     return Err(error.clone());
+                }
+                // A volume that was already incomplete cannot abandon the restore, so it reports a
+                // failed verification like a failed write.
+                Some(RestoreProgress { error: Some(_), .. }) => {
+                    return Box::pin(self.verify()).await;
                 }
                 Some(_) => return Ok(()),
                 None => tokio::time::sleep(POLL_INTERVAL).await,
