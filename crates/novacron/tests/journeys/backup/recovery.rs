@@ -114,3 +114,37 @@ fn a_vm_from_a_template_is_restored_on_a_cluster_without_the_template() {
     new.run(&["backup", "restore", "one"]);
     assert_same(&volume_content(&new, "app-root"), &content, "on the new cluster");
 }
+
+#[test]
+fn a_damaged_backup_overwrites_no_intact_disk_after_a_failed_restore() {
+    let daemon = Daemon::start();
+    let outside = tempfile::tempdir().unwrap();
+    let vault = outside.path().join("vault");
+    create_repository(&daemon, &vault);
+    create_vm(&daemon, outside.path(), &[]);
+    daemon.run(&["volume", "create", "log", "--size", "8MiB"]);
+    daemon.run(&["volume", "attach", "log", "web"]);
+    assert_eq!(back_up(&daemon, "one")["disks"][0]["name"], "root");
+
+    // Without its file, the first volume stays incomplete.
+    let restored = |name: &str| daemon.json(&["volume", "show", name])["status"]["restored"].take();
+    let root = daemon.json(&["volume", "show", "web-root"]);
+    let uid = root["meta"]["uid"].as_str().unwrap();
+    fs::remove_file(daemon.data().join(format!("pools/default/volumes/{uid}.qcow2"))).unwrap();
+    let failed = daemon.cli(&["backup", "restore", "one", "--in-place", "--disk", "root", "--yes"]);
+    assert!(!failed.status.success());
+    assert_eq!(restored("web-root")["phase"], "writing");
+
+    let pack = packs(&vault).remove(0);
+    let mut bytes = fs::read(&pack).unwrap();
+    bytes[1000] ^= 1;
+    fs::write(&pack, bytes).unwrap();
+
+    let failed = daemon.cli(&["backup", "restore", "one", "--in-place", "--yes"]);
+    assert!(!failed.status.success());
+    daemon.until(&["volume", "show", "log"], "a report of the restore", |volume| {
+        volume["status"]["restored"].is_object()
+    });
+    assert_eq!(restored("log")["phase"], "abandoned");
+    assert_eq!(restored("web-root")["phase"], "writing");
+}
