@@ -3,6 +3,7 @@
 use novacron_model::storage::volume::VolumeData;
 use novacron_model::{Bytes, Object, Pool, Result, Vm, Volume, key};
 use novacron_store::{Key, Precondition, Snapshot, object};
+use uuid::Uuid;
 
 use crate::node::{Node, project_of};
 use crate::report;
@@ -17,42 +18,43 @@ pub(crate) async fn sample(node: &Node) -> Result<()> {
         let state = node.store.snapshot();
         let Some(vm) = object::by_key::<Vm>(&state, key.as_str())? else { continue };
         if vm.status.runtime.as_ref().is_some_and(|runtime| runtime.started.is_some()) {
-            sample_vm(node, &state, &key, &vm).await?;
+            sample_vm(node, &state, project_of(&key)?, &vm).await;
         }
     }
     Ok(())
 }
 
-/// Samples the volumes of one running VM.
-async fn sample_vm(node: &Node, state: &Snapshot, key: &Key, vm: &Object<Vm>) -> Result<()> {
-    let project = project_of(key)?;
+/// Samples the volumes of one running VM. One that fails must not hide the growth of the others.
+async fn sample_vm(node: &Node, state: &Snapshot, project: Uuid, vm: &Object<Vm>) {
     for name in vm.spec.disks.iter().filter_map(|disk| disk.volume.as_ref()) {
-        let Some(volume) = object::get::<Volume>(state, Some(project), name.as_str())? else {
-            continue;
-        };
-        let Some(data) = volume.status.data.as_ref().filter(|data| data.ready.is_some()) else {
-            continue;
-        };
-
-        // The target of a migration also has a guest, but not the volume yet.
-        if volume.status.location.as_ref().is_none_or(|location| location.node != node.config.node)
-        {
-            continue;
+        let key = Key::from(key::object::<Volume>(Some(project), name.as_str()));
+        if let Err(error) = sample_volume(node, state, &key).await {
+            tracing::debug!(volume = %key, %error, "cannot sample the usage of a volume");
         }
+    }
+}
 
-        let pool = object::expect::<Pool>(state, None, volume.spec.pool.as_str())?;
-        if pool.status.on(node.name()).is_none_or(|usage| usage.error.is_some()) {
-            // A query on a hung pool would block this loop.
-            continue;
-        }
+async fn sample_volume(node: &Node, state: &Snapshot, key: &Key) -> Result<()> {
+    let Some(volume) = object::by_key::<Volume>(state, key.as_str())? else { return Ok(()) };
+    let Some(data) = volume.status.data.as_ref().filter(|data| data.ready.is_some()) else {
+        return Ok(());
+    };
 
-        let pool = node.pool(state, pool.name()).await?;
-        let used = pool.volumes().volume_used(volume.meta.uid).await?;
-        if should_report(volume.spec.size, data.used, used) {
-            let data = VolumeData { used, ..data.clone() };
-            let key = Key::from(key::object::<Volume>(Some(project), name.as_str()));
-            report(node, state, &key, &data).await?;
-        }
+    // The target of a migration also has a guest, but not the volume yet.
+    if volume.status.location.as_ref().is_none_or(|location| location.node != node.config.node) {
+        return Ok(());
+    }
+
+    let pool = object::expect::<Pool>(state, None, volume.spec.pool.as_str())?;
+    if pool.status.on(node.name()).is_none_or(|usage| usage.error.is_some()) {
+        // A query on a hung pool would block the whole round.
+        return Ok(());
+    }
+
+    let pool = node.pool(state, pool.name()).await?;
+    let used = pool.volumes().volume_used(volume.meta.uid).await?;
+    if should_report(volume.spec.size, data.used, used) {
+        report(node, state, key, &VolumeData { used, ..data.clone() }).await?;
     }
     Ok(())
 }
