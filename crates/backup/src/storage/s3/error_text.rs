@@ -16,8 +16,10 @@ pub(super) fn classify(path: &str, error: &S3Error, private: &[String]) -> Error
         return Error::Certificate(problem);
     }
 
+    // The URL and the body have the object's key, whose prefix may look like an error code.
     let text = error.to_string();
-    let mentions = |codes: &[&str]| codes.iter().any(|code| text.contains(code));
+    let answer = stable_description(&text, &[]);
+    let mentions = |codes: &[&str]| codes.iter().any(|code| answer.contains(code));
     let detail = stable_description(&text, private);
 
     // These codes take precedence over the status. A missing bucket has the status 404, but must
@@ -103,7 +105,23 @@ fn stable_description(error: &str, private: &[String]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::stable_description;
+    use super::{Error, S3Error, classify, stable_description};
+
+    #[test]
+    fn a_prefix_is_not_taken_for_an_error_code() {
+        let classify_code = |code: &str| {
+            let path = "QuotaExceeded/config".to_owned();
+            let text = format!(
+                "Error performing GET http://host/b/{path} in 2ms - 404 Not Found: \
+                 <Error><Code>{code}</Code><Key>{path}</Key></Error>"
+            );
+            classify("config", &S3Error::NotFound { path, source: text.into() }, &[])
+        };
+
+        assert_eq!(classify_code("NoSuchKey"), Error::NotFound("config".into()));
+        assert!(matches!(classify_code("NoSuchBucket"), Error::Storage(_)));
+        assert!(matches!(classify_code("QuotaExceeded"), Error::Full(_)));
+    }
 
     #[test]
     fn an_error_has_no_duration_or_request_id() {
