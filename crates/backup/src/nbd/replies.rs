@@ -14,8 +14,8 @@ use super::protocol::{
     read_sized, violation,
 };
 
-/// The client asks for the allocation and for one bitmap.
-const CONTEXTS_MAX: usize = 2;
+/// The client asks for the allocation, the allocation depth and one bitmap.
+const CONTEXTS_MAX: usize = 3;
 /// The most content chunks of a reply: one for each sector of the largest read.
 const CHUNKS_MAX: usize = PAYLOAD_MAX as usize / 512;
 

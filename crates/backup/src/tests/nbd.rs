@@ -27,6 +27,7 @@ async fn qemu_img(directory: &Path, arguments: &str) -> String {
 
 async fn export(socket: &Path) -> (Server, Arc<NbdClient>) {
     let child = Command::new("qemu-nbd")
+        .arg("--allocation-depth")
         .args(["-r", "-t", "-e", "4", "-x", "root", "-B", "changes", "-f", "qcow2", "-k"])
         .arg(socket)
         .arg(socket.with_file_name("disk"))
