@@ -13,7 +13,7 @@ use crate::map::{MapNode, NodeContent, visit_nodes};
 use crate::repository::BACKUPS;
 use crate::sync::Copier;
 use crate::verify::MapChecker;
-use crate::{Namespace, Result, Transfer};
+use crate::{Error, Namespace, Result, Transfer};
 
 /// Damage to the chunks of a map node is found only once that node is repaired.
 const REPAIR_PASSES: usize = 2;
@@ -97,9 +97,12 @@ impl Namespace {
 
         let mut checker = MapChecker::new(self, scan.index);
         for id in self.backup_ids().await? {
-            let is_complete = match readable(self.nodes_of(&id).await)? {
-                Some(nodes) => checker.has_all(nodes, |copy| is_sound(copy.state)).await?,
-                None => false,
+            let is_complete = match self.nodes_of(&id).await {
+                Ok(nodes) => checker.has_all(nodes, |copy| is_sound(copy.state)).await?,
+                // It was deleted after the listing, and a repair would bring it back.
+                Err(Error::NotFound(_)) => continue,
+                Err(Error::Damaged(_)) => false,
+                Err(error) => return Err(error),
             };
             if !is_complete {
                 suspects.insert(id);

@@ -164,3 +164,21 @@ async fn a_retried_backup_reuses_the_packs_of_the_failed_attempt() {
     back_up(&namespace, "a", &data).await;
     assert!(holds(&namespace, "a", &data).await.unwrap());
 }
+
+#[tokio::test]
+async fn a_backup_that_is_deleted_during_the_search_for_damage_is_not_suspect() {
+    for step in 0..100 {
+        let (storage, namespace) = empty().await;
+        back_up(&namespace, "damaged", &disk(&[1])).await;
+        storage.flip_bit(&storage.paths("/packs/")[0], 8000);
+        back_up(&namespace, "deleted", &disk(&[2])).await;
+        assert!(!namespace.scrub(&crate::Transfer::default()).await.unwrap().is_clean());
+
+        let other = open(&storage.client()).await;
+        let search = Box::pin(namespace.suspect_backups());
+        let delete = async { other.delete("deleted").await.unwrap() };
+        let Some(suspects) = interleave(&storage, step, search, delete).await else { return };
+        assert_eq!(Vec::from_iter(suspects.unwrap()), ["damaged"], "step {step}");
+    }
+    panic!("the search has more steps than were tried");
+}
