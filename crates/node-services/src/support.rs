@@ -65,6 +65,7 @@ impl LocalReport {
         let log: Vec<_> =
             self.log.read(&self.node, LOG_BYTES, false).try_collect().await.unwrap_or_default();
         let log = scrub::without_debug_lines(&String::from_utf8_lossy(&log.concat()));
+        let log = scrub::without_commit_texts(&log);
 
         let contents = [version, self.settings.clone(), self.doctor().await, log];
         let scrubbed = contents.map(|text| scrub::without_secrets(&text, &self.secrets));
