@@ -17,6 +17,7 @@ use http_body_util::{BodyExt, Limited};
 use hyper::Method;
 use novacron_api::ClusterCa;
 use novacron_control::cluster::ca_rotation::Rotation;
+use novacron_model::error::display_chain;
 use novacron_model::{Error, Member as MemberKind, Object, Result};
 use novacron_pki::Authority;
 use novacron_raft::transport::full;
@@ -25,7 +26,7 @@ use tokio::time::timeout;
 use tracing::info;
 
 use crate::Member;
-use crate::error::{internal, with_causes};
+use crate::error::internal;
 use crate::trusted_cas::{CA, MemberReport, RotationStep};
 
 const STEP_TIMEOUT: Duration = Duration::from_secs(45);
@@ -123,7 +124,7 @@ impl Member {
 
         let status = response.status();
         let body = Limited::new(response.into_body(), REPORT_BYTES_MAX).collect().await;
-        let body = body.map_err(|error| Error::unavailable(with_causes(&*error)))?.to_bytes();
+        let body = body.map_err(|error| Error::unavailable(display_chain(&*error)))?.to_bytes();
         if !status.is_success() {
             return Err(Error::unavailable(String::from_utf8_lossy(&body)));
         }

@@ -2,16 +2,12 @@
 
 use std::fmt::Display;
 
+use novacron_model::error::display_chain;
 use novacron_model::{Error, Result};
 
 /// An internal error with the message `error: cause: cause`.
-pub fn internal(error: impl std::error::Error) -> Error {
-    Error::internal(with_causes(&error))
-}
-
-pub fn with_causes(error: &dyn std::error::Error) -> String {
-    let causes = std::iter::successors(error.source(), |cause| cause.source());
-    causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}"))
+pub fn internal(error: impl std::error::Error + 'static) -> Error {
+    Error::internal(display_chain(&error))
 }
 
 /// Turns a failure into an internal error whose message starts with the failed operation.
@@ -23,9 +19,9 @@ pub trait Context<T>: Sized {
     }
 }
 
-impl<T, E: std::error::Error> Context<T> for Result<T, E> {
+impl<T, E: std::error::Error + 'static> Context<T> for Result<T, E> {
     fn with_context<C: Display>(self, context: impl FnOnce() -> C) -> Result<T> {
-        self.map_err(|error| Error::internal(format!("{}: {}", context(), with_causes(&error))))
+        self.map_err(|error| Error::internal(format!("{}: {}", context(), display_chain(&error))))
     }
 }
 

@@ -15,6 +15,7 @@ use http_body_util::{BodyExt, Limited};
 use hyper::Request;
 use novacron_control::cluster::user_objects;
 use novacron_model::cluster::join_string::JoinString;
+use novacron_model::error::display_chain;
 use novacron_model::key::display_kind;
 use novacron_model::{Error, Image, Kind, KindId, Name, Result, Vm, Volume};
 use novacron_pki::{ANY_MEMBER, MemberKey};
@@ -24,7 +25,7 @@ use novacron_store::Store;
 use tracing::{info, warn};
 
 use crate::ClusterConfig;
-use crate::error::{Context, internal, with_causes};
+use crate::error::{Context, internal};
 use crate::messages::{Admission, JOIN, JoinRequest, encode_base64};
 use crate::{Membership, address, keys, membership};
 use crate::{files, identity, trusted_cas, worker};
@@ -237,7 +238,7 @@ async fn send_join_request(request: &JoinRequest, invitation: &JoinString) -> Re
     let status = response.status();
     let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
     let body = body
-        .map_err(|error| Error::unavailable(with_causes(&*error)))
+        .map_err(|error| Error::unavailable(display_chain(&*error)))
         .with_context(unreachable)?
         .to_bytes();
 

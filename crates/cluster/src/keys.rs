@@ -7,13 +7,14 @@ use http_body_util::{BodyExt, Limited};
 use hyper::Method;
 use hyper::body::Incoming;
 use novacron_api::Keys;
+use novacron_model::error::display_chain;
 use novacron_model::{DataKey, Error, Keyring, Member as MemberKind, Object, Result};
 use novacron_pki::Authority;
 use novacron_raft::transport::full;
 use tokio::time::{Duration, timeout};
 
 use crate::Member;
-use crate::error::{Context, internal, with_causes};
+use crate::error::{Context, internal};
 use crate::key_file::KeyFile;
 use crate::messages::{self, decode_base64, encode_base64};
 
@@ -76,7 +77,7 @@ async fn send_key(member: &Member, node: &str, key: &DataKey) -> Result<()> {
 /// Stores a data key received from another member.
 pub async fn receive_key(member: &Member, body: Incoming) -> Result<()> {
     let body = Limited::new(body, size_of::<DataKey>()).collect().await;
-    let bytes = body.map_err(|error| Error::unavailable(with_causes(&*error)))?.to_bytes();
+    let bytes = body.map_err(|error| Error::unavailable(display_chain(&*error)))?.to_bytes();
     let key = DataKey::new(bytes.as_ref().try_into().map_err(internal)?);
     store_key(member, key).await
 }

@@ -7,12 +7,13 @@ use std::sync::Arc;
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper::{Response, StatusCode};
+use novacron_model::error::display_chain;
 use novacron_model::{Error, Result};
 use novacron_pki::{Trust, parse_certificate};
 use novacron_raft::transport::{Body, full, refuse};
 use serde::{Deserialize, Serialize};
 
-use crate::error::{internal, with_causes};
+use crate::error::internal;
 use crate::membership;
 
 /// The endpoint that takes a [`RotationStep`] from a replica, and returns a [`MemberReport`].
@@ -125,7 +126,7 @@ pub async fn serve<F: Future<Output = Result<MemberReport>>>(
 
     let taken = async {
         let body = Limited::new(body, STEP_BYTES_MAX).collect().await;
-        let body = body.map_err(|error| Error::unavailable(with_causes(&*error)))?.to_bytes();
+        let body = body.map_err(|error| Error::unavailable(display_chain(&*error)))?.to_bytes();
         let step = serde_json::from_slice(&body).map_err(internal)?;
         let report = take(step).await?;
         serde_json::to_vec(&report).map_err(internal)
