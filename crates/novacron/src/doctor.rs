@@ -10,6 +10,7 @@ use std::process::ExitCode;
 use clap::Args as ClapArgs;
 use novacron_cli::{Failure, Format, Globals};
 use novacron_driver_qemu::doctor::{self, Finding, Verdict};
+use novacron_model::error::display_chain;
 use serde_json::json;
 
 use crate::config::Config;
@@ -33,7 +34,7 @@ pub async fn run(args: &Args, globals: &Globals) -> ExitCode {
     let config = match config {
         Ok(config) => config,
         Err(error) => {
-            eprintln!("novacron: {error:#}");
+            eprintln!("novacron: {}", display_chain(&*error));
             return ExitCode::from(2);
         }
     };

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use novacron_cli::{Failure, Globals, JoinArgs, LocalApi};
 use novacron_cluster::Membership;
+use novacron_model::error::display_chain;
 use novacron_model::{Error, JoinString, Name};
 use novacron_network::firewall::cluster_port;
 use serde_json::json;
@@ -29,7 +30,7 @@ type Result<T> = std::result::Result<T, Failure>;
 pub async fn run(args: &JoinArgs, globals: &Globals) -> Result<()> {
     let token = args.token()?;
     let config = Config::read_installed(args.config.as_deref(), globals)
-        .map_err(|error| Failure::usage(format!("{error:#}")))?;
+        .map_err(|error| Failure::usage(display_chain(&*error)))?;
     let data = std::path::absolute(config.data_dir(globals))?;
 
     let has_service = is_data_dir_of_service(&data);
@@ -71,9 +72,9 @@ pub async fn run(args: &JoinArgs, globals: &Globals) -> Result<()> {
 
 /// Joins with a stopped daemon's data directory, and returns the name of the new node.
 async fn join(config: &Config, data: &Path, token: &JoinString) -> Result<Name> {
-    let data = DataDir::open(data).map_err(|error| Failure::failed(format!("{error:#}")))?;
+    let data = DataDir::open(data).map_err(|error| Failure::failed(display_chain(&*error)))?;
     crate::state::restore::finish(data.path())
-        .map_err(|error| Failure::failed(format!("{error:#}")))?;
+        .map_err(|error| Failure::failed(display_chain(&*error)))?;
     let cluster = config.cluster_config();
     novacron_cluster::check_unused(data.path()).await?;
 

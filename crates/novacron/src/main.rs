@@ -36,6 +36,7 @@ use std::time::Duration;
 
 use clap::{FromArgMatches, Parser, Subcommand};
 use novacron_cli::{ClusterCommand, Format, Globals, StateCommand};
+use novacron_model::error::display_chain;
 use rustls::crypto::aws_lc_rs;
 
 use config::Config;
@@ -194,7 +195,7 @@ fn run_command(cli: Cli, runtime: &tokio::runtime::Runtime) -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("novacron: {}", novacron_cli::complete_suggestions(&format!("{error:#}")));
+            eprintln!("novacron: {}", novacron_cli::complete_suggestions(&display_chain(&*error)));
             let is_usage_error = error.is::<config::Misconfigured>();
             if is_usage_error { ExitCode::from(2) } else { ExitCode::FAILURE }
         }

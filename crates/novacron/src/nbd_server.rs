@@ -15,6 +15,7 @@ use anyhow::{Context, Result};
 use clap::Args as ClapArgs;
 use novacron_backup::nbd::{DiskServerConfig, serve_until_idle};
 use novacron_backup::{IndexCache, Location};
+use novacron_model::error::display_chain;
 use rustix::process::{Gid, Resource, Rlimit, Uid};
 use rustix::thread::{set_thread_gid, set_thread_groups, set_thread_uid};
 
@@ -33,7 +34,7 @@ pub struct Args {
 
 pub fn run(args: &Args) -> ExitCode {
     let Err(error) = serve(args) else { return ExitCode::SUCCESS };
-    report(&format!("{error:#}").replace('\n', " "));
+    report(&display_chain(&*error).replace('\n', " "));
     ExitCode::FAILURE
 }
 

@@ -25,6 +25,7 @@ use novacron_cluster::service::Supervisor;
 use novacron_cluster::{clock, register_node};
 use novacron_history::HistorySync;
 use novacron_metrics::NodeMetrics;
+use novacron_model::error::display_chain;
 use novacron_model::{JoinString, Name};
 use novacron_network::uplinks::HostUplinks;
 use novacron_node_services::log_ring::LogRing;
@@ -107,7 +108,7 @@ pub async fn run(args: &Args, globals: &Globals) -> Result<()> {
     let mut node = Box::pin(Node::open(args, globals)).await?;
     let result = Box::pin(run_node(&mut node, args)).await;
     if let Err(error) = &result {
-        node.status.save_stop_reason(&format!("{error:#}"));
+        node.status.save_stop_reason(&display_chain(&**error));
     }
     result
 }
