@@ -252,7 +252,9 @@ impl Space {
             match create_zeroed(&*self.disk, SPARE_TEMPORARY, bytes) {
                 Ok(_) => {
                     self.disk.rename(SPARE_TEMPORARY, SPARE)?;
-                    files.spare = bytes == self.segment_bytes;
+                    // An oversized spare counts too, or maintenance could replace the file that the
+                    // writer has opened and not named yet.
+                    files.spare = true;
                     return Ok(());
                 }
                 Err(error) if is_full(&error) => {
@@ -322,4 +324,26 @@ fn has_zeroed_spare(disk: &dyn Disk, bytes: u64) -> bool {
     let content = disk.open(SPARE).and_then(|file| read_all(&*file));
     content
         .is_ok_and(|content| content.len() as u64 == bytes && content.iter().all(|byte| *byte == 0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::RealDisk;
+
+    #[test]
+    fn maintenance_keeps_an_oversized_segment_that_has_no_name_yet() {
+        let dir = tempfile::tempdir().unwrap();
+        let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(dir.path()).unwrap());
+        let options =
+            Options { segment_bytes: 4 << 10, reserve_bytes: 1 << 16, ..Options::default() };
+        let space = Space::open(disk, &options).unwrap();
+
+        let (file, _) = space.next_segment(2 * options.segment_bytes).unwrap();
+        space.maintain();
+        space.name_segment("segment").unwrap();
+        file.write_at(b"entry", 0).unwrap();
+
+        assert!(std::fs::read(dir.path().join("segment")).unwrap().starts_with(b"entry"));
+    }
 }
