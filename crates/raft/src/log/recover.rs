@@ -43,7 +43,7 @@ pub fn recover(
 
     let mut reader =
         LogReader { disk, meta, locations: VecDeque::new(), next: None, committed: None };
-    let active = reader.read_segments()?;
+    let LastSegment { active, torn_bytes } = reader.read_segments()?;
 
     // A segment gets entries only after `meta` lists it. So a crash can leave an unused one beyond
     // the active segment, but one with entries proves that `meta` is stale.
@@ -56,6 +56,11 @@ pub fn recover(
 
     let mut index = reader.build_index()?;
     index.resume(options.node, reader.meta.vote);
+
+    if torn_bytes > 0 {
+        let zeroed = zero_torn_write(&active, torn_bytes);
+        zeroed.map_err(|error| OpenError::io(reader.path(active.number), error))?;
+    }
 
     // Finish a purge that was interrupted after it had written `meta`.
     for number in segments.into_iter().filter(|number| *number < reader.meta.first) {
@@ -117,9 +122,15 @@ struct LogReader<'a> {
     committed: Option<LogId>,
 }
 
+struct LastSegment {
+    active: Segment,
+    /// The length of a torn write after the segment's last frame; zero if there is none.
+    torn_bytes: usize,
+}
+
 impl LogReader<'_> {
-    /// Reads all segments; returns the last one, ready to be written.
-    fn read_segments(&mut self) -> Result<Segment, OpenError> {
+    /// Reads all segments; returns the last one.
+    fn read_segments(&mut self) -> Result<LastSegment, OpenError> {
         let mut number = self.meta.first;
         loop {
             let is_last = number >= self.meta.active;
@@ -133,12 +144,11 @@ impl LogReader<'_> {
             }
 
             if is_last {
-                if found.torn {
-                    tracing::info!(segment = number, offset = found.end, "discarding a torn write");
-                    let file_error = |error| OpenError::io(self.path(number), error);
-                    zero_torn_write(&*file, &bytes, found.end).map_err(file_error)?;
-                }
-                return Ok(Segment { file, number, end: found.end, bytes: bytes.len() as u64 });
+                let torn = if found.torn { &bytes[found.end..] } else { &[] };
+                let torn_bytes =
+                    torn.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+                let active = Segment { file, number, end: found.end, bytes: bytes.len() as u64 };
+                return Ok(LastSegment { active, torn_bytes });
             }
             number += 1;
         }
@@ -250,10 +260,10 @@ impl LogReader<'_> {
 }
 
 /// Durably zeroes a torn write before that area is reused.
-fn zero_torn_write(file: &dyn DiskFile, bytes: &[u8], from: usize) -> io::Result<()> {
-    let used = bytes.iter().rposition(|byte| *byte != 0).map_or(from, |last| last + 1);
-    file.write_at(&vec![0; used.saturating_sub(from)], from as u64)?;
-    file.sync()
+fn zero_torn_write(segment: &Segment, bytes: usize) -> io::Result<()> {
+    tracing::info!(segment = segment.number, offset = segment.end, "discarding a torn write");
+    segment.file.write_at(&vec![0; bytes], segment.end as u64)?;
+    segment.file.sync()
 }
 
 /// Reads entries from their locations on disk.

@@ -8,7 +8,7 @@ use proptest::prelude::*;
 
 use super::frame::{FORMAT, Frame, HEADER, Header, Kind};
 use super::scan::{Fault, scan};
-use super::{Log, Writer, recover};
+use super::{Log, Writer, recover, segment_name};
 use crate::Options;
 use crate::disk::{Disk, RealDisk};
 use crate::machine::Machine;
@@ -54,6 +54,28 @@ async fn log_reopens_after_a_snapshot_skips_entries() {
     log.blocking_append([entry(501)]).await.expect("appends");
     recover(&*disk, &options, false).expect("a healthy log is not damaged");
     log.blocking_append([entry(502)]).await.expect("appends");
+}
+
+#[test]
+fn a_torn_write_is_zeroed_only_in_a_log_that_is_accepted() {
+    let dir = tempfile::tempdir().expect("makes a directory");
+    let options = Options { segment_bytes: 4 << 10, ..Options::default() };
+    let disk = RealDisk::open(dir.path()).expect("opens");
+    let active = recover(&disk, &options, false).expect("opens").active;
+    let content = || std::fs::read(dir.path().join(segment_name(active.number))).expect("reads");
+
+    let clean = content();
+    active.file.write_at(b"torn", active.end as u64).expect("writes");
+    let torn = content();
+
+    let unlisted = dir.path().join(segment_name(active.number + 1));
+    std::fs::write(&unlisted, [1_u8; 4096]).expect("writes");
+    assert!(recover(&disk, &options, false).is_err());
+    assert_eq!(content(), torn);
+
+    std::fs::remove_file(unlisted).expect("removes");
+    recover(&disk, &options, false).expect("opens");
+    assert_eq!(content(), clean);
 }
 
 /// A segment of several groups, each synced before the next was written.
