@@ -332,15 +332,16 @@ impl Secrets for ReplicaLink {
 
     async fn seal(
         &self,
-        _state: &novacron_store::Snapshot,
+        state: &novacron_store::Snapshot,
         vm: &Key,
         plain: String,
     ) -> Result<Option<Secret>> {
-        match self.call(SEAL, &(vm, plain)).await {
-            // The replica has not been upgraded yet.
-            Err(error) if error.code == Code::Unsupported => Ok(None),
-            sealed => sealed,
+        // Before this version, the replica may run a release that lacks the endpoint.
+        if version::active(state.state()) < version::FIRMWARE_STATE {
+            return Ok(None);
         }
+
+        self.call(SEAL, &(vm, plain)).await
     }
 }
 
