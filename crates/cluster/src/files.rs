@@ -21,6 +21,9 @@ pub fn move_aside(data: &Path, names: &[&str]) -> io::Result<()> {
         fs::rename(data.join(name), aside.join(name))?;
     }
     tracing::info!(to = %aside.display(), ?names, "moved the previous state aside");
+
+    // The new names must be durable before the removal of the old ones is.
+    file::sync(&aside)?;
     file::sync(data)
 }
 
