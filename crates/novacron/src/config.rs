@@ -294,9 +294,19 @@ impl Config {
 
     /// Replaces a leading `~` in every path.
     fn expand_paths(&mut self) {
-        let Self { data_dir, tls, backup, qemu, images, .. } = self;
-        let optional =
-            [data_dir, &mut tls.cert, &mut tls.key, &mut backup.dir, &mut backup.cache_dir];
+        let Self { data_dir, tls, backup, qemu, containers, acme, images, .. } = self;
+        let optional = [
+            data_dir,
+            &mut tls.cert,
+            &mut tls.key,
+            &mut backup.dir,
+            &mut backup.cache_dir,
+            &mut qemu.backup_scratch_dir,
+            &mut containers.containerd,
+            &mut containers.docker,
+            &mut containers.ctr,
+            &mut acme.ca_file,
+        ];
         for path in optional.into_iter().flatten().chain([&mut qemu.binary]) {
             *path = expand_home(path);
         }
@@ -398,6 +408,22 @@ mod tests {
         assert_eq!(config.images.max_virtual_size, Bytes::gib(1024));
         for invalid in ["log.level = 'inof'", "images.max_virtual_size = 500"] {
             assert!(Config::parse(invalid).is_err(), "{invalid}");
+        }
+    }
+
+    #[test]
+    fn a_tilde_is_expanded_in_the_paths_of_drivers_and_acme() {
+        for key in [
+            "qemu.backup_scratch_dir",
+            "containers.containerd",
+            "containers.docker",
+            "containers.ctr",
+            "acme.ca_file",
+        ] {
+            let parse =
+                |path: &Path| Config::parse(&format!("{key} = '{}'", path.display())).unwrap();
+            let expanded = std::env::home_dir().unwrap().join("x");
+            assert_eq!(parse(Path::new("~/x")), parse(&expanded), "{key}");
         }
     }
 
