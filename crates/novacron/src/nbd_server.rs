@@ -2,13 +2,15 @@
 //! attached backup. The daemon starts it, and it outlives the daemon.
 //!
 //! It reads its configuration from stdin, and prints one line: `ready`, or an error message.
+//! Later failures go to `errors.log` beside its socket, which needs no daemon.
 
-use std::fs::{self, Permissions};
+use std::fs::{self, File, Permissions};
 use std::io::{self, Write};
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::os::unix::net::UnixListener;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -25,6 +27,8 @@ const NAME: &str = "novacron-nbd";
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 const NOBODY: u32 = 65534;
 const THREADS: usize = 2;
+const LOG_FILE: &str = "errors.log";
+const LOG_BYTES_MAX: u64 = 1 << 20;
 
 #[derive(ClapArgs)]
 pub struct Args {
@@ -59,6 +63,12 @@ fn serve(args: &Args) -> Result<()> {
     // The guest's user gets a link to the socket.
     fs::set_permissions(&args.socket, Permissions::from_mode(0o666))?;
 
+    // The log is opened before privileges are dropped. A guest must get its disk even without it.
+    if let Ok(log) = ErrorLog::open(&args.socket) {
+        let subscriber = tracing_subscriber::fmt().with_max_level(tracing::Level::WARN);
+        subscriber.with_ansi(false).with_target(false).with_writer(Arc::new(log)).init();
+    }
+
     // A bucket needs no local privileges. They are dropped before the runtime starts its threads.
     let cache = if matches!(config.location, Location::S3(_)) {
         let cache = config.cache_dir.as_deref().map(IndexCache::read_only);
@@ -88,4 +98,54 @@ fn drop_root() {
     let _ = set_thread_groups(&[])
         .and_then(|()| set_thread_gid(Gid::from_raw(NOBODY)))
         .and_then(|()| set_thread_uid(Uid::from_raw(NOBODY)));
+}
+
+/// The log that a node's servers share. Each line starts with the UID of its volume.
+struct ErrorLog {
+    file: File,
+    volume: String,
+}
+
+impl ErrorLog {
+    fn open(socket: &Path) -> io::Result<Self> {
+        let path = socket.with_file_name(LOG_FILE);
+        let file = File::options().create(true).append(true).mode(0o600).open(path)?;
+        let volume = socket.file_stem().unwrap_or_default().to_string_lossy().into_owned();
+        Ok(Self { file, volume })
+    }
+}
+
+impl Write for &ErrorLog {
+    fn write(&mut self, entry: &[u8]) -> io::Result<usize> {
+        // A guest that repeats a failing read must not fill the host's disk.
+        if self.file.metadata()?.len() >= LOG_BYTES_MAX {
+            self.file.set_len(0)?;
+        }
+
+        let text = String::from_utf8_lossy(entry).trim_end().replace(['\n', '\r'], " ");
+        let line = format!("{} {text}\n", self.volume);
+        (&self.file).write_all(line.as_bytes())?;
+        Ok(entry.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_log_starts_again_and_each_line_names_its_volume() {
+        let dir = tempfile::tempdir().unwrap();
+        let first = ErrorLog::open(&dir.path().join("a.sock")).unwrap();
+        let second = ErrorLog::open(&dir.path().join("b.sock")).unwrap();
+        first.file.set_len(LOG_BYTES_MAX).unwrap();
+
+        (&first).write_all(b"one\n").unwrap();
+        (&second).write_all(b"two\n").unwrap();
+        assert_eq!(fs::read_to_string(dir.path().join(LOG_FILE)).unwrap(), "a one\nb two\n");
+    }
 }
