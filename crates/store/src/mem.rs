@@ -31,12 +31,14 @@ impl MemStore {
     }
 
     fn apply(&self, txn: &Txn) -> Result<Revision, CommitError> {
-        let mut slot = self.state.lock();
-        let mut next = State::clone(&slot);
-        let touched = next.apply(txn)?;
+        let mut current = self.state.lock();
+        let mut next = State::clone(&current);
+        let applied = next.apply(txn)?;
         let revision = next.revision();
-        *slot = Arc::new(next);
-        self.hub.publish([touched]);
+
+        // The lock is still held, so transactions are published in the order of their revisions.
+        *current = Arc::new(next);
+        self.hub.publish([applied]);
         Ok(revision)
     }
 

@@ -33,6 +33,7 @@ pub fn assemble<K: Kind>(records: &[&Record]) -> Result<Option<Object<K>>> {
     };
     let Stored::<K> { mut meta, spec } = decode(spec_record)?;
     meta.revision = spec_record.revision;
+
     let mut status: K::Status = serde_json::from_str(&joined_sections(records))
         .map_err(|error| undecodable(&spec_record.key, &error))?;
     K::summarize(&meta, &spec, &mut status);
@@ -45,6 +46,7 @@ fn joined_sections(records: &[&Record]) -> String {
     let size = |record: &&Record| record.key.as_str().len() + record.value.get().len();
     let mut json = String::with_capacity(records.iter().map(size).sum());
     json.push('{');
+
     let mut lists: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for record in records {
         let Some(name) = record.key.section() else { continue };
@@ -53,9 +55,11 @@ fn joined_sections(records: &[&Record]) -> String {
             None => json.extend(["\"", name, "\":", record.value.get(), ","]),
         }
     }
+
     for (name, items) in lists {
         json.extend(["\"", name, "\":[", &items.join(","), "],"]);
     }
+
     json.truncate(json.trim_end_matches(',').len());
     json + "}"
 }
@@ -170,14 +174,17 @@ pub fn update<K: Kind>(
     let key = Key::from(key::object::<K>(project, &old.meta.name));
     let record = state.get(key.as_str());
     let record = record.ok_or_else(|| Error::not_found(K::KIND, &old.meta.name))?;
+
     let mut meta = new.meta.clone();
     if new.spec != old.spec {
         meta.generation = meta.generation.max(old.meta.generation + 1);
     }
+
     let mut stored: Value = decode(record)?;
     let read = stored_form(&old.meta, &old.spec)?;
     let wanted = stored_form(&meta, &new.spec)?;
     apply_difference(&mut stored, &read, &wanted);
+
     txn.preconditions.push(Precondition::At(key.clone(), old.meta.revision));
     put_value(txn, key, &stored, index)
 }
@@ -193,14 +200,15 @@ pub fn put_section<T: Serialize + DeserializeOwned>(
 ) -> Result<()> {
     let key = Key::from(key::section(object, section));
     let wanted = to_value(value)?;
-    let mut stored = match state.get(key.as_str()) {
-        None => wanted.clone(),
-        Some(record) => decode(record)?,
+    let Some(record) = state.get(key.as_str()) else {
+        return put_value(txn, key, &wanted, index);
     };
-    if let Some(read) = state.get(key.as_str()).and_then(|record| decode::<T>(record).ok()) {
-        apply_difference(&mut stored, &to_value(&read)?, &wanted);
-    } else {
-        stored = wanted;
+
+    let mut stored: Value = decode(record)?;
+    match decode::<T>(record) {
+        Ok(read) => apply_difference(&mut stored, &to_value(&read)?, &wanted),
+        // Without a decoded value, known fields cannot be told from unknown ones.
+        Err(_) => stored = wanted,
     }
     put_value(txn, key, &stored, index)
 }
@@ -223,11 +231,13 @@ pub fn mark_deleting<K: Kind>(object: &Object<K>, now: Time) -> Object<K> {
     marked
 }
 
+/// The JSON of a spec record. It omits `meta.revision`, which a read takes from the record itself.
 fn stored_form<S: Serialize>(meta: &Meta, spec: &S) -> Result<Value> {
     let mut meta = to_value(meta)?;
     if let Some(fields) = meta.as_object_mut() {
         fields.remove("revision");
     }
+
     Ok(Value::Object(Map::from_iter([
         ("meta".to_owned(), meta),
         ("spec".to_owned(), to_value(spec)?),
@@ -255,11 +265,14 @@ pub fn apply_difference(stored: &mut Value, read: &Value, wanted: &Value) {
     if read == wanted {
         return;
     }
+
     match (&mut *stored, read, wanted) {
         (Value::Object(stored), Value::Object(read), Value::Object(wanted)) => {
+            // A stored field that `read` lacks is unknown to this version, and must stay.
             for removed in read.keys().filter(|field| !wanted.contains_key(*field)) {
                 stored.remove(removed);
             }
+
             for (field, value) in wanted {
                 match (stored.get_mut(field), read.get(field)) {
                     (Some(slot), Some(before)) => apply_difference(slot, before, value),
@@ -269,6 +282,7 @@ pub fn apply_difference(stored: &mut Value, read: &Value, wanted: &Value) {
                 }
             }
         }
+        // Items are matched by position, so a list whose length changes is replaced as a whole.
         (Value::Array(stored), Value::Array(read), Value::Array(wanted))
             if stored.len() == read.len() && read.len() == wanted.len() =>
         {

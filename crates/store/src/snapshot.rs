@@ -46,7 +46,7 @@ impl Snapshot {
         let start = start.max(prefix);
         self.state
             .records()
-            .range::<_, str>(state::from(start))
+            .range::<_, str>(state::range_from(start))
             .map(|(_, record)| &**record)
             .take_while(move |record| record.key.as_str().starts_with(prefix))
     }
@@ -93,13 +93,24 @@ impl Snapshot {
 
     /// Entries of a stream after a sequence number, with the hashes that verify the chain.
     pub fn chain_entries(&self, name: &str, after: u64) -> impl Iterator<Item = ChainEntry> {
-        let mut before = (0, Hash::default());
+        let mut previous_sequence = 0;
+        let mut previous_hash = Hash::default();
         let entries = self.stream(name, after).map(move |entry| {
-            let (sequence, hash) = (entry.sequence, entry.hash);
-            let former = (before.0 + 1 == sequence).then_some(before.1);
-            before = (sequence, hash);
-            ChainEntry { sequence, former, hash, entry: entry.value.clone() }
+            // The previous hash is unknown if the stream has dropped that entry.
+            let follows_previous = previous_sequence + 1 == entry.sequence;
+            let former = follows_previous.then_some(previous_hash);
+
+            previous_sequence = entry.sequence;
+            previous_hash = entry.hash;
+            ChainEntry {
+                sequence: entry.sequence,
+                former,
+                hash: entry.hash,
+                entry: entry.value.clone(),
+            }
         });
+
+        // The entry `after` itself is read only for its hash.
         entries.skip_while(move |chained| chained.sequence <= after)
     }
 

@@ -79,7 +79,7 @@ impl State {
     /// All counters whose name starts with `prefix`, in order.
     pub fn counters<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a str, i64)> {
         self.counters
-            .range::<_, str>(from(prefix))
+            .range::<_, str>(range_from(prefix))
             .map(|(name, value)| (name.as_str(), *value))
             .take_while(move |(name, _)| name.starts_with(prefix))
     }
@@ -96,7 +96,8 @@ impl State {
     }
 
     pub fn object_records(&self, object_key: &str) -> Vec<&Record> {
-        let adjacent = self.records.range::<_, str>(from(object_key)).map(|(_, record)| &**record);
+        let adjacent =
+            self.records.range::<_, str>(range_from(object_key)).map(|(_, record)| &**record);
         adjacent.take_while(|record| record.key.object_key() == object_key).collect()
     }
 
@@ -105,8 +106,8 @@ impl State {
         let mut object_keys: Vec<Key> = Vec::new();
         for key in self.rows(name, value, after) {
             let object_key = key.object_key();
-            let known = object_keys.last().is_some_and(|last| last.as_str() == object_key);
-            if object_key > after && !known {
+            let is_listed = object_keys.last().is_some_and(|last| last.as_str() == object_key);
+            if object_key > after && !is_listed {
                 object_keys.push(Key::new(object_key));
             }
         }
@@ -125,19 +126,22 @@ impl State {
 
     /// Applies a transaction as the next revision. On `Err` nothing has changed.
     pub fn apply(&mut self, txn: &Txn) -> Result<AppliedTxn, CommitError> {
-        self.check(txn)?;
+        self.check_preconditions(txn)?;
+        self.check_counter_limits(txn)?;
+
         let revision = self.revision + 1;
         let mut removed_rows = RemovedRows::new();
         for key in &txn.deletes {
             self.remove(key, &mut removed_rows);
         }
         for put in &txn.puts {
-            self.put(record(revision, put), &mut removed_rows);
+            self.put(new_record(revision, put), &mut removed_rows);
         }
         for add in &txn.counters {
-            self.add(add);
+            self.add_to_counter(add);
         }
         let entries = txn.appends.iter().map(|append| self.append(revision, append)).collect();
+
         self.revision = revision;
         Ok(AppliedTxn { revision, objects: self.changes(removed_rows), entries })
     }
@@ -151,6 +155,7 @@ impl State {
         for record in patch.records {
             self.put(record, &mut removed_rows);
         }
+
         self.revision = patch.revision;
         AppliedTxn {
             revision: patch.revision,
@@ -160,17 +165,23 @@ impl State {
     }
 
     fn changes(&self, removed_rows: RemovedRows) -> Vec<ObjectChange> {
-        let change = |(object_key, removed_rows): (Key, _)| {
-            let records = self.object_records(object_key.as_str()).into_iter().cloned().collect();
-            ObjectChange { key: object_key, records, removed_rows }
-        };
         let mut changes = Vec::with_capacity(removed_rows.len());
-        changes.extend(removed_rows.into_iter().map(change));
+        for (key, removed_rows) in removed_rows {
+            let records = self.object_records(key.as_str()).into_iter().cloned().collect();
+            changes.push(ObjectChange { key, records, removed_rows });
+        }
         changes
     }
 
-    fn check(&self, txn: &Txn) -> Result<(), CommitError> {
-        let holds = |precondition: &Precondition| match precondition {
+    fn check_preconditions(&self, txn: &Txn) -> Result<(), CommitError> {
+        match txn.preconditions.iter().position(|precondition| !self.satisfies(precondition)) {
+            Some(index) => Err(CommitError::Precondition { index }),
+            None => Ok(()),
+        }
+    }
+
+    fn satisfies(&self, precondition: &Precondition) -> bool {
+        match precondition {
             Precondition::Absent(key) => !self.records.contains_key(key),
             Precondition::Present(key) => self.records.contains_key(key),
             Precondition::At(key, revision) => {
@@ -180,16 +191,19 @@ impl State {
             Precondition::NoIndexBeside(name, value, object_key) => {
                 self.rows(name, value, "").all(|key| key.object_key() == object_key.as_str())
             }
-        };
-        if let Some(index) = txn.preconditions.iter().position(|precondition| !holds(precondition))
-        {
-            return Err(CommitError::Precondition { index });
         }
+    }
+
+    /// Fails if an addition would take its counter beyond its limit.
+    fn check_counter_limits(&self, txn: &Txn) -> Result<(), CommitError> {
+        // A transaction may add to one counter several times.
         let mut sums: OrdMap<&str, i64> = OrdMap::new();
         for add in &txn.counters {
             let sum =
                 sums.get(add.name.as_str()).copied().unwrap_or_else(|| self.counter(&add.name));
             let would_be = sum.saturating_add(add.delta);
+
+            // A counter that is beyond a limit already may still move back towards it.
             let above = add.max.filter(|max| add.delta > 0 && would_be > *max);
             let below = add.min.filter(|min| add.delta < 0 && would_be < *min);
             if let Some(limit) = above.or(below) {
@@ -210,7 +224,9 @@ impl State {
     fn put(&mut self, record: Record, removed_rows: &mut RemovedRows) {
         let removed_rows = removed_rows.entry(object_key_of(&record.key)).or_default();
         // Skip rows added and removed in the same transaction: no watcher has seen them.
-        if let Some(previous) = self.insert(record).filter(|it| it.revision <= self.revision) {
+        if let Some(previous) = self.insert(record)
+            && previous.revision <= self.revision
+        {
             removed_rows.extend_from_slice(&previous.index);
         }
     }
@@ -221,6 +237,7 @@ impl State {
             self.index.insert(&record);
             return self.records.insert(record.key.clone(), Arc::new(record));
         };
+
         // Reuse the stored key and rows, which the map and the index share.
         record.key = stored.key.clone();
         if stored.index == record.index {
@@ -232,7 +249,7 @@ impl State {
         Some(std::mem::replace(stored, Arc::new(record)))
     }
 
-    fn add(&mut self, add: &CounterAdd) {
+    fn add_to_counter(&mut self, add: &CounterAdd) {
         let sum = self.counter(&add.name).saturating_add(add.delta);
         if sum == 0 {
             self.counters.remove(&add.name);
@@ -247,9 +264,11 @@ impl State {
         let hash = stream.hash.then(append.value.get());
         let value: Arc<RawValue> = append.value.clone().into();
         let entry = StreamEntry { sequence, revision, value, hash };
+
         stream.next = sequence + 1;
         stream.hash = hash;
         stream.entries.insert(sequence, entry.clone());
+
         while stream.entries.len() as u64 > append.keep {
             let Some(oldest) = stream.entries.get_min().map(|(oldest, _)| *oldest) else { break };
             stream.entries.remove(&oldest);
@@ -291,7 +310,7 @@ impl State {
     }
 }
 
-fn record(revision: Revision, put: &Put) -> Record {
+fn new_record(revision: Revision, put: &Put) -> Record {
     let value = put.value.clone().into();
     let index = if put.index.is_empty() { Arc::default() } else { put.index.as_slice().into() };
     Record { key: put.key.clone(), value, revision, index }
@@ -305,6 +324,6 @@ fn object_key_of(key: &Key) -> Key {
 }
 
 /// The range of everything at or after `start`.
-pub(crate) fn from(start: &str) -> (Bound<&str>, Bound<&str>) {
+pub(crate) fn range_from(start: &str) -> (Bound<&str>, Bound<&str>) {
     (Bound::Included(start), Bound::Unbounded)
 }

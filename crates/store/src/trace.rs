@@ -13,11 +13,14 @@ pub fn attach(txn: &mut Txn, state: &Snapshot, traceparent: &str) -> Result<()> 
     if version::active(state.state()) < version::TRACING {
         return Ok(());
     }
-    let opened = txn.puts.iter().filter(|put| is_task(put.key.as_str()));
-    let sections: Vec<Key> = opened
-        .filter(|put| put.key.section() == Some("open") && state.get(put.key.as_str()).is_none())
-        .map(|put| Key::from(key::section(put.key.object_key(), SECTION)))
-        .collect();
+
+    let opens_task = |key: &Key| {
+        is_task(key.as_str()) && key.section() == Some("open") && state.get(key.as_str()).is_none()
+    };
+    let opened = txn.puts.iter().filter(|put| opens_task(&put.key));
+    let sections: Vec<Key> =
+        opened.map(|put| Key::from(key::section(put.key.object_key(), SECTION))).collect();
+
     for section in sections {
         txn.puts.push(Put::json(section, &traceparent)?);
     }
@@ -28,8 +31,11 @@ pub fn attach(txn: &mut Txn, state: &Snapshot, traceparent: &str) -> Result<()> 
 pub fn traceparent(state: &Snapshot, object_key: &str) -> Option<String> {
     let of_task = |task: &str| state.read::<String>(&key::section(task, SECTION)).ok().flatten();
     if is_task(object_key) {
-        return state.get(&key::section(object_key, "open")).and_then(|_| of_task(object_key));
+        let is_open = state.get(&key::section(object_key, "open")).is_some();
+        return if is_open { of_task(object_key) } else { None };
     }
+
+    // A task's name is a UUIDv7, so the newest task comes last.
     let waiting = state.indexed(key::WAITS_ON, object_key, "");
     waiting.iter().rev().map(Key::object_key).filter(|key| is_task(key)).find_map(of_task)
 }

@@ -24,6 +24,7 @@ pub async fn concurrent_writes_are_all_applied(fixture: &impl Fixture) {
             revisions
         })
     });
+
     let revisions =
         join_all(writers).await.into_iter().flat_map(|joined| joined.expect("no panic"));
     let revisions: BTreeSet<_> = revisions.collect();
@@ -32,6 +33,7 @@ pub async fn concurrent_writes_are_all_applied(fixture: &impl Fixture) {
         WRITERS * WRITES_PER_WRITER,
         "two transactions have one revision"
     );
+
     let state = fixture.store().snapshot();
     assert_eq!(state.scan("vm/", "").count() as u64, WRITERS * WRITES_PER_WRITER);
     assert_eq!(state.indexed("writer", "3", "").len() as u64, WRITES_PER_WRITER);
@@ -55,6 +57,7 @@ pub async fn concurrent_writers_never_exceed_a_limit(fixture: &impl Fixture) {
             taken
         })
     });
+
     let taken: i64 =
         join_all(writers).await.into_iter().map(|joined| joined.expect("no panic")).sum();
     let state = fixture.store().snapshot();
@@ -66,6 +69,7 @@ pub async fn concurrent_writers_never_exceed_a_limit(fixture: &impl Fixture) {
 pub async fn compare_and_set_lets_one_writer_win(fixture: &impl Fixture) {
     let store = fixture.store();
     commit(&*store, put("vm/a", 0, &[])).await;
+
     let writers = (0..WRITERS).map(|_| {
         let store = fixture.store();
         tokio::spawn(async move {
@@ -74,6 +78,7 @@ pub async fn compare_and_set_lets_one_writer_win(fixture: &impl Fixture) {
                 let state = store.snapshot();
                 let revision = state.get("vm/a").expect("exists").revision;
                 let value = value_of(&state, "vm/a").expect("exists");
+
                 let unchanged = Precondition::At("vm/a".into(), revision);
                 match store.commit(put("vm/a", value + 1, &[]).require(unchanged)).await {
                     Ok(_) => won += 1,
@@ -86,6 +91,8 @@ pub async fn compare_and_set_lets_one_writer_win(fixture: &impl Fixture) {
     for writer in join_all(writers).await {
         writer.expect("no panic");
     }
+
+    // If two writers had won at one revision, an increment would be missing.
     assert_eq!(value_of(&store.snapshot(), "vm/a"), Some(WRITERS * WRITES_PER_WRITER));
     commit(&*store, Txn::new().delete("vm/a")).await;
 }
