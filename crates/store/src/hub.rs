@@ -29,6 +29,9 @@ const HISTORY_RECORDS: usize = 1 << 20;
 /// without changes do not fall behind the history.
 const CATCH_UP_FRACTION: usize = 8;
 
+/// Approximate memory that a transaction, record or stream entry takes in addition to its value.
+const OVERHEAD_BYTES: usize = 128;
+
 /// The revision and changes of one transaction.
 #[derive(Debug, Clone)]
 pub struct AppliedTxn {
@@ -116,6 +119,7 @@ impl History {
         self.since_catch_up.bytes += bytes;
         self.since_catch_up.records += records;
         self.txns.push_back(applied);
+
         while self.is_too_long() {
             let Some(dropped) = self.txns.pop_front() else { break };
             self.bytes -= dropped.bytes;
@@ -145,15 +149,21 @@ impl History {
 impl AppliedTxn {
     /// Approximate number of bytes that the transaction wrote.
     fn bytes(&self) -> usize {
-        // Do not compare with `self.revision`: a worker applies several transactions as one patch.
-        let records = self.objects.iter().flat_map(|change| {
+        let mut bytes = OVERHEAD_BYTES;
+
+        for change in &self.objects {
+            // An object's newest records count as written. Do not compare with `self.revision`: a
+            // worker applies several transactions as one patch.
             let newest = change.records.iter().map(|record| record.revision).max();
-            change.records.iter().filter(move |record| Some(record.revision) == newest)
-        });
-        let records: usize = records.map(|record| record.value.get().len() + 128).sum();
-        let entries: usize =
-            self.entries.iter().map(|(_, entry)| entry.value.get().len() + 128).sum();
-        128 + records + entries
+            for record in change.records.iter().filter(|record| Some(record.revision) == newest) {
+                bytes += record.value.get().len() + OVERHEAD_BYTES;
+            }
+        }
+
+        for (_, entry) in &self.entries {
+            bytes += entry.value.get().len() + OVERHEAD_BYTES;
+        }
+        bytes
     }
 }
 
@@ -172,6 +182,7 @@ impl Hub {
     pub fn publish(&self, txns: impl IntoIterator<Item = AppliedTxn>) {
         let txns: Vec<Retained> = txns.into_iter().map(Retained::new).collect();
         let Some(newest) = txns.last().map(|txn| txn.revision) else { return };
+
         let mut affected = TopicSet::default();
         let mut history = self.lock();
         for txn in txns {
@@ -180,12 +191,14 @@ impl Hub {
         }
         let catch_up = history.take_catch_up();
         drop(history);
+
         // A woken watch reads the head, so the head changes first.
         self.head.send_modify(|head| head.revision = newest);
         if catch_up {
-            return self.notifiers.notify_all();
+            self.notifiers.notify_all();
+        } else {
+            self.notifiers.notify(&affected);
         }
-        self.notifiers.notify(&affected);
     }
 
     /// Discards all history, because the whole state was replaced at `revision`.
@@ -225,12 +238,15 @@ impl Hub {
             if after < history.oldest {
                 return Err(Compacted { oldest: history.oldest });
             }
+
             let start = history.txns.partition_point(|txn| txn.revision <= after);
             let end = history.txns.partition_point(|txn| txn.revision <= upto.max(after));
             let relevant = history.txns.range(start..end).filter(|txn| txn.topics.contains(topic));
             relevant.map(|retained| retained.txn.clone()).collect()
         };
-        Ok(txns.iter().flat_map(|txn| select(txn, selection)).collect())
+
+        // The lock is released by now, so that a watch that is far behind delays no commit.
+        Ok(txns.iter().flat_map(|txn| selected_changes(txn, selection)).collect())
     }
 
     fn lock(&self) -> MutexGuard<'_, History> {
@@ -238,36 +254,50 @@ impl Hub {
     }
 }
 
-fn select(applied: &AppliedTxn, selection: &Selection) -> Vec<Change> {
+/// The changes of one transaction that a watch of `selection` delivers.
+fn selected_changes(applied: &AppliedTxn, selection: &Selection) -> Vec<Change> {
     let revision = applied.revision;
+    let objects = applied.objects.iter();
+
     match selection {
         Selection::Stream(stream) => {
             let entries = applied.entries.iter().filter(|(name, _)| name == stream);
             entries.map(|(_, entry)| Change::Entry { revision, entry: entry.clone() }).collect()
         }
         Selection::Prefix(prefix) => {
-            let objects = applied.objects.iter();
             let in_prefix = objects.filter(|change| change.key.as_str().starts_with(prefix));
-            in_prefix.map(|change| object_change(revision, change, true)).collect()
+            in_prefix.map(|change| object_change(revision, change)).collect()
         }
         Selection::Index { prefix, name, value } => {
-            let has_row = |rows: &[(String, String)]| {
-                rows.iter().any(|(row_name, row_value)| row_name == name && row_value == value)
-            };
-            let objects = applied.objects.iter();
             let in_prefix = objects.filter(|change| change.key.as_str().starts_with(prefix));
-            in_prefix
-                .map(|change| (change, change.records.iter().any(|record| has_row(&record.index))))
-                .filter(|(change, inside)| *inside || has_row(&change.removed_rows))
-                .map(|(change, inside)| object_change(revision, change, inside))
-                .collect()
+            in_prefix.filter_map(|change| index_change(revision, change, name, value)).collect()
         }
     }
 }
 
-fn object_change(revision: Revision, change: &ObjectChange, inside: bool) -> Change {
+/// The change for a watch of an index row. An object that has lost the row counts as removed.
+fn index_change(
+    revision: Revision,
+    change: &ObjectChange,
+    name: &str,
+    value: &str,
+) -> Option<Change> {
+    let has_row = |rows: &[(String, String)]| {
+        rows.iter().any(|(row_name, row_value)| row_name == name && row_value == value)
+    };
+
+    if change.records.iter().any(|record| has_row(&record.index)) {
+        Some(object_change(revision, change))
+    } else if has_row(&change.removed_rows) {
+        Some(Change::Removed { revision, key: change.key.clone() })
+    } else {
+        None
+    }
+}
+
+fn object_change(revision: Revision, change: &ObjectChange) -> Change {
     let key = change.key.clone();
-    if change.records.is_empty() || !inside {
+    if change.records.is_empty() {
         return Change::Removed { revision, key };
     }
     Change::Updated { revision, key, records: change.records.clone() }

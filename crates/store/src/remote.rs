@@ -22,8 +22,8 @@ use crate::{Revision, Store};
 
 /// The connection to the nodes that have a replica.
 pub trait ReplicaClient: Send + Sync + 'static {
-    /// Streams all changes since `known`, then all later ones. Returns once a replica accepts the
-    /// request; the stream ends when the connection to that replica is lost.
+    /// Streams all changes since `view_version`, then all later ones. Returns once a replica
+    /// accepts the request; the stream ends when the connection to that replica is lost.
     fn subscribe(&self, view_version: ViewVersion) -> BoxFuture<'_, BoxStream<'static, Patch>>;
 
     /// Commits a transaction that was planned at revision `since`.
@@ -75,14 +75,16 @@ impl RemoteStore {
 
     /// Applies a patch. Returns `false` if it comes from a replica that is behind this view.
     fn apply_patch(&self, patch: Patch) -> bool {
-        let mut slot = self.state.lock();
-        if patch.revision <= slot.revision() {
-            return patch.revision == slot.revision() && patch.is_empty();
+        let mut current = self.state.lock();
+        if patch.revision <= current.revision() {
+            // A subscription begins with an empty patch if the view is up to date.
+            return patch.revision == current.revision() && patch.is_empty();
         }
-        let mut next = State::clone(&slot);
-        let touched = next.apply_patch(patch);
-        *slot = Arc::new(next);
-        self.hub.publish([touched]);
+
+        let mut next = State::clone(&current);
+        let applied = next.apply_patch(patch);
+        *current = Arc::new(next);
+        self.hub.publish([applied]);
         true
     }
 }
@@ -100,14 +102,15 @@ impl Store for RemoteStore {
         async move {
             let since = self.snapshot().revision();
             let Committed { outcome, revision } = self.replicas.commit(since, txn).await;
+
             // Wait after a rejection too, so that the caller does not retry on the same state.
             let visible = tokio::select! {
                 visible = self.hub.reached(revision) => visible,
                 () = self.replicas.commit_timeout() => false,
             };
             if outcome.is_ok() && !visible {
-                let why = "it was committed, but this node has not received it yet";
-                return Err(CommitError::Unknown(why.to_owned()));
+                let reason = "it was committed, but this node has not received it yet";
+                return Err(CommitError::Unknown(reason.to_owned()));
             }
             outcome
         }

@@ -61,7 +61,9 @@ impl TopicSet {
     }
 
     pub(crate) fn merge(&mut self, other: &Self) {
-        self.0.iter_mut().zip(other.0).for_each(|(own, added)| *own |= added);
+        for (own, added) in self.0.iter_mut().zip(other.0) {
+            *own |= added;
+        }
     }
 
     fn insert(&mut self, Topic(slot): Topic) {
@@ -84,6 +86,7 @@ impl Notifiers {
 
     pub(crate) fn notify(&self, topics: &TopicSet) {
         for (notifiers, mut word) in self.0.chunks(WORD_BITS).zip(topics.0) {
+            // Visit only the bits that are set: `word & (word - 1)` clears the lowest one.
             while word != 0 {
                 notifiers[word.trailing_zeros() as usize].notify_waiters();
                 word &= word - 1;

@@ -116,6 +116,9 @@ impl NodeView {
     }
 
     /// Adds one record to the view, without the rest of its object.
+    ///
+    /// If a transaction deletes the record and writes others of its object, the view is recomputed
+    /// only if it has one of those too.
     pub fn add_record(&mut self, state: &Snapshot, key: &str) {
         if self.triggers.insert(Trigger::Record(Key::new(key)))
             && let Some(record) = state.get(key)
@@ -149,20 +152,35 @@ pub struct ViewServer {
 
 #[derive(Default)]
 struct Followers {
-    last: u64,
+    last_id: u64,
     wakes: BTreeMap<u64, Arc<Notify>>,
     by_trigger: BTreeMap<Trigger, BTreeSet<u64>>,
 }
 
 impl Followers {
+    /// Adds a follower, and returns its ID.
+    fn register(&mut self, wake: Arc<Notify>, triggers: &BTreeSet<Trigger>) -> u64 {
+        self.last_id += 1;
+        let id = self.last_id;
+
+        self.wakes.insert(id, wake);
+        self.replace_triggers(id, &BTreeSet::new(), triggers);
+        id
+    }
+
     fn wake(&self, trigger: &Trigger) {
-        self.wake_all(self.by_trigger.get(trigger).into_iter().flatten());
+        if let Some(ids) = self.by_trigger.get(trigger) {
+            self.wake_ids(ids);
+        }
     }
 
-    fn wake_all<'a>(&'a self, numbers: impl Iterator<Item = &'a u64>) {
-        numbers.filter_map(|number| self.wakes.get(number)).for_each(|wake| wake.notify_one());
+    fn wake_ids(&self, ids: &BTreeSet<u64>) {
+        for wake in ids.iter().filter_map(|id| self.wakes.get(id)) {
+            wake.notify_one();
+        }
     }
 
+    /// Wakes the followers whose views a change may affect.
     fn wake_for_change(&self, change: &Change) {
         let (object_key, records, revision) = match change {
             Change::Updated { key: object_key, records, revision } => {
@@ -172,18 +190,13 @@ impl Followers {
             Change::Entry { .. } => return,
         };
         self.wake(&Trigger::Object(object_key.clone()));
+
         let mut written = records.iter().filter(|record| record.revision == revision).peekable();
         if written.peek().is_none() {
             // A record was deleted, but the change does not say which one.
-            let from = Bound::Included(Trigger::Record(object_key.clone()));
-            let of_object = |trigger: &Trigger| match trigger {
-                Trigger::Record(key) => key.object_key() == object_key.as_str(),
-                _ => false,
-            };
-            let subscribers = self.by_trigger.range((from, Bound::Unbounded));
-            let subscribers = subscribers.take_while(|(trigger, _)| of_object(trigger));
-            self.wake_all(subscribers.flat_map(|(_, numbers)| numbers));
+            self.wake_for_all_records(object_key);
         }
+
         for record in written {
             self.wake(&Trigger::Record(record.key.clone()));
             for (name, value) in record.index.iter() {
@@ -192,23 +205,33 @@ impl Followers {
         }
     }
 
+    /// Wakes the followers that have a [`Trigger::Record`] for any record of an object.
+    fn wake_for_all_records(&self, object_key: &Key) {
+        // The keys of an object's records are adjacent, and so are their triggers.
+        let first = Bound::Included(Trigger::Record(object_key.clone()));
+        for (trigger, ids) in self.by_trigger.range((first, Bound::Unbounded)) {
+            match trigger {
+                Trigger::Record(key) if key.object_key() == object_key.as_str() => {
+                    self.wake_ids(ids);
+                }
+                _ => break,
+            }
+        }
+    }
+
     /// Replaces the triggers of a follower.
-    fn replace_triggers(
-        &mut self,
-        number: u64,
-        before: &BTreeSet<Trigger>,
-        now: &BTreeSet<Trigger>,
-    ) {
+    fn replace_triggers(&mut self, id: u64, before: &BTreeSet<Trigger>, now: &BTreeSet<Trigger>) {
         for trigger in before.difference(now) {
             if let Some(subscribers) = self.by_trigger.get_mut(trigger) {
-                subscribers.remove(&number);
+                subscribers.remove(&id);
                 if subscribers.is_empty() {
                     self.by_trigger.remove(trigger);
                 }
             }
         }
+
         for trigger in now.difference(before) {
-            self.by_trigger.entry(trigger.clone()).or_default().insert(number);
+            self.by_trigger.entry(trigger.clone()).or_default().insert(id);
         }
     }
 }
@@ -216,8 +239,13 @@ impl Followers {
 impl ViewServer {
     /// Creates the service. Followers receive nothing until [`ViewServer::run`] is running.
     pub fn new(store: Arc<dyn Store>, policy: Arc<dyn ViewPolicy>) -> Arc<Self> {
-        let (followers, processed) = (Mutex::default(), watch::Sender::new(0));
-        Arc::new(Self { store, policy, followers, processed, resyncs: AtomicU64::new(0) })
+        Arc::new(Self {
+            store,
+            policy,
+            followers: Mutex::default(),
+            processed: watch::Sender::new(0),
+            resyncs: AtomicU64::new(0),
+        })
     }
 
     /// Wakes followers until the store shuts down.
@@ -226,13 +254,16 @@ impl ViewServer {
             let state = self.store.snapshot();
             let everything = Selection::Prefix(String::new());
             let mut changes = self.store.watch(everything, state.revision());
+
             self.policy.rebuild(&state);
             self.processed.send_replace(state.revision());
             self.wake_all_followers();
+
             loop {
                 match changes.step().await {
                     None => return,
                     Some(Err(_)) => {
+                        // Changes were missed, so the policy is rebuilt and every follower ends.
                         self.resyncs.fetch_add(1, Ordering::Release);
                         break;
                     }
@@ -248,6 +279,7 @@ impl ViewServer {
         if affects_all {
             return self.wake_all_followers();
         }
+
         let followers = self.lock();
         for change in batch {
             followers.wake_for_change(change);
@@ -272,58 +304,54 @@ impl ViewServer {
         let wake = Arc::new(Notify::new());
         // Compute the first view immediately.
         wake.notify_one();
+
         let commit_trigger = Trigger::NodeCommit(node.to_owned());
-        let number = {
-            let mut followers = self.lock();
-            followers.last += 1;
-            let number = followers.last;
-            followers.wakes.insert(number, wake.clone());
-            followers.replace_triggers(
-                number,
-                &BTreeSet::new(),
-                &BTreeSet::from([commit_trigger.clone()]),
-            );
-            number
-        };
+        let triggers = BTreeSet::from([commit_trigger.clone()]);
+        let id = self.lock().register(wake.clone(), &triggers);
+
         let follower = Follower {
             server: self.clone(),
-            number,
+            id,
             wake,
             builder: self.policy.view_builder(node, guests),
-            triggers: BTreeSet::from([commit_trigger.clone()]),
+            triggers,
             commit_trigger,
             known,
             resyncs: self.resyncs.load(Ordering::Acquire),
-            started: false,
+            has_sent_patch: false,
         };
         futures::stream::unfold(follower, async |mut follower| {
-            let patch = follower.next().await?;
+            let patch = follower.next_patch().await?;
             Some((patch, follower))
         })
     }
 
     /// Authorizes and commits a node's transaction, which was planned at revision `since`.
     pub async fn commit(&self, node: &str, since: Revision, mut txn: Txn) -> Committed {
-        self.reached(since).await;
+        // This replica may be behind the one that sent the node its view.
+        self.wait_until_processed(since).await;
         let state = self.store.snapshot();
+
         let outcome = match self.policy.check(&state, node, &txn) {
             // The write may have been allowed at `since`, so let the node plan again.
             Err(_) if changed_since(&state, since, &txn) => {
                 Err(CommitError::Precondition { index: 0 })
             }
-            Err(why) => Err(CommitError::Refused(why)),
+            Err(reason) => Err(CommitError::Refused(reason)),
             Ok(preconditions) => {
+                // The permission must still hold when the transaction is applied.
                 txn.preconditions.extend(preconditions);
                 self.store.commit(txn).await
             }
         };
+
         let revision = self.store.snapshot().revision();
         // The node waits for this revision, even if the write is outside its view.
         self.lock().wake(&Trigger::NodeCommit(node.to_owned()));
         Committed { outcome, revision }
     }
 
-    async fn reached(&self, revision: Revision) {
+    async fn wait_until_processed(&self, revision: Revision) {
         // Cannot fail: `self` owns the sender.
         let _ = self.processed.subscribe().wait_for(|processed| *processed >= revision).await;
     }
@@ -344,7 +372,7 @@ fn changed_since(state: &Snapshot, since: Revision, txn: &Txn) -> bool {
 /// Keeps one node's view up to date until dropped.
 struct Follower {
     server: Arc<ViewServer>,
-    number: u64,
+    id: u64,
     wake: Arc<Notify>,
     builder: Box<dyn ViewBuilder>,
     triggers: BTreeSet<Trigger>,
@@ -352,54 +380,71 @@ struct Follower {
     known: ViewVersion,
     /// The value of `ViewServer::resyncs` when this follower started.
     resyncs: u64,
-    started: bool,
+    has_sent_patch: bool,
 }
 
 impl Follower {
-    async fn next(&mut self) -> Option<Patch> {
+    /// Waits until the node's view may have changed, and returns the patch to send. Returns `None`
+    /// if the server has missed changes, after which the node must subscribe again.
+    async fn next_patch(&mut self) -> Option<Patch> {
         // The node may have reconnected from a replica that is ahead of this one.
-        self.server.reached(self.known.revision).await;
+        self.server.wait_until_processed(self.known.revision).await;
+
         loop {
             self.wake.notified().await;
             let state = self.server.store.snapshot();
             // The policy must be at least as recent as the snapshot.
-            self.server.reached(state.revision()).await;
+            self.server.wait_until_processed(state.revision()).await;
             if self.server.resyncs.load(Ordering::Acquire) != self.resyncs {
                 return None;
             }
-            let is_known = state.revision() == self.known.revision;
-            if self.started && is_known {
+
+            let is_up_to_date = state.revision() == self.known.revision;
+            if self.has_sent_patch && is_up_to_date {
                 continue;
             }
-            let NodeView { records, mut triggers } = self.builder.build(&state);
-            triggers.insert(self.commit_trigger.clone());
-            if triggers != self.triggers {
-                self.server.lock().replace_triggers(self.number, &self.triggers, &triggers);
-                self.triggers = triggers;
-                // Changes after `state` that match only the new triggers did not wake this
-                // follower.
-                self.wake.notify_one();
-            }
-            self.started = true;
-            if is_known {
+
+            let NodeView { records, triggers } = self.builder.build(&state);
+            self.update_triggers(triggers);
+
+            self.has_sent_patch = true;
+            if is_up_to_date {
                 // Another replica may have sent a different view of this revision. The next patch
                 // corrects that: a node rejects changes that do not advance its revision.
                 return Some(Patch { revision: state.revision(), ..Patch::default() });
             }
-            return Some(self.difference(state.revision(), records));
+            return Some(self.advance_known_view(state.revision(), records));
         }
     }
 
-    fn difference(&mut self, revision: Revision, records: BTreeMap<Key, Record>) -> Patch {
+    /// Registers the triggers of a recomputed view.
+    fn update_triggers(&mut self, mut triggers: BTreeSet<Trigger>) {
+        triggers.insert(self.commit_trigger.clone());
+        if triggers == self.triggers {
+            return;
+        }
+
+        self.server.lock().replace_triggers(self.id, &self.triggers, &triggers);
+        self.triggers = triggers;
+
+        // Changes after the view's snapshot that match only the new triggers did not wake this
+        // follower.
+        self.wake.notify_one();
+    }
+
+    /// Makes `records` the view that the node is known to have, and returns the patch to it.
+    fn advance_known_view(&mut self, revision: Revision, records: BTreeMap<Key, Record>) -> Patch {
         let known = &mut self.known;
         let gone: Vec<Key> =
             known.records.keys().filter(|key| !records.contains_key(*key)).cloned().collect();
         for key in &gone {
             known.records.remove(key);
         }
+
         let is_new = |record: &Record| known.records.get(&record.key) != Some(&record.revision);
         let records: Vec<Record> = records.into_values().filter(is_new).collect();
         known.records.extend(records.iter().map(|record| (record.key.clone(), record.revision)));
+
         known.revision = revision;
         Patch { revision, records, gone }
     }
@@ -408,7 +453,7 @@ impl Follower {
 impl Drop for Follower {
     fn drop(&mut self) {
         let mut followers = self.server.lock();
-        followers.wakes.remove(&self.number);
-        followers.replace_triggers(self.number, &self.triggers, &BTreeSet::new());
+        followers.wakes.remove(&self.id);
+        followers.replace_triggers(self.id, &self.triggers, &BTreeSet::new());
     }
 }

@@ -98,6 +98,7 @@ impl Watch {
                     result => return Some(result),
                 }
             }
+
             if closed {
                 return None;
             }

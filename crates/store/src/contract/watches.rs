@@ -81,14 +81,21 @@ pub async fn a_watch_of_an_index_sees_objects_enter_and_leave(fixture: &impl Fix
         value: "n1".to_owned(),
     };
     let mut watch = store.watch(selection, store.snapshot().revision());
+
+    // Any record with the row brings its whole object into the selection.
     commit(&*store, put("vm/a", 1, &[])).await;
     commit(&*store, put("vm/a#placement", 2, &[("node", "n1")])).await;
     commit(&*store, put("vm/a", 3, &[])).await;
+
+    // Another prefix stays outside, although it has the row.
     commit(&*store, put("volume/a", 3, &[("node", "n1")])).await;
+
+    // An object leaves when it loses the row, or is deleted.
     commit(&*store, put("vm/a#placement", 4, &[("node", "n2")])).await;
     commit(&*store, put("vm/a", 5, &[])).await;
     commit(&*store, put("vm/b", 6, &[("node", "n1")])).await;
     commit(&*store, Txn::new().delete("vm/b")).await;
+
     let seen = take(&mut watch, 5).await;
     let expected = [
         "vm/a {\"n\":1} {\"n\":2}",
