@@ -172,19 +172,26 @@ impl Request<'_> {
             novacron_model::Scope::Project => Some(self.project_ref()?.name),
             novacron_model::Scope::Cluster => None,
         };
+
         let object_key = key::object::<K>(self.scope::<K>(), &draft.name);
         if self.state.get(&object_key).is_some() {
             let kind = key::display_kind(K::KIND);
             return Err(Error::conflict(format!("{kind} \"{}\" exists already", draft.name))
                 .at("meta.name"));
         }
+
         // Remove sections that were written after an earlier object of this name was deleted.
         txn.deletes.extend(
             self.state.object_records(&object_key).into_iter().map(|record| record.key.clone()),
         );
-        if let (Some(_), Some(owner)) = (&project, self.project) {
-            require_unchanged(txn, None, owner);
+
+        // The project must not be deleted before the object is stored in it.
+        if project.is_some()
+            && let Some(parent) = self.project
+        {
+            require_unchanged(txn, None, parent);
         }
+
         let meta = Meta {
             name: draft.name,
             project,
@@ -248,6 +255,7 @@ impl Request<'_> {
         let mut index = object::label_rows(&object.meta);
         index.extend(with_project_row::<K>(self.scope::<K>(), rows));
         object::create(txn, self.scope::<K>(), object, index)?;
+
         let subject = object.reference();
         self.record_event(
             txn,
@@ -271,7 +279,9 @@ impl Request<'_> {
         if old.meta == new.meta && old.spec == new.spec {
             return Ok(());
         }
+
         rewrite(txn, self.state, self.scope::<K>(), old, new, rows)?;
+
         let subject = old.reference();
         self.record_event(
             txn,
@@ -285,6 +295,7 @@ impl Request<'_> {
     pub(crate) fn remove<K: Kind>(&self, txn: &mut Txn, old: &Object<K>) -> Result<()> {
         txn.frees = true;
         object::remove(txn, self.state, self.scope::<K>(), old);
+
         let subject = old.reference();
         self.record_event(
             txn,
@@ -306,19 +317,22 @@ pub(crate) fn rewrite<K: Kind>(
     rows: Option<Vec<Row>>,
 ) -> Result<()> {
     let mut index = object::label_rows(&new.meta);
-    let label = key::label_index("");
-    let existing = || {
-        let record = state.get(&key::object::<K>(scope, old.name()));
-        let rows = record.map(|record| record.index.to_vec()).unwrap_or_default();
-        rows.into_iter().filter(|(name, _)| !name.starts_with(&label)).collect()
-    };
-    index.extend(rows.map_or_else(existing, |rows| with_project_row::<K>(scope, rows)));
+    if let Some(rows) = rows {
+        index.extend(with_project_row::<K>(scope, rows));
+    } else if let Some(record) = state.get(&key::object::<K>(scope, old.name())) {
+        let label_prefix = key::label_index("");
+        let kept = record.index.iter().filter(|(name, _)| !name.starts_with(&label_prefix));
+        index.extend(kept.cloned());
+    }
+
     object::update(txn, state, scope, old, new, index)
 }
 
 /// Adds the row that blocks project deletion, if the kind's descriptor asks for it.
 fn with_project_row<K: Kind>(scope: Option<Uuid>, mut rows: Vec<Row>) -> Vec<Row> {
-    if let (ProjectDeletion::Blocks, Some(project)) = (K::DESCRIPTOR.project_deletion, scope) {
+    if matches!(K::DESCRIPTOR.project_deletion, ProjectDeletion::Blocks)
+        && let Some(project) = scope
+    {
         let blocker = row(index::PROJECT, &project);
         if !rows.contains(&blocker) {
             rows.push(blocker);
@@ -360,8 +374,10 @@ pub(crate) fn check_not_deleting<K: Kind>(object: &Object<K>) -> Result<()> {
     Ok(())
 }
 
+/// Refuses a change of the name, or of the metadata that only the server sets.
 fn check_identity<K: Kind>(old: &Object<K>, new: &Object<K>) -> Result<()> {
-    let (before, after) = (&old.meta, &new.meta);
+    let before = &old.meta;
+    let after = &new.meta;
     let fields = [
         ("meta.name", before.name == after.name),
         ("meta.project", before.project == after.project),
@@ -371,6 +387,7 @@ fn check_identity<K: Kind>(old: &Object<K>, new: &Object<K>) -> Result<()> {
         ("meta.deleting", before.deleting == after.deleting),
         ("meta.generation", before.generation == after.generation),
     ];
+
     match fields.iter().find(|(_, same)| !same) {
         Some((field, _)) => Err(Error::invalid(*field, format!("{field} cannot be changed"))),
         None => Ok(()),
@@ -382,9 +399,11 @@ pub(crate) fn check_immutable<K: Kind>(old: &Object<K>, new: &Object<K>) -> Resu
     if old.spec == new.spec {
         return Ok(());
     }
+
     let json =
         |spec| serde_json::to_value(spec).map_err(|error| Error::internal(error.to_string()));
-    let (before, after) = (json(&old.spec)?, json(&new.spec)?);
+    let before = json(&old.spec)?;
+    let after = json(&new.spec)?;
     K::DESCRIPTOR.fields.iter().try_for_each(|rule| rule.check(old.name(), &before, &after))
 }
 
@@ -393,6 +412,7 @@ const ANNOTATIONS_BYTES_MAX: usize = 64 << 10;
 
 pub(crate) fn check_labels_and_annotations(meta: &Meta) -> Result<()> {
     check_labels(&meta.labels)?;
+
     let bytes: usize = meta.annotations.iter().map(|(key, text)| key.len() + text.len()).sum();
     if bytes > ANNOTATIONS_BYTES_MAX {
         return Err(Error::invalid(
@@ -416,6 +436,7 @@ pub(crate) fn display_keys(keys: &[Key]) -> String {
         let kind = key::display_kind(parts.next().unwrap_or_default());
         format!("{kind} \"{}\"", parts.nth(1).unwrap_or_default())
     };
+
     let list: Vec<_> = keys.iter().take(SHOWN).map(name).collect();
     match keys.len().saturating_sub(SHOWN) {
         0 => list.join(", "),
@@ -426,6 +447,7 @@ pub(crate) fn display_keys(keys: &[Key]) -> String {
 /// Adds what follows from an admitted or planned transaction: its effects on references and on
 /// quotas. Call it once, before the commit.
 pub fn finalize(state: &Snapshot, txn: &mut Txn, now: Time) -> Result<()> {
+    // References come first, because the objects that they change or delete count against quotas.
     crate::reference::enforce(state, txn, now)?;
     quota::charge(state, txn, now)
 }
@@ -438,6 +460,7 @@ pub fn commit_error(error: &CommitError) -> Error {
             Error::new(Code::PreconditionFailed, "the request conflicted with a concurrent change")
                 .hint("try again")
         }
+        // A counter with a limit stands for a quota, or else for capacity.
         CommitError::Limit { name, limit, .. } => quota::limit_error(name, *limit)
             .unwrap_or_else(|| crate::compute::capacity::exhausted(name)),
         CommitError::StorageFull => {

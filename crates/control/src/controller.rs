@@ -9,7 +9,7 @@ use novacron_model::task::TaskState;
 use novacron_model::{
     Error, Kind, Level, Meta, Name, Node, Object, ObjectRef, Project, Result, Task, Time, Vm, key,
 };
-use novacron_store::{Key, Snapshot, Txn, object};
+use novacron_store::{Key, Revision, Snapshot, Txn, object};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -33,8 +33,7 @@ pub(crate) struct Controller<'a> {
     project: Object<Project>,
     subject: ObjectRef,
     object_key: String,
-    /// The state of the generator of uids, because planners may not use randomness.
-    seed: (u64, u64),
+    uids: UidGenerator,
 }
 
 impl<'a> Controller<'a> {
@@ -42,9 +41,8 @@ impl<'a> Controller<'a> {
         let name = ProjectRef::of(state, object)?.name;
         let project = object::expect::<Project>(state, None, name.as_str())?;
         let object_key = key::object::<K>(Some(project.meta.uid), object.name());
-        let (high, low) = object.meta.uid.as_u64_pair();
-        let seed = (mix(high ^ mix(low)), mix(low ^ mix(state.revision())));
-        let (actor, subject) = (K::DESCRIPTOR.display_name, object.reference());
+
+        let actor = K::DESCRIPTOR.display_name;
         Ok(Self {
             state,
             now,
@@ -52,9 +50,9 @@ impl<'a> Controller<'a> {
             actor,
             owner: actor,
             project,
-            subject,
+            subject: object.reference(),
             object_key,
-            seed,
+            uids: UidGenerator::new(object.meta.uid, state.revision()),
         })
     }
 
@@ -82,9 +80,9 @@ impl<'a> Controller<'a> {
         owner: &'a str,
         admit: impl FnOnce(&mut Request<'_>) -> Result<(Txn, T)>,
     ) -> Result<T> {
-        let own = std::mem::replace(&mut self.owner, owner);
+        let previous_owner = std::mem::replace(&mut self.owner, owner);
         let result = self.submit(admit);
-        self.owner = own;
+        self.owner = previous_owner;
         result
     }
 
@@ -93,12 +91,14 @@ impl<'a> Controller<'a> {
         &mut self,
         admit: impl FnOnce(&mut Request<'_>) -> Result<(Txn, T)>,
     ) -> Result<(Txn, T)> {
-        let (seed, now) = (&mut self.seed, self.now);
-        let mut fresh_uid = || next_uid(seed, now);
+        let now = self.now;
+        let uids = &mut self.uids;
+        let mut fresh_uid = || uids.next_uid(now);
         let mut request =
             Request::for_controller(self.actor, self.state, now, &self.project, &mut fresh_uid);
         request.owner = self.owner;
         let (txn, result) = admit(&mut request)?;
+
         // A plan that exceeds a quota or breaks a reference is postponed as a whole, which would
         // hide the failure.
         admission::finalize(self.state, &mut txn.clone(), now)?;
@@ -118,15 +118,17 @@ impl<'a> Controller<'a> {
         Ok((name, task))
     }
 
+    /// Returns `STEM-DATE-TIME-SUFFIX`. The stem is cut so that the name has at most 63 characters.
     pub fn unique_name(&mut self, stem: &str) -> Result<Name> {
         let digits = self.now.to_string().replace(['-', ':'], "").replace('T', "-");
-        let suffix = next_uid(&mut self.seed, self.now).simple().to_string();
+        let suffix = self.uids.next_uid(self.now).simple().to_string();
         Name::new(format!("{stem:.42}-{digits:.15}-{}", &suffix[28..]))
     }
 
     /// Requests the deletion of a temporary VM. Returns whether it is gone.
     pub fn delete_vm(&mut self, name: &Name, uid: Uuid) -> bool {
         let Some(vm) = self.get::<Vm>(name).filter(|vm| vm.meta.uid == uid) else { return true };
+
         if vm.meta.deleting.is_none() {
             let options = DeleteOptions { force: true, unprotect: true };
             let deleted = self.submit(|request| Ok((Vm::delete(request, &vm, options)?.txn, ())));
@@ -134,6 +136,7 @@ impl<'a> Controller<'a> {
                 tracing::debug!(%error, %name, "the test VM cannot be deleted yet");
             }
         }
+
         // A node that is down removes the VM when it returns.
         vm.meta.deleting.is_some() && self.check_node(&vm).is_err()
     }
@@ -174,7 +177,8 @@ impl<'a> Controller<'a> {
 
     /// Records an event about the object.
     pub fn note(&mut self, level: Level, kind: &str, text: String) -> Result<()> {
-        let (actor, object) = (self.actor, Some(self.subject.clone()));
+        let actor = self.actor;
+        let object = Some(self.subject.clone());
         events::note(&mut self.txn, self.now, EventDraft { actor, level, kind, object, text })
     }
 
@@ -186,17 +190,15 @@ impl<'a> Controller<'a> {
         rows: Vec<Row>,
     ) -> Result<()> {
         let stored = object::section::<T>(self.state, &self.object_key, section)?;
-        match value {
-            _ if stored.as_ref() == value => Ok(()),
-            Some(value) => {
-                let object_key = &self.object_key;
-                object::put_section(&mut self.txn, self.state, object_key, section, value, rows)
-            }
-            None => {
-                self.txn.deletes.push(Key::from(key::section(&self.object_key, section)));
-                Ok(())
-            }
+        if stored.as_ref() == value {
+            return Ok(());
         }
+
+        let Some(value) = value else {
+            self.txn.deletes.push(Key::from(key::section(&self.object_key, section)));
+            return Ok(());
+        };
+        object::put_section(&mut self.txn, self.state, &self.object_key, section, value, rows)
     }
 
     /// The transaction, if there is anything to commit. It applies only while the object and these
@@ -205,6 +207,7 @@ impl<'a> Controller<'a> {
         if self.txn.is_empty() {
             return None;
         }
+
         require_unchanged_record(&mut self.txn, self.state, &self.object_key);
         for section in sections {
             let section = key::section(&self.object_key, section);
@@ -220,6 +223,7 @@ pub(crate) fn check_count<K: Kind>(request: &Request<'_>) -> Result<()> {
     if object::list::<K>(request.state, request.scope::<K>()).len() < COUNT_MAX {
         return Ok(());
     }
+
     let kind = K::DESCRIPTOR.display_name;
     Err(Error::conflict(format!(
         "the project cannot have another {kind}: the limit is {COUNT_MAX}"
@@ -237,6 +241,7 @@ pub(crate) fn created_uid(txn: &Txn, object_key: &str) -> Result<Uuid> {
     struct Record {
         meta: Meta,
     }
+
     let put = txn.puts.iter().find(|put| put.key.as_str() == object_key);
     let record = put.and_then(|put| serde_json::from_str::<Record>(put.value.get()).ok());
     record
@@ -244,13 +249,30 @@ pub(crate) fn created_uid(txn: &Txn, object_key: &str) -> Result<Uuid> {
         .ok_or_else(|| Error::internal("the request created no object"))
 }
 
-fn next_uid(seed: &mut (u64, u64), now: Time) -> Uuid {
-    *seed = (mix(seed.0 ^ seed.1), mix(seed.1));
-    let mut tail = [0; 10];
-    tail[..2].copy_from_slice(&seed.1.to_be_bytes()[..2]);
-    tail[2..].copy_from_slice(&seed.0.to_be_bytes());
-    let millis = u64::try_from(now.0).unwrap_or(0);
-    uuid::Builder::from_unix_timestamp_millis(millis, &tail).into_uuid()
+/// Derives UIDs from an object's UID and the revision, because planners may not use randomness.
+struct UidGenerator {
+    high: u64,
+    low: u64,
+}
+
+impl UidGenerator {
+    fn new(object_uid: Uuid, revision: Revision) -> Self {
+        let (high, low) = object_uid.as_u64_pair();
+        Self { high: mix(high ^ mix(low)), low: mix(low ^ mix(revision)) }
+    }
+
+    /// Returns a UUIDv7 that has the generator's next state in place of random bits.
+    fn next_uid(&mut self, now: Time) -> Uuid {
+        self.high = mix(self.high ^ self.low);
+        self.low = mix(self.low);
+
+        let mut tail = [0; 10];
+        tail[..2].copy_from_slice(&self.low.to_be_bytes()[..2]);
+        tail[2..].copy_from_slice(&self.high.to_be_bytes());
+
+        let millis = u64::try_from(now.0).unwrap_or(0);
+        uuid::Builder::from_unix_timestamp_millis(millis, &tail).into_uuid()
+    }
 }
 
 /// One step of the `SplitMix64` generator.

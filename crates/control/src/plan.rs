@@ -14,7 +14,8 @@ pub struct Plan {
 
 impl Plan {
     pub(crate) fn commit(txn: Txn) -> Self {
-        Self { txn: Some(txn).filter(|txn| !txn.is_empty()), wake: None }
+        let txn = if txn.is_empty() { None } else { Some(txn) };
+        Self { txn, wake: None }
     }
 
     pub(crate) fn wake(time: Time) -> Self {

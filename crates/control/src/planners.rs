@@ -57,9 +57,11 @@ fn plan(state: &Snapshot, object_key: &Key, now: Time, node_cache: &mut NodeCach
     if state.get(name).is_none() {
         return delete_orphaned_sections(state, object_key);
     }
-    let planner = hooks_of_key(name).and_then(|hooks| hooks.planner);
-    let plan =
-        planner.map_or_else(|| Ok(Plan::default()), |plan| plan(state, name, now, node_cache));
+
+    let Some(planner) = hooks_of_key(name).and_then(|hooks| hooks.planner) else {
+        return Plan::default();
+    };
+    let plan = planner(state, name, now, node_cache);
     finalize(state, name, Plan::or_idle(name, plan), now)
 }
 
@@ -93,29 +95,35 @@ pub fn related(state: &Snapshot, object_key: &Key) -> Vec<Key> {
 /// corrects the quota counters, and binds the references that an older version has stored. Run it
 /// at startup and at the plan's `wake` time.
 pub fn audit(state: &Snapshot, now: Time) -> Plan {
+    // References are bound in batches, so the audit runs again soon until none is left.
     let binding = Plan::or_idle("", reference::bind_stored(state, now).map(Plan::commit));
     if binding.txn.is_some() {
         return Plan { wake: Some(now.plus(Seconds(1))), ..binding };
     }
-    let mut txn = Txn::new();
-    let reported: Result<()> = object::list::<Node>(state, None).iter().try_for_each(|node| {
-        capacity::recount(state, node.name()).into_iter().try_for_each(
-            |(name, counted, allocated)| {
-                let text =
-                    format!("counter {name} is {counted}, but VM allocations total {allocated}");
-                let (level, kind, object) =
-                    (Level::Error, "node.miscounted", Some(node.reference()));
-                events::note(
-                    &mut txn,
-                    now,
-                    EventDraft { actor: CONTROL, level, kind, object, text },
-                )
-            },
-        )
-    });
-    let counted = reported.and_then(|()| quota::recount(state, &mut txn, now));
-    let plan = Plan::or_idle("", counted.map(|()| Plan::commit(txn)));
+
+    let plan = Plan::or_idle("", audit_counters(state, now).map(Plan::commit));
     Plan { wake: Some(now.plus(AUDIT_INTERVAL)), ..plan }
+}
+
+/// Reports wrong capacity counters as events, and corrects wrong quota counters.
+fn audit_counters(state: &Snapshot, now: Time) -> Result<Txn> {
+    let mut txn = Txn::new();
+    for node in object::list::<Node>(state, None) {
+        for (name, counted, allocated) in capacity::recount(state, node.name()) {
+            let text = format!("counter {name} is {counted}, but VM allocations total {allocated}");
+            let event = EventDraft {
+                actor: CONTROL,
+                level: Level::Error,
+                kind: "node.miscounted",
+                object: Some(node.reference()),
+                text,
+            };
+            events::note(&mut txn, now, event)?;
+        }
+    }
+
+    quota::recount(state, &mut txn, now)?;
+    Ok(txn)
 }
 
 /// Deletes sections that were written after their object was deleted.
@@ -123,6 +131,8 @@ fn delete_orphaned_sections(state: &Snapshot, object_key: &Key) -> Plan {
     let records = state.object_records(object_key.as_str());
     let mut txn = Txn { frees: true, ..Txn::new() };
     txn.deletes.extend(records.into_iter().map(|record| record.key.clone()));
+
+    // If an object of this name is created in the meantime, the sections are its own.
     txn.preconditions.push(Precondition::Absent(object_key.clone()));
     Plan::commit(txn)
 }

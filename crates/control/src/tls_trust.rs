@@ -11,6 +11,7 @@ pub(crate) fn check(fingerprint: Option<&mut String>, ca: Option<&str>) -> Resul
     if ca.is_some() && fingerprint.is_some() {
         return Err(Error::invalid("spec.ca", "give either a CA or a fingerprint, not both"));
     }
+
     if let Some(fingerprint) = fingerprint {
         *fingerprint = fingerprint.trim().replace(':', "").to_ascii_lowercase();
         if fingerprint.len() != 64 || !fingerprint.bytes().all(|byte| byte.is_ascii_hexdigit()) {
@@ -19,6 +20,7 @@ pub(crate) fn check(fingerprint: Option<&mut String>, ca: Option<&str>) -> Resul
                 .hint("`openssl x509 -noout -fingerprint -sha256 -in FILE` prints it"));
         }
     }
+
     let is_pem = |ca: &str| {
         ca.len() <= CA_BYTES_MAX
             && !ca.contains("PRIVATE KEY")

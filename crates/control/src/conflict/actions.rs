@@ -28,6 +28,7 @@ struct ActionCheck<K: Kind> {
     admit: Option<Admit<K>>,
 }
 
+/// Lists the actions on a VM, each with the error that would refuse it or the work it would await.
 pub fn for_vm(
     request: &mut Request<'_>,
     vm: &Object<Vm>,
@@ -58,6 +59,7 @@ pub fn for_vm(
     Ok(AvailableActions { items: items.into() })
 }
 
+/// Lists the actions on a volume, as [`for_vm`] does for a VM.
 pub fn for_volume(
     request: &mut Request<'_>,
     volume: &Object<Volume>,
@@ -115,9 +117,14 @@ impl<K: Kind> ActionCheck<K> {
             authorize(self.permission).and_then(|()| self.check(request, subject, target)).err();
         let allowed = error.is_none();
 
-        let awaited = self.operation.activities(Decision::Wait).filter(|_| allowed);
-        let in_progress = awaited.filter_map(|activity| subject.check_no(activity).err());
-        let waiting_for = in_progress.map(|description| description.message).collect();
+        let mut waiting_for = Vec::new();
+        if allowed {
+            for activity in self.operation.activities(Decision::Wait) {
+                if let Err(in_progress) = subject.check_no(activity) {
+                    waiting_for.push(in_progress.message);
+                }
+            }
+        }
 
         AvailableAction { name: self.name.to_owned(), allowed, error, waiting_for }
     }
@@ -128,7 +135,9 @@ impl<K: Kind> ActionCheck<K> {
         subject: &Subject<'_>,
         target: &Object<K>,
     ) -> Result<()> {
-        if let Some((driver, capability)) = subject.driver().zip(self.capability) {
+        if let Some(capability) = self.capability
+            && let Some(driver) = subject.driver()
+        {
             driver.require(capability)?;
         }
 

@@ -77,6 +77,7 @@ pub(super) enum Marker {
 }
 
 impl Activity {
+    /// The check that recognizes the activity, and the marker that is written when it begins.
     pub(super) fn detection(self) -> Detection {
         use Detection::{Vm, Volume};
         use Marker::{Index, Section, SnapshotSpec, Spec};
@@ -206,7 +207,10 @@ fn check_no_snapshot_is(
 /// After a state restore, a volume's object may not describe its data.
 fn check_found(_: &Snapshot, volume: &Object<Volume>) -> Result<()> {
     if !volume.status.is_being_searched() {
-        return volume.status.search_error().cloned().map_or(Ok(()), Err);
+        return match volume.status.search_error() {
+            Some(error) => Err(error.clone()),
+            None => Ok(()),
+        };
     }
 
     let name = volume.name();
@@ -231,8 +235,10 @@ fn check_no_archive(_: &Snapshot, volume: &Object<Volume>) -> Result<()> {
 }
 
 fn check_no_backup_view(_: &Snapshot, volume: &Object<Volume>) -> Result<()> {
-    let view = volume.status.unfinished_restore().filter(|_| volume.status.is_read_only());
-    let Some(view) = view else { return Ok(()) };
+    let Some(view) = volume.status.unfinished_restore() else { return Ok(()) };
+    if !volume.status.is_read_only() {
+        return Ok(());
+    }
 
     let name = volume.name();
     let message = format!("volume \"{name}\" is a read-only view of backup \"{}\"", view.backup);
@@ -242,6 +248,7 @@ fn check_no_backup_view(_: &Snapshot, volume: &Object<Volume>) -> Result<()> {
 fn check_no_restore(_: &Snapshot, volume: &Object<Volume>) -> Result<()> {
     let status = &volume.status;
     let Some(restore) = status.unfinished_restore() else { return Ok(()) };
+    // These two are activities of their own: `BackupView` and `FailingRestore`.
     if status.is_read_only() || in_place_restore_error(volume).is_some() {
         return Ok(());
     }
@@ -262,8 +269,10 @@ fn check_no_failing_restore(_: &Snapshot, volume: &Object<Volume>) -> Result<()>
 fn in_place_restore_error(volume: &Object<Volume>) -> Option<&Error> {
     let status = &volume.status;
     let restore = status.unfinished_restore()?;
-    let progress = status.restore_progress(restore.request)?;
-    progress.error.as_ref().filter(|_| restore.mode == RestoreMode::InPlace)
+    if restore.mode != RestoreMode::InPlace {
+        return None;
+    }
+    status.restore_progress(restore.request)?.error.as_ref()
 }
 
 fn check_detached(_: &Snapshot, volume: &Object<Volume>) -> Result<()> {

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use novacron_model::compute::driver::Driver;
 use novacron_model::storage::volume::VolumeState;
-use novacron_model::{Kind, Object, Result, Snapshot as VmSnapshot, Vm, Volume, key};
+use novacron_model::{Error, Kind, Object, Result, Snapshot as VmSnapshot, Vm, Volume, key};
 use novacron_store::{Precondition, Snapshot, Txn, object};
 use uuid::Uuid;
 
@@ -29,7 +29,9 @@ impl<'a> Subject<'a> {
 
         let mut volumes = Vec::new();
         for name in vm.spec.disks.iter().filter_map(|disk| disk.volume.as_ref()) {
-            volumes.extend(object::get(state, Some(project), name.as_str())?.map(Cow::Owned));
+            if let Some(volume) = object::get::<Volume>(state, Some(project), name.as_str())? {
+                volumes.push(Cow::Owned(volume));
+            }
         }
         Ok(Self { state, project, vm: Some(Cow::Borrowed(vm)), volumes })
     }
@@ -67,7 +69,8 @@ impl<'a> Subject<'a> {
         })
     }
 
-    /// See [`super::admit_vm`].
+    /// Refuses an operation that conflicts with an activity of these objects. Otherwise returns a
+    /// transaction that fails if such an activity begins before its commit.
     pub fn admit(&self, operation: Operation) -> Result<Txn> {
         // The subject must still consist of these objects.
         let mut txn = Txn::new();
@@ -75,15 +78,8 @@ impl<'a> Subject<'a> {
         self.require_no_marker(&mut txn, &self.volumes, Marker::Section(ATTACHMENT));
 
         for activity in operation.activities(Decision::Refuse) {
-            self.check_no(activity).map_err(|error| match (operation, activity) {
-                (Operation::CloneVolume, Activity::Guest) => {
-                    error.hint("stop it first, or clone one of its snapshots with --snapshot")
-                }
-                (Operation::Archive, Activity::Guest) => {
-                    error.hint("stop the VM, or detach the volume")
-                }
-                _ => error,
-            })?;
+            self.check_no(activity)
+                .map_err(|error| with_specific_hint(error, operation, activity))?;
 
             match activity.detection() {
                 Detection::Vm(_, marker) => {
@@ -107,6 +103,7 @@ impl<'a> Subject<'a> {
         marker: Marker,
     ) {
         let scope = Some(self.project);
+
         for target in objects {
             let uid = target.meta.uid.to_string();
             match marker {
@@ -126,5 +123,16 @@ impl<'a> Subject<'a> {
                 Marker::None => {}
             }
         }
+    }
+}
+
+/// Replaces the activity's general hint where the operation has another way around the conflict.
+fn with_specific_hint(error: Error, operation: Operation, activity: Activity) -> Error {
+    match (operation, activity) {
+        (Operation::CloneVolume, Activity::Guest) => {
+            error.hint("stop it first, or clone one of its snapshots with --snapshot")
+        }
+        (Operation::Archive, Activity::Guest) => error.hint("stop the VM, or detach the volume"),
+        _ => error,
     }
 }

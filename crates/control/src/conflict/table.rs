@@ -45,6 +45,7 @@ impl Operation {
         Activity::ALL.iter().copied().filter(move |activity| self.during(*activity) == decision)
     }
 
+    /// The operation's row of the table: the activities that refuse it, and those that it awaits.
     fn rule(self) -> Rule {
         match self {
             Self::Start => refused_during(&[VM_BUSY]).waits_for(&[
@@ -84,7 +85,7 @@ impl Operation {
                 SNAPSHOT_WORK,
                 &[Backup, KeyRotation],
             ]),
-            // The node restores first, so a backup or snapshot of today's data would get the old data.
+            // The node restores first, so a pending backup or snapshot would get the old data.
             Self::RestoreSnapshot => {
                 refused_during(&[VM_BUSY, WRITING, COPYING, &[Backup, SnapshotCreation]])
                     .waits_for(&[&[Search, Archive, KeyRotation]])
