@@ -74,8 +74,9 @@ pub fn install(state: &Snapshot, now: Time) -> Result<Txn> {
     for ((name, interval), uid) in MODELS.into_iter().zip(FIRST_UID..) {
         if state.get(&key::object::<Model>(None, name)).is_none() && is_available(state) {
             let meta = new_meta(now, Uuid::from_u128(uid), name, None);
-            let (spec, status) = (ModelSpec { interval }, ModelStatus::default());
-            object::create(&mut txn, None, &Object::<Model> { meta, spec, status }, Vec::new())?;
+            let spec = ModelSpec { interval };
+            let model = Object::<Model> { meta, spec, status: ModelStatus::default() };
+            object::create(&mut txn, None, &model, Vec::new())?;
         }
     }
     Ok(txn)
@@ -86,6 +87,7 @@ pub fn train(request: &mut Request<'_>, model: &Object<Model>) -> Result<Admitte
     if let Some(open) = open_task(request.state, model) {
         return Ok(Admitted::task(Txn::new(), open));
     }
+
     let mut txn = Txn::new();
     let created = task::start(request, &mut txn, Action::Train, model, 0)?;
     Ok(Admitted::task(txn, created))
@@ -97,19 +99,29 @@ pub fn open_task(state: &Snapshot, model: &Object<Model>) -> Option<Uuid> {
     let prefix = format!("{}/", Task::KIND);
     let keys = waiting.iter().filter(|waiting| waiting.as_str().starts_with(&prefix));
     let mut tasks = keys.filter_map(|task| object::by_key::<Task>(state, task.as_str()).ok()?);
-    let trained = model.status.attempt.as_ref().map(|attempt| attempt.task);
-    tasks.find(|it| Some(it.meta.uid) != trained && !it.spec.cancel).map(|it| it.meta.uid)
+
+    // A task stays open after its result is recorded, until the planner ends it.
+    let recorded = model.status.attempt.as_ref().map(|attempt| attempt.task);
+    let unfinished = tasks.find(|task| Some(task.meta.uid) != recorded && !task.spec.cancel)?;
+    Some(unfinished.meta.uid)
 }
 
 /// Starts a training task if the model's interval has passed. The migration model also waits for a
 /// new migration.
 pub fn schedule(state: &Snapshot, model: &Object<Model>, now: Time, uid: Uuid) -> Result<Txn> {
-    let last = model.status.attempt.as_ref().map_or(model.meta.created, |it| it.finished);
+    let last_attempt_at = match &model.status.attempt {
+        Some(attempt) => attempt.finished,
+        None => model.meta.created,
+    };
+    let is_periodic = model.spec.interval.0 != 0;
+    let is_due = is_periodic && now >= last_attempt_at.plus(model.spec.interval);
     let has_input = model.name() != MIGRATION
-        || migration_samples(state).last().is_some_and(|sample| sample.time > last);
-    if model.spec.interval.0 == 0 || now < last.plus(model.spec.interval) || !has_input {
+        || migration_samples(state).last().is_some_and(|sample| sample.time > last_attempt_at);
+    if !is_due || !has_input {
         return Ok(Txn::new());
     }
+
+    // A task needs a project, and a model has none.
     let default = object::expect::<Project>(state, None, project::DEFAULT)?;
     let mut fresh_uid = || uid;
     let mut request = Request::for_controller(SCHEDULE, state, now, &default, &mut fresh_uid);
@@ -125,10 +137,13 @@ pub fn record(
     now: Time,
 ) -> Result<Txn> {
     let model = object::expect::<Model>(state, None, name)?;
-    let (mut txn, model_key) = (Txn::new(), key::object::<Model>(None, name));
+    let model_key = key::object::<Model>(None, name);
+
+    let mut txn = Txn::new();
     require_unchanged_record(&mut txn, state, &key::section(&model_key, "attempt"));
     let attempt = TrainingAttempt { task, finished: now, error: result.as_ref().err().cloned() };
     object::put_section(&mut txn, state, &model_key, "attempt", &attempt, Vec::new())?;
+
     if let Ok(mut training) = result {
         training.version = model.status.training.map_or(0, |last| last.version) + 1;
         object::put_section(&mut txn, state, &model_key, "training", &training, Vec::new())?;
@@ -162,6 +177,7 @@ pub(crate) fn note_migration(
     if !is_available(state) {
         return Ok(());
     }
+
     let sample =
         MigrationSample { time: now, formula_ms: formula.total_ms, measured_ms: measured.total_ms };
     txn.append_entry(MIGRATION_STREAM, MIGRATION_KEEP, &sample)

@@ -95,7 +95,7 @@ impl Controlled for BackupJob {
 
 fn backup_progress_node(state: &Snapshot, key: &str) -> Option<Name> {
     let backup = object::by_key::<Backup>(state, key).ok()??;
-    restore::in_place_node(state, &backup).or(backup.status.location.map(|it| it.node))
+    restore::in_place_node(state, &backup).or(backup.status.location.map(|location| location.node))
 }
 
 fn backup_references(state: &Snapshot, key: &str, references: &mut References) {
@@ -114,10 +114,12 @@ fn job_references(state: &Snapshot, key: &str, references: &mut References) {
     if let Some(backup) = &job.spec.backup {
         references.add::<Backup>(backup.as_str());
     }
+
     // A prune and a repair compare the repository with the backups and archives of their keys.
-    let location = state.get(&key::section(key, LOCATION));
-    for row in location.iter().flat_map(|record| record.index.iter()) {
-        if row.0 == index::BACKUP_KEY && job.spec.operation != BackupOperation::Scan {
+    if job.spec.operation != BackupOperation::Scan
+        && let Some(location) = state.get(&key::section(key, LOCATION))
+    {
+        for row in location.index.iter().filter(|(name, _)| name == index::BACKUP_KEY) {
             references.add_indexed(row.clone());
         }
     }

@@ -103,6 +103,7 @@ fn related_to_node(state: &Snapshot, key: &str) -> Vec<Key> {
     related.extend(crate::compute::hypervisor::all(state));
     related.extend(crate::storage::san::pool_keys(state));
     related.extend(crate::network::uplink::all(state));
+
     // Also for a removed node: its objects no longer need to wait for its cleanup.
     let name = key.rsplit('/').next().unwrap_or_default();
     for index in [index::NODE, index::REPLICA, index::FAILOVER] {
@@ -110,6 +111,8 @@ fn related_to_node(state: &Snapshot, key: &str) -> Vec<Key> {
     }
     related.extend(crate::network::routing::networks_of_node(state, name));
     related.extend(crate::task::deletion::tasks_waiting_for(state, name));
+
+    // The node may now be able to take objects that have no node, or whose node is lost.
     if state.get(key).is_some() {
         related.extend(state.indexed(index::PENDING, OPEN, ""));
         related.extend(storage_placement::object_keys_without::<Volume>(state, LOCATION));

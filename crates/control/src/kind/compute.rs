@@ -65,11 +65,14 @@ impl Controlled for Group {
 fn related_to_vm(state: &Snapshot, key: &str) -> Vec<Key> {
     let mut related = maintenance::affected_keys(state);
     related.extend(crate::network::balancer::in_project_of(state, key));
+
     let exists = state.get(key).is_some();
     if exists {
         related.extend(waiting_peers(state, key));
         related.extend(super::storage::replicated_volumes(state, key));
     }
+
+    // The capacity that the VM has freed may suffice for a pending VM or for a failover.
     let placement = object::section::<Placement>(state, key, vm::PLACEMENT).ok().flatten();
     if !exists || placement.is_some_and(|placement| placement.released) {
         related.extend(state.indexed(index::PENDING, OPEN, "").into_iter().take(WAKE_LIMIT));
@@ -80,14 +83,15 @@ fn related_to_vm(state: &Snapshot, key: &str) -> Vec<Key> {
 
 /// Pending VMs that share a group with this VM, which may have blocked their placement.
 fn waiting_peers(state: &Snapshot, vm: &str) -> Vec<Key> {
-    let rows = state.get(vm).into_iter().flat_map(|record| record.index.iter());
-    let groups = rows.filter(|(name, _)| name == index::GROUP);
+    let Some(spec_record) = state.get(vm) else { return Vec::new() };
+    let groups = spec_record.index.iter().filter(|(name, _)| name == index::GROUP);
     let peers = groups.flat_map(|(_, group)| state.indexed(index::GROUP, group, ""));
-    let waits = |peer: &Key| {
+
+    let is_pending = |peer: &Key| {
         let placement = state.get(&key::section(peer.as_str(), vm::PLACEMENT));
         placement.is_some_and(|record| record.index.iter().any(|(name, _)| name == index::PENDING))
     };
-    peers.filter(waits).collect()
+    peers.filter(is_pending).collect()
 }
 
 fn group_members(state: &Snapshot, key: &str) -> Vec<Key> {
@@ -95,6 +99,7 @@ fn group_members(state: &Snapshot, key: &str) -> Vec<Key> {
     state.indexed(index::GROUP, &group.meta.uid.to_string(), "")
 }
 
+/// The amounts that a VM counts against quotas; `None` if its spec cannot be decoded.
 fn vm_usage(_owner: &str, spec: &RawValue) -> Option<Amounts> {
     #[derive(Deserialize)]
     struct Spec {
@@ -105,14 +110,24 @@ fn vm_usage(_owner: &str, spec: &RawValue) -> Option<Amounts> {
         #[serde(default)]
         remote: Option<novacron_model::compute::vm::remote::RemoteSpec>,
     }
+
     let Spec { cpus, memory, devices, remote } = serde_json::from_str(spec.get()).ok()?;
-    let (vms, cpus) = ((QuotaResource::Vms, 1), (QuotaResource::Cpus, cpus));
-    let mut amounts = Amounts::from([vms, cpus, (QuotaResource::Memory, memory.0)]);
-    let devices: u64 = devices.iter().map(|request| u64::from(request.count)).sum();
-    amounts.extend((devices > 0).then_some((QuotaResource::Devices, devices)));
-    let storage =
-        remote.map(|it| it.disks.iter().fold(0_u64, |sum, size| sum.saturating_add(size.0)));
-    amounts.extend(storage.map(|bytes| (QuotaResource::Storage, bytes)));
+    let mut amounts = Amounts::from([
+        (QuotaResource::Vms, 1),
+        (QuotaResource::Cpus, cpus),
+        (QuotaResource::Memory, memory.0),
+    ]);
+
+    let device_count: u64 = devices.iter().map(|request| u64::from(request.count)).sum();
+    if device_count > 0 {
+        amounts.insert(QuotaResource::Devices, device_count);
+    }
+
+    // Storage is normally counted with volumes, but the disks of a remote VM are not volumes.
+    if let Some(remote) = remote {
+        let bytes = remote.disks.iter().fold(0_u64, |sum, size| sum.saturating_add(size.0));
+        amounts.insert(QuotaResource::Storage, bytes);
+    }
     Some(amounts)
 }
 
@@ -121,28 +136,34 @@ fn vm_progress_node(state: &Snapshot, key: &str) -> Option<Name> {
     status.migration.map(|migration| migration.from).or(status.placement?.node)
 }
 
-/// The references of both the spec and the running guest.
+/// Adds the objects that a worker must be able to read in order to run a VM.
 fn vm_references(state: &Snapshot, key: &str, references: &mut References) {
     let Ok(Some(vm)) = object::by_key::<Vm>(state, key) else { return };
     references.add_project(&vm);
     references.add_indexed(row(index::VM, &vm.meta.uid));
+
+    // The running guest may still have devices that were removed from the spec.
     let spec = &vm.spec;
     let live = vm.status.runtime.as_ref().and_then(|runtime| runtime.hardware.as_ref());
+
     // Follow volumes to their backing images, even for a disk that is still migrating here.
     let disks = spec.disks.iter().chain(live.into_iter().flat_map(|live| &live.disks));
     for volume in disks.filter_map(|disk| disk.volume.as_ref()) {
         references.follow::<Volume>(volume.as_str());
     }
+
     let drives = spec.cdroms.iter().chain(live.into_iter().flat_map(|live| &live.cdroms));
     let media = drives.filter_map(|drive| Some(drive.image.as_ref()?.as_str()));
     for image in spec.image.iter().map(ImageName::as_str).chain(media) {
         references.follow::<Image>(image);
     }
+
     let nics = spec.nics.iter().flatten().chain(live.into_iter().flat_map(|live| &live.nics));
     let networks = nics.filter_map(|nic| nic.network.as_ref()).map(Name::as_str);
     for network in networks.chain([network::DEFAULT]) {
         references.follow::<Network>(network);
     }
+
     if let Some(migration) = &vm.status.migration {
         for node in [&migration.from, &migration.to] {
             references.add::<Member>(node.as_str());

@@ -87,8 +87,13 @@ impl Controlled for AddressPool {
 fn waiting_for_uplink(state: &Snapshot, network_key: &str) -> Vec<Key> {
     let network = object::get_spec::<Network>(state, network_key).ok().flatten();
     let has_uplink = network.is_some_and(|network| network.spec.uplink.is_some());
-    let waiting = [index::PENDING, index::LOST].into_iter().filter(|_| has_uplink);
-    waiting.flat_map(|name| state.indexed(name, OPEN, "")).collect()
+    if !has_uplink {
+        return Vec::new();
+    }
+
+    let mut waiting = state.indexed(index::PENDING, OPEN, "");
+    waiting.extend(state.indexed(index::LOST, OPEN, ""));
+    waiting
 }
 
 fn is_bridge(records: &[&Record]) -> bool {
@@ -105,12 +110,16 @@ fn add_routing(state: &Snapshot, view: &mut NodeView, network_key: &str) {
 
 /// A node on a network needs all of its ports and floating IPs, and the networks of its router.
 fn network_references(state: &Snapshot, key: &str, references: &mut References) {
-    let network = object::get_spec::<Network>(state, key).ok().flatten();
-    if let Some(network) = network.filter(|network| network.spec.has_ports()) {
-        references.add_indexed(row(ATTACHED_INDEX, &network.meta.uid));
-        if let Some((project, router)) = project_of(key).zip(network.spec.router) {
-            references.add_indexed(router_row(project, &router));
-        }
+    let Ok(Some(network)) = object::get_spec::<Network>(state, key) else { return };
+    if !network.spec.has_ports() {
+        return;
+    }
+
+    references.add_indexed(row(ATTACHED_INDEX, &network.meta.uid));
+    if let Some(router) = &network.spec.router
+        && let Some(project) = project_of(key)
+    {
+        references.add_indexed(router_row(project, router));
     }
 }
 

@@ -83,8 +83,10 @@ impl Controlled for Image {
     const HOOKS: Hooks = Hooks {
         since: Since::FirstVersion,
         planner: Some(|state, key, now, _| {
-            crate::storage::vm_image::plan(state, key, now)?
-                .map_or_else(|| image::plan(state, key), Ok)
+            match crate::storage::vm_image::plan(state, key, now)? {
+                Some(plan) => Ok(plan),
+                None => image::plan(state, key),
+            }
         }),
         related: Some(related_to_image),
         quota: QuotaUsage::One(QuotaResource::Images),
@@ -160,9 +162,9 @@ fn related_to_image(state: &Snapshot, key: &str) -> Vec<Key> {
 
 /// The replicated volumes of a VM, whose copies follow its migration.
 pub(crate) fn replicated_volumes(state: &Snapshot, vm_key: &str) -> Vec<Key> {
-    let vm = object::get_spec::<Vm>(state, vm_key).ok().flatten();
-    let volumes = vm.and_then(|vm| ReplicatedVolume::of_vm(state, &vm).ok());
-    volumes.into_iter().flatten().map(|replicated| Key::from(replicated.key)).collect()
+    let Ok(Some(vm)) = object::get_spec::<Vm>(state, vm_key) else { return Vec::new() };
+    let volumes = ReplicatedVolume::of_vm(state, &vm).unwrap_or_default();
+    volumes.into_iter().map(|replicated| Key::from(replicated.key)).collect()
 }
 
 /// The tasks and VMs of the volume copies in `waiting`, whose source became ready or failed.
@@ -182,9 +184,13 @@ fn waiting_vm(state: &Snapshot, object_key: &str) -> Option<Key> {
     let volume = object::by_key::<Volume>(state, object_key).ok()??;
     let status = &volume.status;
     let is_awaited = status.location.is_none() || status.replica_placement.is_some();
-    let attachment = status.attachment.as_ref().filter(|_| is_awaited);
+    if !is_awaited {
+        return None;
+    }
+
+    let attachment = status.attachment.as_ref()?;
     let project = ProjectRef::of(state, &volume).ok()?;
-    Some(Key::from(key::object::<Vm>(Some(project.uid), attachment?.vm.as_str())))
+    Some(Key::from(key::object::<Vm>(Some(project.uid), attachment.vm.as_str())))
 }
 
 fn volume_usage(_owner: &str, spec: &RawValue) -> Option<Amounts> {
@@ -200,7 +206,9 @@ fn volume_usage(_owner: &str, spec: &RawValue) -> Option<Amounts> {
 /// Adds the lock of a SAN pool, and the pool's founder and its node. While that node exists, no
 /// other may write the pool's marker.
 fn add_shared_records(state: &Snapshot, view: &mut NodeView, pool: &str) {
-    view.add_record(state, &pool::SanLock::key(pool.rsplit('/').next().unwrap_or_default()));
+    let pool_name = pool.rsplit('/').next().unwrap_or_default();
+    view.add_record(state, &pool::SanLock::key(pool_name));
+
     let section = key::section(pool, "founder");
     view.add_record(state, &section);
     let founder = state.get(&section).map(|record| serde_json::from_str(record.value.get()));
@@ -214,6 +222,7 @@ fn volume_references(state: &Snapshot, key: &str, references: &mut References) {
     references.add_project(&volume);
     crate::backup::secrets::add_references(state, key, references);
     references.add_indexed(row(index::COPIES, &volume.meta.uid));
+
     if let Some(image) = &volume.spec.image {
         references.follow::<Image>(image.as_str());
     }
@@ -232,6 +241,7 @@ fn volume_references(state: &Snapshot, key: &str, references: &mut References) {
 fn image_references(state: &Snapshot, key: &str, references: &mut References) {
     let Ok(Some(image)) = object::by_key::<Image>(state, key) else { return };
     references.add_project(&image);
+
     let original = image.status.location.iter().map(|location| &location.node);
     let nodes: BTreeSet<&Name> =
         original.chain(image.status.copies.iter().map(|copy| &copy.node)).collect();
