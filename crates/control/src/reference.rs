@@ -78,9 +78,11 @@ pub(crate) fn ready_or_pending_image(
     if let Some(imported) = request.published.imported(name.as_str()) {
         return Ok(imported.clone());
     }
+
     let image: Object<Image> = find(request.state, txn, Some(project.uid), name.as_str(), field)?;
     let from_catalogue = matches!(image.spec.source, ImageSource::Catalogue(_));
-    if !(from_catalogue && pending_image::is_awaited(&image)) {
+    let is_pending = from_catalogue && pending_image::is_awaited(&image);
+    if !is_pending {
         check_ready(&image, field)?;
     }
     Ok(image)

@@ -26,6 +26,15 @@ pub(crate) struct Referrer {
     pub(super) rows: Vec<Row>,
 }
 
+/// One name in a spec.
+pub(super) struct NamedTarget {
+    /// The field that holds the name.
+    pub reference: &'static Reference,
+    pub name: String,
+    /// The key that the name stands for. The object need not exist.
+    pub key: String,
+}
+
 impl Referrer {
     /// `None` if the record is not the spec of a kind with generic references.
     pub(super) fn parse(key: &Key, value: &RawValue, rows: &[Row]) -> Option<Self> {
@@ -40,7 +49,11 @@ impl Referrer {
         if let Some(put) = last_put(txn, key.as_str()) {
             return Self::parse(key, &put.value, &put.index);
         }
-        let record = state.get(key.as_str()).filter(|_| !txn.deletes.contains(key))?;
+        if txn.deletes.contains(key) {
+            return None;
+        }
+
+        let record = state.get(key.as_str())?;
         Self::parse(key, &record.value, &record.index)
     }
 
@@ -49,12 +62,12 @@ impl Referrer {
     }
 
     /// Each name in the spec, with its field and the key that it stands for.
-    pub(super) fn targets(&self) -> Vec<(&'static Reference, String, String)> {
+    pub(super) fn targets(&self) -> Vec<NamedTarget> {
         let project = match self.kind {
             KindId::Project => Some(self.meta.uid),
             _ => self.key.as_str().split('/').nth(1).and_then(|scope| scope.parse().ok()),
         };
-        target_keys(self.kind, project, &self.document["spec"])
+        named_targets(self.kind, project, &self.document["spec"])
     }
 
     pub(super) fn object_ref(&self) -> ObjectRef {
@@ -63,7 +76,10 @@ impl Referrer {
 
     /// Adds the record to `txn`. It must be unchanged at commit.
     pub(super) fn write(&self, state: &Snapshot, txn: &mut Txn) -> Result<()> {
-        state.get(self.key.as_str()).inspect(|record| require_revision(txn, record));
+        if let Some(record) = state.get(self.key.as_str()) {
+            require_revision(txn, record);
+        }
+
         txn.puts.retain(|put| put.key != self.key);
         let put = Put::json(self.key.clone(), &self.document)?;
         txn.puts.push(Put { index: self.rows.clone(), ..put });
@@ -84,22 +100,23 @@ pub(crate) fn target_uids(
     project: Uuid,
     spec: &Value,
 ) -> Vec<Uuid> {
-    let keys = target_keys(kind, Some(project), spec).into_iter();
-    keys.filter_map(|(.., key)| Some(read_meta(&state.get(&key)?.value)?.uid)).collect()
+    let targets = named_targets(kind, Some(project), spec);
+    targets
+        .iter()
+        .filter_map(|target| stored_meta(state, &target.key))
+        .map(|meta| meta.uid)
+        .collect()
 }
 
-fn target_keys(
-    kind: KindId,
-    project: Option<Uuid>,
-    spec: &Value,
-) -> Vec<(&'static Reference, String, String)> {
+fn named_targets(kind: KindId, project: Option<Uuid>, spec: &Value) -> Vec<NamedTarget> {
     let mut targets = Vec::new();
     for reference in generic_references(kind) {
         let info = reference.target.info();
-        let scope = project.filter(|_| info.scope == Scope::Project);
+        let scope = if info.scope == Scope::Project { project } else { None };
         let prefix = key::prefix_of(info.name, info.scope, scope);
         for name in reference.names(spec) {
-            targets.push((reference, name.to_owned(), format!("{prefix}{name}")));
+            let key = format!("{prefix}{name}");
+            targets.push(NamedTarget { reference, name: name.to_owned(), key });
         }
     }
     targets
@@ -118,6 +135,7 @@ pub(super) fn bind_written(state: &Snapshot, txn: &mut Txn) -> Result<()> {
             keys.extend(state.indexed(REFERS_TO, put.key.as_str(), ""));
         }
     }
+
     for key in keys {
         let Some(mut referrer) = Referrer::read(state, txn, &key) else { continue };
         let mut rows = referrer.rows.clone();
@@ -131,34 +149,57 @@ pub(super) fn bind_written(state: &Snapshot, txn: &mut Txn) -> Result<()> {
     Ok(())
 }
 
+/// Returns the [`REFERS_TO`] rows for the names in a spec, and makes `txn` conflict with the
+/// concurrent changes that would invalidate them.
 fn resolve_targets(state: &Snapshot, txn: &mut Txn, referrer: &Referrer) -> Result<BTreeSet<Row>> {
-    let bound = state.get(referrer.key.as_str()).map_or(&[][..], |record| &record.index);
+    let stored = state.get(referrer.key.as_str());
+
     let mut rows = BTreeSet::new();
-    for (reference, _, target_key) in referrer.targets() {
-        if let Some(meta) = last_put(txn, &target_key).and_then(|put| read_meta(&put.value)) {
+    for target in referrer.targets() {
+        // The same transaction may create or rename the target.
+        if let Some(meta) = last_put(txn, &target.key).and_then(|put| read_meta(&put.value)) {
             rows.insert(row(REFERS_TO, &meta.uid));
             continue;
         }
-        let Some(record) = state.get(&target_key) else {
-            txn.preconditions.push(Precondition::Absent(Key::new(&target_key)));
-            rows.insert(row(REFERS_TO, &target_key));
+
+        // The later creation of a missing target finds this referrer by the target's key.
+        let Some(record) = state.get(&target.key) else {
+            txn.preconditions.push(Precondition::Absent(Key::new(&target.key)));
+            rows.insert(row(REFERS_TO, &target.key));
             continue;
         };
+
         let Some(meta) = read_meta(&record.value) else { continue };
         let target_row = row(REFERS_TO, &meta.uid);
-        if !bound.contains(&target_row) && !txn.deletes.contains(&record.key) {
-            if meta.deleting.is_some() {
-                let target = display_ref(&object_ref(reference.target, &meta));
-                let error = Error::conflict(format!("{target} is being deleted"));
-                return Err(error.at(format!("spec.{}", reference.path)));
-            }
-            require_revision(txn, record);
-            let (key, value) = (record.key.clone(), (*record.value).to_owned());
-            txn.puts.push(Put { key, value, index: record.index.to_vec() });
+        let was_bound = stored.is_some_and(|stored| stored.index.contains(&target_row));
+        if !was_bound && !txn.deletes.contains(&record.key) {
+            check_target_not_deleting(target.reference, &meta)?;
+            // A concurrent deletion or rename is then admitted again, and sees the new reference.
+            bump_revision(txn, record);
         }
         rows.insert(target_row);
     }
     Ok(rows)
+}
+
+fn check_target_not_deleting(reference: &Reference, meta: &Meta) -> Result<()> {
+    if meta.deleting.is_none() {
+        return Ok(());
+    }
+
+    let target = display_ref(&object_ref(reference.target, meta));
+    let error = Error::conflict(format!("{target} is being deleted"));
+    Err(error.at(format!("spec.{}", reference.path)))
+}
+
+/// Writes a record again with the same content. It must be unchanged at commit.
+fn bump_revision(txn: &mut Txn, record: &Record) {
+    require_revision(txn, record);
+    txn.puts.push(Put {
+        key: record.key.clone(),
+        value: (*record.value).to_owned(),
+        index: record.index.to_vec(),
+    });
 }
 
 pub(super) fn generic_references(kind: KindId) -> impl Iterator<Item = &'static Reference> {
@@ -171,7 +212,15 @@ pub(super) fn has_generic_references(kind: KindId) -> bool {
 
 /// The kind of a spec record; `None` for any other record.
 pub(super) fn spec_kind(key: &Key) -> Option<KindId> {
-    key.section().is_none().then(|| KindId::of_key(key.as_str())).flatten()
+    if key.section().is_some() {
+        return None;
+    }
+    KindId::of_key(key.as_str())
+}
+
+/// The metadata of an object of any kind; `None` if it is missing or cannot be decoded.
+pub(super) fn stored_meta(state: &Snapshot, object_key: &str) -> Option<Meta> {
+    read_meta(&state.get(object_key)?.value)
 }
 
 pub(super) fn read_meta(spec_record: &RawValue) -> Option<Meta> {

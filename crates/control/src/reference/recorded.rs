@@ -82,9 +82,11 @@ impl<'a> RecordedTargets<'a> {
             self.update_names::<Network>(nic.network.as_mut_slice())?;
             self.update_names::<SecurityGroup>(&mut nic.security_groups)?;
         }
-        cdroms
-            .iter_mut()
-            .try_for_each(|cdrom| self.update_names::<Image>(cdrom.image.as_mut_slice()))
+
+        for cdrom in cdroms {
+            self.update_names::<Image>(cdrom.image.as_mut_slice())?;
+        }
+        Ok(())
     }
 
     fn update_names<K: Kind>(&mut self, names: &mut [Name]) -> Result<()> {
@@ -109,31 +111,43 @@ impl<'a> RecordedTargets<'a> {
         }
 
         if let Some(renamed) =
-            object::iter::<K>(self.state, scope).find(|each| each.meta.uid == uid)
+            object::iter::<K>(self.state, scope).find(|candidate| candidate.meta.uid == uid)
         {
             return Name::new(renamed.name()).map(Some);
         }
-        self.replacements.extend(named.map(|named| named.reference()));
+
+        // The target was deleted, and another object may have taken its name.
+        if let Some(replacement) = named {
+            self.replacements.push(replacement.reference());
+        }
         Ok(None)
     }
 
     fn add_devices(&mut self, nics: &[Nic], cdroms: &[Cdrom]) -> Result<()> {
         for nic in nics {
-            nic.network.iter().try_for_each(|name| self.add::<Network>(name.as_str()))?;
-            nic.security_groups
-                .iter()
-                .try_for_each(|name| self.add::<SecurityGroup>(name.as_str()))?;
+            if let Some(network) = &nic.network {
+                self.add::<Network>(network.as_str())?;
+            }
+            for group in &nic.security_groups {
+                self.add::<SecurityGroup>(group.as_str())?;
+            }
         }
 
-        let mut images = cdroms.iter().filter_map(|cdrom| cdrom.image.as_ref());
-        images.try_for_each(|name| self.add::<Image>(name.as_str()))
+        for image in cdroms.iter().filter_map(|cdrom| cdrom.image.as_ref()) {
+            self.add::<Image>(image.as_str())?;
+        }
+        Ok(())
     }
 
     fn add<K: Kind>(&mut self, name: &str) -> Result<()> {
-        let found = object::get::<K>(self.state, Some(self.project), name)?;
-        let new =
-            found.map(|found| found.reference()).filter(|target| !self.targets.contains(target));
-        self.targets.extend(new);
+        let Some(found) = object::get::<K>(self.state, Some(self.project), name)? else {
+            return Ok(());
+        };
+
+        let target = found.reference();
+        if !self.targets.contains(&target) {
+            self.targets.push(target);
+        }
         Ok(())
     }
 }
