@@ -33,6 +33,7 @@ use changes::Changes;
 /// Renames the object `old` of a kind. A snapshot's `new` name has no VM prefix.
 pub fn rename(request: &mut Request<'_>, kind: KindId, old: &str, new: &Name) -> Result<Admitted> {
     version::require(request.state, RENAME, "renaming")?;
+
     match kind {
         KindId::Vm => rename_with::<Vm>(request, old, new.as_str(), vm::rename_vm),
         KindId::Volume => rename_with::<Volume>(request, old, new.as_str(), vm::rename_volume),
@@ -59,6 +60,7 @@ pub fn new_name(kind: KindId, old: &str, new: &Name) -> String {
     }
 }
 
+/// Admits a rename. `apply` checks the rules of the kind, and collects the changed records.
 fn rename_with<K: Kind>(
     request: &Request<'_>,
     old: &str,
@@ -71,9 +73,11 @@ fn rename_with<K: Kind>(
         return Ok(Admitted::done(Txn::new()));
     }
     check_not_deleting(&target)?;
+
     let mut changes = Changes::new(request.state, project);
     apply(&mut changes, &target, new)?;
     let mut txn = changes.into_txn()?;
+
     let text = format!("{} was renamed to \"{new}\"", display_ref(&target.reference()));
     let renamed = ObjectRef { name: new.to_owned(), ..target.reference() };
     request.record_event(&mut txn, &format!("{}.renamed", K::KIND), &renamed, text)?;
@@ -82,7 +86,7 @@ fn rename_with<K: Kind>(
 
 fn rename_image(changes: &mut Changes<'_>, image: &Object<Image>, new: &str) -> Result<()> {
     if image.status.state != ImageState::Ready {
-        return Err(busy(image, "is not ready"));
+        return Err(busy_error(image, "is not ready"));
     }
     rename_unused(changes, image, new, index::IMAGE)
 }
@@ -107,21 +111,24 @@ fn rename_unused<K: Kind>(
 ) -> Result<()> {
     let uid = old.meta.uid.to_string();
     reference::check_unused_by_versions(changes.state, &old.reference())?;
+
     let mut users = changes.state.indexed(index_name, &uid, "");
     // The stored versions of a template do not change.
     let referrers = reference::referrers(changes.state, old.meta.uid).into_iter();
     let is_template = |key: &Key| KindId::of_key(key.as_str()) == Some(KindId::Template);
     users.extend(referrers.map(|referrer| referrer.key).filter(is_template));
     if !users.is_empty() {
-        let (target, users) = (display_ref(&old.reference()), display_keys(&users));
+        let target = display_ref(&old.reference());
+        let users = display_keys(&users);
         return Err(Error::conflict(format!("{target} is used by {users}"))
             .hint("it can be renamed only while nothing uses it"));
     }
+
     changes.txn.preconditions.push(Precondition::NoIndex(index_name.to_owned(), uid));
     changes.move_object(old, new)
 }
 
-fn busy<K: Kind>(target: &Object<K>, reason: &str) -> Error {
+fn busy_error<K: Kind>(target: &Object<K>, reason: &str) -> Error {
     Error::conflict(format!("{} {reason}", display_ref(&target.reference())))
         .hint("wait until its work has finished, then rename it; see `novacron task list`")
 }

@@ -9,7 +9,7 @@ use novacron_store::{Key, Precondition, Put, Snapshot, Txn};
 use serde_json::Value;
 use uuid::Uuid;
 
-use super::busy;
+use super::busy_error;
 use crate::admission::require_unchanged_record;
 use crate::{index, reference};
 
@@ -48,7 +48,7 @@ impl<'a> Changes<'a> {
     pub fn require_no_waiters<K: Kind>(&mut self, target: &Object<K>) -> Result<()> {
         let object_key = self.key(target);
         if !self.state.indexed(index::WAITS_ON, &object_key, "").is_empty() {
-            return Err(busy(target, "has an unfinished task"));
+            return Err(busy_error(target, "has an unfinished task"));
         }
         self.txn.preconditions.push(Precondition::NoIndex(index::WAITS_ON.to_owned(), object_key));
         Ok(())
@@ -63,29 +63,46 @@ impl<'a> Changes<'a> {
                 format!("{kind} \"{}\" cannot be renamed: {error}", target.name()),
             )
         })?;
-        let (state, old_key) = (self.state, self.key(target));
+
+        let old_key = self.key(target);
         let new_key = key::object::<K>(Some(self.project), new);
-        if state.get(&new_key).is_some() {
+        if self.state.get(&new_key).is_some() {
             return Err(Error::conflict(format!("{kind} \"{new}\" exists already")).at("name"));
         }
+        // A waiter holds the object's key, and would not find it under the new one.
         self.require_no_waiters(target)?;
         self.txn.preconditions.push(Precondition::Absent(Key::new(&new_key)));
+
         // Remove sections that were written after an earlier object of the new name was deleted.
-        self.txn.deletes.extend(state.object_records(&new_key).iter().map(|it| it.key.clone()));
-        for record in state.object_records(&old_key) {
+        let orphans = self.state.object_records(&new_key);
+        self.txn.deletes.extend(orphans.iter().map(|record| record.key.clone()));
+
+        self.load_records(&old_key)?;
+        self.replace(&old_key, "meta.name", target.name(), new)?;
+        self.replace_in_referrers(target, new)?;
+        self.moves.insert(old_key, new_key);
+        Ok(())
+    }
+
+    /// Adds all records of an object to those to write. Earlier edits of them are kept.
+    fn load_records(&mut self, object_key: &str) -> Result<()> {
+        for record in self.state.object_records(object_key) {
             if !self.records.contains_key(&record.key) {
-                let value = state.read(record.key.as_str())?.unwrap_or(Value::Null);
+                let value = self.state.read(record.key.as_str())?.unwrap_or(Value::Null);
                 self.records.insert(record.key.clone(), value);
             }
         }
-        self.replace(&old_key, "meta.name", target.name(), new)?;
-        for referrer in reference::referrers(state, target.meta.uid) {
+        Ok(())
+    }
+
+    /// Replaces an object's name in the generic references to it.
+    fn replace_in_referrers<K: Kind>(&mut self, target: &Object<K>, new: &str) -> Result<()> {
+        for referrer in reference::referrers(self.state, target.meta.uid) {
             for reference in referrer.references_to(K::DESCRIPTOR.id) {
                 let path = format!("spec.{}", reference.path);
                 self.replace(referrer.key.as_str(), &path, target.name(), new)?;
             }
         }
-        self.moves.insert(old_key, new_key);
         Ok(())
     }
 
@@ -103,11 +120,13 @@ impl<'a> Changes<'a> {
         Ok(())
     }
 
+    /// Writes each collected record with its index rows, under the new key if its object has moved.
     pub fn into_txn(self) -> Result<Txn> {
         let Self { state, mut txn, records, moves, .. } = self;
         for (old_key, value) in records {
             require_unchanged_record(&mut txn, state, old_key.as_str());
             let index = state.get(old_key.as_str()).map(|record| record.index.to_vec());
+
             let new_key = match (moves.get(old_key.object_key()), old_key.section()) {
                 (None, _) => old_key.clone(),
                 (Some(object_key), None) => Key::new(object_key),

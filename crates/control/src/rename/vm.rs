@@ -1,6 +1,6 @@
 //! Renames VMs, volumes and snapshots, which refer to each other by name.
 
-use novacron_model::compute::vm::VmState;
+use novacron_model::compute::vm::{Runtime, VmState};
 use novacron_model::network::floating_ip::BINDING;
 use novacron_model::storage::volume::VolumeState;
 use novacron_model::{
@@ -8,7 +8,7 @@ use novacron_model::{
 };
 use novacron_store::object;
 
-use super::busy;
+use super::busy_error;
 use super::changes::Changes;
 use crate::backup::policy;
 use crate::compute::vm::{ORDERS, PLACEMENT, is_stopped};
@@ -21,56 +21,91 @@ use crate::storage::volume_copy;
 const RUNTIME: &str = "runtime";
 const SCHEDULE: &str = "schedule";
 
+/// Renames a VM, with its snapshots and the volumes that are named after it.
+///
 /// A running guest is not interrupted: a new actor adopts it, as after a restart of the daemon.
 pub(super) fn rename_vm(changes: &mut Changes<'_>, vm: &Object<Vm>, new: &str) -> Result<()> {
-    let (old, snapshots) = (vm.name(), require_idle(changes, vm)?);
+    let snapshots = require_idle(changes, vm)?;
+
     changes.move_object(vm, new)?;
+    replace_vm_in_dependents(changes, vm, new)?;
+    rename_volumes_of_vm(changes, vm, &snapshots, new)?;
+    rename_snapshots_of_vm(changes, vm, &snapshots, new)
+}
+
+/// Replaces a VM's name in ports, backups, the runs of backup policies, and floating IPs.
+fn replace_vm_in_dependents(changes: &mut Changes<'_>, vm: &Object<Vm>, new: &str) -> Result<()> {
+    let old = vm.name();
+
     for port in crate::network::port::of_vm(changes.state, vm.meta.uid) {
         changes.replace(&changes.key(&port), "spec.vm", old, new)?;
     }
+
     for backup in changes.state.indexed(index::BACKUP_OF, &vm.meta.uid.to_string(), "") {
         // Another project may list backups of this VM too.
         if backup.as_str().starts_with(&key::prefix::<Backup>(Some(changes.project))) {
             changes.replace(backup.as_str(), "spec.vm", old, new)?;
         }
     }
-    for running in object::iter::<BackupPolicy>(changes.state, Some(changes.project)) {
-        changes.replace(
-            &key::section(&changes.key(&running), policy::RUN),
-            "vms.name",
-            old,
-            new,
-        )?;
+
+    for backup_policy in object::iter::<BackupPolicy>(changes.state, Some(changes.project)) {
+        let run_key = key::section(&changes.key(&backup_policy), policy::RUN);
+        changes.replace(&run_key, "vms.name", old, new)?;
     }
+
     for floating in object::list::<FloatingIp>(changes.state, Some(changes.project)) {
         let floating_key = changes.key(&floating);
         changes.replace(&floating_key, "spec.vm", old, new)?;
         changes.replace(&floating_key, "spec.forwards.vm", old, new)?;
         changes.replace(&key::section(&floating_key, BINDING), "targets.vm", old, new)?;
     }
+    Ok(())
+}
+
+/// Replaces a VM's name in the attachments of its volumes, and renames its own `VM-DISK` volumes.
+fn rename_volumes_of_vm(
+    changes: &mut Changes<'_>,
+    vm: &Object<Vm>,
+    snapshots: &[Object<Snapshot>],
+    new: &str,
+) -> Result<()> {
+    let old = vm.name();
     for disk in &vm.spec.disks {
         let Some(name) = &disk.volume else { continue };
         let volume = object::expect::<Volume>(changes.state, Some(changes.project), name.as_str())?;
         changes.replace(&key::section(&changes.key(&volume), ATTACHMENT), "vm", old, new)?;
+
         // Otherwise the volume's name would block a new VM with the old name.
         if disk.owned && name.as_str() == format!("{old}-{}", disk.name) {
             let new_volume = format!("{new}-{}", disk.name);
             move_volume(changes, &volume, &new_volume)?;
-            replace_volume_in_vm(changes, vm, &snapshots, volume.name(), &new_volume)?;
+            replace_volume_in_vm(changes, vm, snapshots, volume.name(), &new_volume)?;
         }
     }
+    Ok(())
+}
+
+/// Gives a VM's snapshots, and every mention of one, the VM's new name as their prefix.
+fn rename_snapshots_of_vm(
+    changes: &mut Changes<'_>,
+    vm: &Object<Vm>,
+    snapshots: &[Object<Snapshot>],
+    new: &str,
+) -> Result<()> {
+    let renamed = |name: &str| format!("{new}.{}", short_name(name));
+
     // A parent, or the snapshot of the last restore, may have been deleted since.
     let parents = snapshots.iter().filter_map(|snapshot| snapshot.spec.parent.as_deref());
     let restored = vm.status.orders.restore_from.as_deref();
     let runs = vm.status.schedule.iter().flat_map(|schedule| &schedule.runs);
     let scheduled = runs.filter_map(|run| run.last.as_deref());
-    let renamed = |name: &str| format!("{new}.{}", short_name(name));
     for name in parents.chain(restored).chain(scheduled) {
-        replace_snapshot_in_vm(changes, vm, &snapshots, name, &renamed(name))?;
+        replace_snapshot_in_vm(changes, vm, snapshots, name, &renamed(name))?;
     }
-    for snapshot in &snapshots {
+
+    for snapshot in snapshots {
         changes.move_object(snapshot, &renamed(snapshot.name()))?;
-        changes.replace(&changes.key(snapshot), "spec.vm", old, new)?;
+        changes.replace(&changes.key(snapshot), "spec.vm", vm.name(), new)?;
     }
     Ok(())
 }
@@ -81,6 +116,7 @@ pub(super) fn rename_volume(
     new: &str,
 ) -> Result<()> {
     move_volume(changes, volume, new)?;
+
     let Some(attachment) = &volume.status.attachment else { return Ok(()) };
     let vm = object::expect::<Vm>(changes.state, Some(changes.project), attachment.vm.as_str())?;
     // The VM's actor would take the new name for another disk, and replace it in the guest.
@@ -92,6 +128,7 @@ pub(super) fn rename_volume(
         );
         return Err(Error::conflict(message).hint("stop the VM, or detach the volume"));
     }
+
     let snapshots = require_idle(changes, &vm)?;
     replace_volume_in_vm(changes, &vm, &snapshots, volume.name(), new)
 }
@@ -104,12 +141,16 @@ pub(super) fn rename_snapshot(
     let project = Some(changes.project);
     let vm = object::expect::<Vm>(changes.state, project, snapshot.spec.vm.as_str())?;
     let snapshots = require_idle(changes, &vm)?;
+
     changes.move_object(snapshot, new)?;
     replace_snapshot_in_vm(changes, &vm, &snapshots, snapshot.name(), new)?;
+
+    // A clone names its snapshot without the VM, so its source volume tells whose snapshot that is.
     let covered = snapshot.status.data.as_ref().map_or(&[][..], |data| &data.volumes);
     for copy in object::list::<Volume>(changes.state, project) {
         if copy.spec.source.as_ref().is_some_and(|source| covered.contains(&source.volume)) {
-            let (old, new) = (short_name(snapshot.name()), short_name(new));
+            let old = short_name(snapshot.name());
+            let new = short_name(new);
             changes.replace(&changes.key(&copy), "spec.source.snapshot", old, new)?;
         }
     }
@@ -119,8 +160,17 @@ pub(super) fn rename_snapshot(
 /// Requires that nothing is in progress on a VM, now or at commit. Returns its snapshots.
 fn require_idle(changes: &mut Changes<'_>, vm: &Object<Vm>) -> Result<Vec<Object<Snapshot>>> {
     changes.txn.merge(conflict::admit_vm(changes.state, Operation::Rename, vm)?);
+    check_no_archived_volume(changes, vm)?;
+    changes.require_no_waiters(vm)?;
 
-    // An archived volume watches its VM by name, in order to be recalled at a start.
+    check_no_node_work(changes, vm)?;
+    changes.require_sections(vm, &[PLACEMENT, RUNTIME, SCHEDULE, "away"]);
+
+    require_idle_snapshots(changes, vm)
+}
+
+/// Refuses a VM with an archived volume, which watches it by name to be recalled at a start.
+fn check_no_archived_volume(changes: &Changes<'_>, vm: &Object<Vm>) -> Result<()> {
     for name in vm.spec.disks.iter().filter_map(|disk| disk.volume.as_ref()) {
         let volume = object::get::<Volume>(changes.state, Some(changes.project), name.as_str())?;
         if volume.is_some_and(|volume| volume.status.is_archived()) {
@@ -129,33 +179,53 @@ fn require_idle(changes: &mut Changes<'_>, vm: &Object<Vm>) -> Result<Vec<Object
             return Err(Error::conflict(message).hint(hint));
         }
     }
+    Ok(())
+}
 
-    changes.require_no_waiters(vm)?;
-    let (state, uid) = (changes.state, vm.meta.uid.to_string());
+/// Refuses a VM that a node has yet to clean up, take back after a drain, or change.
+fn check_no_node_work(changes: &Changes<'_>, vm: &Object<Vm>) -> Result<()> {
     if let Some(left) = vm.status.left.first() {
-        return Err(busy(vm, &format!("waits for node \"{}\" to clean up", left.node)));
+        return Err(busy_error(vm, &format!("waits for node \"{}\" to clean up", left.node)));
     }
+
     if let Some(away) = &vm.status.away {
         let message =
             format!("VM \"{}\" is part of the drain of node \"{}\"", vm.name(), away.home);
         return Err(Error::conflict(message).hint("end the node's maintenance first"));
     }
-    let is_changing = vm.status.runtime.as_ref().is_some_and(|runtime| {
-        matches!(runtime.state, VmState::Creating | VmState::Starting | VmState::Stopping)
-            || runtime.plugging.is_some()
-            || !runtime.begun.is_empty()
-            || (runtime.handle.is_some() && runtime.observed_generation < vm.meta.generation)
-    });
-    if is_changing || !state.indexed(index::LEAVING, &uid, "").is_empty() {
-        return Err(busy(vm, "has a change that its node has not completed"));
+
+    let is_changing =
+        vm.status.runtime.as_ref().is_some_and(|runtime| is_guest_changing(vm, runtime));
+    let uid = vm.meta.uid.to_string();
+    if is_changing || !changes.state.indexed(index::LEAVING, &uid, "").is_empty() {
+        return Err(busy_error(vm, "has a change that its node has not completed"));
     }
-    changes.require_sections(vm, &[PLACEMENT, RUNTIME, SCHEDULE, "away"]);
-    let snapshots = object::indexed::<Snapshot>(state, index::VM, &uid);
+    Ok(())
+}
+
+fn is_guest_changing(vm: &Object<Vm>, runtime: &Runtime) -> bool {
+    let is_in_transition =
+        matches!(runtime.state, VmState::Creating | VmState::Starting | VmState::Stopping);
+    let has_live_change = runtime.plugging.is_some() || !runtime.begun.is_empty();
+    let is_behind_spec =
+        runtime.handle.is_some() && runtime.observed_generation < vm.meta.generation;
+    is_in_transition || has_live_change || is_behind_spec
+}
+
+/// Returns a VM's snapshots, unless one is temporary, being taken by a schedule, or being copied.
+fn require_idle_snapshots(
+    changes: &mut Changes<'_>,
+    vm: &Object<Vm>,
+) -> Result<Vec<Object<Snapshot>>> {
+    let state = changes.state;
+    let snapshots = object::indexed::<Snapshot>(state, index::VM, &vm.meta.uid.to_string());
+
     let mut runs = vm.status.schedule.iter().flat_map(|schedule| &schedule.runs);
     let is_temporary = |snapshot: &Object<Snapshot>| snapshot.status.taken_for.is_some();
     if snapshots.iter().any(is_temporary) || runs.any(|run| run.taking.is_some()) {
-        return Err(busy(vm, "has a snapshot in progress"));
+        return Err(busy_error(vm, "has a snapshot in progress"));
     }
+
     for snapshot in &snapshots {
         volume_copy::require_no_copies(state, &mut changes.txn, snapshot)?;
     }
@@ -166,10 +236,12 @@ fn require_idle(changes: &mut Changes<'_>, vm: &Object<Vm>) -> Result<Vec<Object
 fn move_volume(changes: &mut Changes<'_>, volume: &Object<Volume>, new: &str) -> Result<()> {
     changes.txn.merge(conflict::admit_volume(changes.state, Operation::RenameVolume, volume)?);
     if volume.status.state == VolumeState::Creating {
-        return Err(busy(volume, "is still being created"));
+        return Err(busy_error(volume, "is still being created"));
     }
+
     changes.require_sections(volume, &[LOCATION]);
     changes.move_object(volume, new)?;
+
     for copy in object::list::<Volume>(changes.state, Some(changes.project)) {
         if copy.spec.source.is_some() {
             changes.replace(&changes.key(&copy), "spec.source.volume", volume.name(), new)?;
@@ -204,7 +276,7 @@ fn replace_snapshot_in_vm(
     let vm_key = changes.key(vm);
     changes.replace(&key::section(&vm_key, ORDERS), "restore_from", old, new)?;
     changes.replace(&key::section(&vm_key, SCHEDULE), "runs.last", old, new)?;
-    for child in snapshots.iter().filter(|it| it.spec.parent.as_deref() == Some(old)) {
+    for child in snapshots.iter().filter(|child| child.spec.parent.as_deref() == Some(old)) {
         changes.replace(&changes.key(child), "spec.parent", old, new)?;
     }
     Ok(())
