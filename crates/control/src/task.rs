@@ -9,7 +9,7 @@ use novacron_model::task::{
     self, Action, MigrationReport, Outcome, TaskSpec, TaskState, TaskStatus,
 };
 use novacron_model::{Error, Kind, Level, Meta, Object, Result, Task, Time, key};
-use novacron_store::{CounterAdd, Key, Precondition, Snapshot, Txn, object};
+use novacron_store::{Key, Precondition, Snapshot, Txn, object};
 use uuid::Uuid;
 
 use crate::admission::{Admitted, DeleteOptions, ProjectRef, Request, Resource};
@@ -37,11 +37,12 @@ pub fn open_for<K: Kind>(
     object: &Object<K>,
     action: Action,
 ) -> Option<Uuid> {
-    let task_key = key::object::<K>(Some(project), object.name());
+    let object_key = key::object::<K>(Some(project), object.name());
     let prefix = format!("{}/", Task::KIND);
-    let waiting = state.indexed(index::WAITS_ON, &task_key, "");
+    let waiting = state.indexed(index::WAITS_ON, &object_key, "");
     let tasks = waiting.iter().filter(|waiting| waiting.as_str().starts_with(&prefix));
     let mut tasks = tasks.filter_map(|task| object::by_key::<Task>(state, task.as_str()).ok()?);
+
     let found =
         tasks.find(|task| task.spec.target.uid == object.meta.uid && task.spec.action == action);
     found.map(|task| task.meta.uid)
@@ -49,6 +50,7 @@ pub fn open_for<K: Kind>(
 
 /// The conditions that a task waits for in addition to its target.
 pub(crate) struct Watched {
+    /// See [`TaskSpec::order`].
     pub order: u64,
     /// The key of another object whose changes wake the task.
     pub also: Option<String>,
@@ -92,6 +94,7 @@ pub(crate) fn create(
 ) -> Result<Uuid> {
     let project = request.project_ref()?;
     let uid = (request.fresh_uid)();
+
     let meta = Meta {
         name: uid.to_string(),
         project: Some(project.name),
@@ -107,9 +110,11 @@ pub(crate) fn create(
     let target_rows = vec![row(index::TARGET, &spec.target.uid)];
     let task = Object::<Task> { meta, spec, status: TaskStatus::default() };
     object::create(txn, Some(project.uid), &task, target_rows)?;
+
+    // These rows are on a section of their own, so that they go with it when the task ends.
     let task_key = key::object::<Task>(Some(project.uid), task.name());
     let mut rows = vec![row(index::TASK, OPEN)];
-    rows.extend(watched.map(|task_key| row(index::WAITS_ON, &task_key)));
+    rows.extend(watched.map(|object_key| row(index::WAITS_ON, &object_key)));
     object::put_section(txn, request.state, &task_key, OPEN, &true, rows)?;
     Ok(uid)
 }
@@ -124,6 +129,7 @@ pub(crate) fn find_or_start<K: Kind>(
     if let Some(task) = open_for(request.state, request.project_ref()?.uid, target, action) {
         return Ok(Admitted::task(Txn::new(), task));
     }
+
     let mut txn = Txn { frees: true, ..Txn::new() };
     let task = start(request, &mut txn, action, target, 0)?;
     Ok(Admitted::task(txn, task))
@@ -152,10 +158,11 @@ impl Resource for Task {
             let message = format!("task {} is still running", old.name());
             return Err(Error::conflict(message).hint("cancel it, or wait for it to finish"));
         }
+
         let project = request.project_ref()?;
         let mut txn = Txn { frees: true, ..Txn::new() };
         object::remove(&mut txn, request.state, Some(project.uid), old);
-        txn.counters.push(prune::count(project.uid, -1));
+        txn.counters.push(prune::count_finished(project.uid, -1));
         Ok(Admitted::done(txn))
     }
 }
@@ -167,10 +174,11 @@ pub(crate) fn plan(state: &Snapshot, task_key: &str, now: Time) -> Result<Plan> 
     if let Some(txn) = prune::plan(state, task_key, now) {
         return Ok(Plan::commit(txn));
     }
+
     let Some(mut task) = object::by_key::<Task>(state, task_key)? else {
         return Ok(Plan::default());
     };
-    // See `cluster::host_operation`.
+    // Updates and the shutdown are driven by `cluster::host_operation`.
     let is_host_operation = matches!(task.spec.action, Action::Update | Action::Shutdown);
     if task.status.outcome.is_some() || is_host_operation {
         return Ok(Plan::default());
@@ -178,18 +186,22 @@ pub(crate) fn plan(state: &Snapshot, task_key: &str, now: Time) -> Result<Plan> 
     if task.spec.action == Action::Balance {
         return balance::plan(state, task_key, &task, now);
     }
+
     let project = ProjectRef::of(state, &task)?;
     let mut verdict = goal::evaluate(state, &project, &task, now)?;
     if verdict == Verdict::Wait && task.spec.action == Action::Delete {
+        // A deletion fails instead of waiting for a node that is down.
         let blocked = deletion::blocked_by_node(state, &project, &task.spec.target)?;
         verdict = blocked.map_or(Verdict::Wait, Verdict::Failed);
     }
     if verdict == Verdict::Done && task.spec.action == Action::Migrate {
+        // The old node gets a limited time to clean up before the task succeeds.
         let wake = migration::cleanup_deadline(state, &project, &task)?.filter(|due| *due > now);
         if wake.is_some() {
             return Ok(Plan { wake, ..Plan::default() });
         }
     }
+
     let outcome = match verdict {
         Verdict::Wait => return Ok(Plan::default()),
         Verdict::Done => Outcome { state: TaskState::Succeeded, finished: now, error: None },
@@ -198,17 +210,33 @@ pub(crate) fn plan(state: &Snapshot, task_key: &str, now: Time) -> Result<Plan> 
         }
         Verdict::Cancelled(error) => Outcome { state: TaskState::Cancelled, finished: now, error },
     };
-    if task.spec.action == Action::Drain {
+    finish_with_cleanup(state, &project, task_key, &mut task, &outcome).map(Plan::commit)
+}
+
+/// Like [`finish`], but also stores the log of a drain, and deletes what a failed task has left.
+fn finish_with_cleanup(
+    state: &Snapshot,
+    project: &ProjectRef,
+    task_key: &str,
+    task: &mut Object<Task>,
+    outcome: &Outcome,
+) -> Result<Txn> {
+    let now = outcome.finished;
+
+    // The log is set first, because `finish` copies the task to the history.
+    let is_drain = task.spec.action == Action::Drain;
+    if is_drain {
         task.status.log = maintenance::log(state, &task.spec.target.name, now);
     }
-    let mut txn = finish(state, &project, task_key, &task, &outcome)?;
+
+    let mut txn = finish(state, project, task_key, task, outcome)?;
     if outcome.state == TaskState::Failed {
-        cleanup::clear(state, &project, &task, now, &mut txn)?;
+        cleanup::delete_failed_target(state, project, task, now, &mut txn)?;
     }
-    if task.spec.action == Action::Drain {
+    if is_drain {
         object::put_section(&mut txn, state, task_key, "log", &task.status.log, Vec::new())?;
     }
-    Ok(Plan::commit(txn))
+    Ok(txn)
 }
 
 /// Finishes a task and appends it to the history. `task` must be final except for its outcome.
@@ -219,16 +247,22 @@ pub(crate) fn finish(
     task: &Object<Task>,
     outcome: &Outcome,
 ) -> Result<Txn> {
+    // Only one transaction can delete this section, so a task ends once.
     let open = Key::from(key::section(task_key, OPEN));
     let mut txn = Txn::new().require(Precondition::Present(open.clone())).delete(open);
+    // A deletion must be able to end even when the store's disk is full.
     txn.frees = task.spec.action == Action::Delete;
     object::put_section(&mut txn, state, task_key, "outcome", outcome, Vec::new())?;
-    txn.counters.push(prune::count(project.uid, 1));
+    txn.counters.push(prune::count_finished(project.uid, 1));
+
     let mut ended = task.clone();
     ended.status.outcome = Some(outcome.clone());
     Task::summarize(&task.meta, &task.spec, &mut ended.status);
     txn.append_entry(task::STREAM, task::KEEP, &ended)?;
-    if let (TaskState::Failed, Some(error)) = (outcome.state, &outcome.error) {
+
+    if outcome.state == TaskState::Failed
+        && let Some(error) = &outcome.error
+    {
         let target = &task.spec.target;
         let text =
             format!("{} of {} failed: {error}", goal::noun(task.spec.action), display_ref(target));
@@ -257,6 +291,7 @@ pub(crate) fn finish_migration(
     let Some(mut task) = task.filter(|task| task.status.outcome.is_none()) else {
         return Ok(Txn::new());
     };
+
     task.status.migration = Some(migrated.clone());
     let mut txn = finish(state, project, &task_key, &task, outcome)?;
     note_migration(&mut txn, state, project, task.meta.uid, migrated)?;
@@ -273,13 +308,4 @@ pub(crate) fn note_migration(
 ) -> Result<()> {
     let task_key = key::object::<Task>(Some(project.uid), &task.to_string());
     object::put_section(txn, state, &task_key, "migration", migrated, Vec::new())
-}
-
-/// The name of the counter of a project's retained finished tasks.
-fn counter(project: Uuid) -> String {
-    format!("tasks/{project}")
-}
-
-fn add(project: Uuid, delta: i64) -> CounterAdd {
-    CounterAdd { name: counter(project), delta, min: None, max: None }
 }

@@ -25,21 +25,26 @@ pub fn cancel(request: &mut Request<'_>, task: &Object<Task>) -> Result<Admitted
     if task.spec.cancel {
         return Ok(Admitted::task(Txn::new(), task.meta.uid));
     }
+
     let mut txn = Txn::new();
     undo(request, &mut txn, task)?;
-    let mut new = task.clone();
-    new.spec.cancel = true;
-    let project = request.project_ref()?;
+
     // The outcome is a separate record; a task that ends concurrently must keep its result.
+    let project = request.project_ref()?;
     let task_key = key::object::<Task>(Some(project.uid), task.name());
     txn.preconditions.push(Precondition::Present(Key::from(key::section(&task_key, OPEN))));
+
+    let mut new = task.clone();
+    new.spec.cancel = true;
     crate::admission::rewrite(&mut txn, request.state, Some(project.uid), task, &new, None)?;
+
     let target = &task.spec.target;
     let text = format!("{} of {} was cancelled", goal::noun(task.spec.action), display_ref(target));
     request.record_event(&mut txn, "task.cancelled", target, text)?;
     Ok(Admitted::task(txn, task.meta.uid))
 }
 
+/// Adds the changes that roll back a task's work. Fails if that is no longer possible.
 fn undo(request: &mut Request<'_>, txn: &mut Txn, task: &Object<Task>) -> Result<()> {
     let action = task.spec.action;
     match (action, task.spec.target.kind.as_str()) {
@@ -52,45 +57,51 @@ fn undo(request: &mut Request<'_>, txn: &mut Txn, task: &Object<Task>) -> Result
         (Action::Balance | Action::Train | Action::Run | Action::Test | Action::Failover, _) => {
             Ok(())
         }
+
+        // A creation is cancelled by deleting its object.
         (Action::Create, Volume::KIND) => {
-            if let Some(volume) = target::<Volume>(request, task)? {
+            if let Some(volume) = find_target::<Volume>(request, task)? {
                 txn.merge(conflict::admit_volume(request.state, Operation::DeleteVolume, &volume)?);
             }
             delete_target::<Volume>(request, txn, task)
         }
         (Action::Create, Vm::KIND) => {
-            if let Some(vm) = target::<Vm>(request, task)? {
+            if let Some(vm) = find_target::<Vm>(request, task)? {
                 Subject::vm(request.state, &vm)?.check_no(Activity::Migration)?;
             }
             delete_target::<Vm>(request, txn, task)
         }
-        (Action::Move, Volume::KIND) => {
-            crate::storage::volume_move::cancel(request, txn, target(request, task)?)
-        }
         (Action::Import, Image::KIND) => {
-            if let Some(image) = target::<Image>(request, task)? {
+            if let Some(image) = find_target::<Image>(request, task)? {
                 image::require_unused(request, txn, &image)?;
             }
             delete_target::<Image>(request, txn, task)
         }
-        (Action::Archive, Volume::KIND) => target::<Volume>(request, task)?
-            .map_or(Ok(()), |it| crate::storage::archive::cancel(request.state, txn, &it)),
         (Action::Snapshot, Snapshot::KIND) => delete_target::<Snapshot>(request, txn, task),
         (Action::Backup, Backup::KIND) => {
-            if let Some(backup) = target::<Backup>(request, task)? {
+            if let Some(backup) = find_target::<Backup>(request, task)? {
                 volume_copy::require_no_copies(request.state, txn, &backup)?;
             }
             delete_target::<Backup>(request, txn, task)
         }
         (_, BackupJob::KIND) => delete_target::<BackupJob>(request, txn, task),
+
+        (Action::Move, Volume::KIND) => {
+            crate::storage::volume_move::cancel(request, txn, find_target(request, task)?)
+        }
+        (Action::Archive, Volume::KIND) => match find_target::<Volume>(request, task)? {
+            Some(volume) => crate::storage::archive::cancel(request.state, txn, &volume),
+            None => Ok(()),
+        },
         (Action::Start, Vm::KIND) => revert_run_state(request, txn, task, Run::Stopped),
         (Action::Stop, Vm::KIND) => revert_run_state(request, txn, task, Run::Running),
         (Action::Drain | Action::Restore, Node::KIND) => {
             maintenance::cancel_maintenance(request, txn, task)
         }
         (Action::Migrate, Vm::KIND) => {
-            migration::check_cancellable(request, txn, target(request, task)?)
+            migration::check_cancellable(request, txn, find_target(request, task)?)
         }
+
         _ => {
             let noun = goal::noun(action);
             Err(Error::conflict(format!("the {noun} cannot be cancelled any more")))
@@ -100,33 +111,38 @@ fn undo(request: &mut Request<'_>, txn: &mut Txn, task: &Object<Task>) -> Result
 
 /// Deletes the object that the task was creating.
 fn delete_target<K: Kind>(request: &Request<'_>, txn: &mut Txn, task: &Object<Task>) -> Result<()> {
-    let Some(target) = target::<K>(request, task)? else { return Ok(()) };
+    let Some(target) = find_target::<K>(request, task)? else { return Ok(()) };
     if target.meta.deleting.is_none() {
         storage_placement::mark_for_deletion(request, txn, &target)?;
     }
     Ok(())
 }
 
+/// Sets `spec.run` back to `run`, unless the start or stop is complete or the VM has changed since.
 fn revert_run_state(
     request: &Request<'_>,
     txn: &mut Txn,
     task: &Object<Task>,
     run: Run,
 ) -> Result<()> {
-    let Some(target) = target::<Vm>(request, task)? else { return Ok(()) };
+    let Some(target) = find_target::<Vm>(request, task)? else { return Ok(()) };
+
     let is_finished = match run {
         Run::Stopped => target.status.state == VmState::Running,
         _ => target.status.state == VmState::Stopped,
     };
-    let newer = target.meta.deleting.is_some() || target.meta.generation > task.spec.generation;
-    if is_finished || newer {
+    let is_superseded =
+        target.meta.deleting.is_some() || target.meta.generation > task.spec.generation;
+    if is_finished || is_superseded {
         return Ok(());
     }
+
     Subject::vm(request.state, &target)?.check_no(Activity::Migration)?;
     vm::set_run_state(request, txn, &target, run)
 }
 
-fn target<K: Kind>(request: &Request<'_>, task: &Object<Task>) -> Result<Option<Object<K>>> {
+/// The task's target; `None` if it is gone, even if another object has taken its name.
+fn find_target<K: Kind>(request: &Request<'_>, task: &Object<Task>) -> Result<Option<Object<K>>> {
     let project = request.project_ref()?;
     let found = object::get::<K>(request.state, Some(project.uid), &task.spec.target.name)?;
     Ok(found.filter(|found| found.meta.uid == task.spec.target.uid))

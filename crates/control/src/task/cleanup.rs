@@ -12,7 +12,7 @@ use crate::admission::{ProjectRef, require_unchanged, rewrite};
 use crate::events::SCHEDULE;
 use crate::index::{self, row};
 
-pub(super) fn clear(
+pub(super) fn delete_failed_target(
     state: &StateSnapshot,
     project: &ProjectRef,
     task: &Object<Task>,
@@ -25,19 +25,19 @@ pub(super) fn clear(
             // Keep an image that objects wait for: they continue with the next import of that name.
             if state.indexed(&name, &value, "").is_empty() {
                 txn.preconditions.push(Precondition::NoIndex(name, value));
-                mark::<Image>(state, project, task, now, txn)?;
+                mark_for_deletion::<Image>(state, project, task, now, txn)?;
             }
             Ok(())
         }
         // A schedule inspects its failed snapshots and deletes them itself.
         (Action::Snapshot, Snapshot::KIND) if task.meta.owner != SCHEDULE => {
-            mark::<Snapshot>(state, project, task, now, txn)
+            mark_for_deletion::<Snapshot>(state, project, task, now, txn)
         }
         _ => Ok(()),
     }
 }
 
-fn mark<K: Kind>(
+fn mark_for_deletion<K: Kind>(
     state: &StateSnapshot,
     project: &ProjectRef,
     task: &Object<Task>,
@@ -48,6 +48,7 @@ fn mark<K: Kind>(
     let found = object::get::<K>(state, Some(project.uid), &target.name)?;
     let found = found.filter(|found| found.meta.uid == target.uid && found.meta.deleting.is_none());
     let Some(old) = found else { return Ok(()) };
+
     require_unchanged(txn, Some(project.uid), &old);
     rewrite(txn, state, Some(project.uid), &old, &object::mark_deleting(&old, now), None)
 }

@@ -10,7 +10,8 @@ use crate::events::display_ref;
 use crate::index;
 use crate::storage::{snapshot, storage_placement};
 
-/// The error, if only nodes that are down can complete the deletion of `target`.
+/// Returns the error for a deletion that cannot proceed: only nodes that are down can complete it,
+/// or a remote hypervisor has refused it.
 pub(super) fn blocked_by_node(
     state: &Snapshot,
     project: &ProjectRef,
@@ -19,21 +20,29 @@ pub(super) fn blocked_by_node(
     let Some(kind) = KindId::from_name(&target.kind) else { return Ok(None) };
     let object_key =
         key::prefix_of(kind.name(), kind.info().scope, Some(project.uid)) + &target.name;
+
     if kind == KindId::Vm
         && let Some(vm) = object::by_key::<Vm>(state, &object_key)?
         && let Some(error) = crate::compute::vm::remote::deletion_error(&vm)
     {
         return Ok(Some(error));
     }
+
+    // A node that was removed from the cluster no longer has to clean up.
     let mut nodes = nodes_to_clean(state, kind, &object_key)?;
     nodes.retain(|node| node_state(state, node).is_some());
+
     // The deletion of a VM does not wait for a fenced node.
     let is_down = |node: &Name| match node_state(state, node) {
         Some(NodeState::Lost) => true,
         Some(NodeState::Fenced) => kind != KindId::Vm,
         _ => false,
     };
-    let Some(node) = nodes.first().filter(|_| nodes.iter().all(is_down)) else { return Ok(None) };
+    let Some(node) = nodes.first() else { return Ok(None) };
+    if !nodes.iter().all(is_down) {
+        return Ok(None);
+    }
+
     let message = format!(
         "{} is marked for deletion, but node \"{node}\" holds its data and is down",
         display_ref(target)
@@ -64,6 +73,7 @@ fn nodes_to_clean(state: &Snapshot, kind: KindId, object_key: &str) -> Result<Ve
     let node_of_vm = |vm_key: &str| -> Result<Option<Name>> {
         Ok(object::by_key::<Vm>(state, vm_key)?.and_then(|vm| vm.status.placement?.node))
     };
+
     let mut nodes = Vec::new();
     let owner = match kind {
         KindId::Vm => node_of_vm(object_key)?,
@@ -79,6 +89,7 @@ fn nodes_to_clean(state: &Snapshot, kind: KindId, object_key: &str) -> Result<Ve
         },
         KindId::Image => match object::by_key::<Image>(state, object_key)? {
             Some(image) if is_local(&image.spec.pool)? => {
+                // Each node that has fetched the image must delete its copy too.
                 nodes.extend(image.status.copies.into_iter().map(|copy| copy.node));
                 image.status.location.map(|location| location.node)
             }
@@ -86,6 +97,11 @@ fn nodes_to_clean(state: &Snapshot, kind: KindId, object_key: &str) -> Result<Ve
         },
         _ => None,
     };
-    nodes.extend(owner.filter(|node| !storage_placement::is_cleaned(state, object_key, node)));
+
+    if let Some(owner) = owner
+        && !storage_placement::is_cleaned(state, object_key, &owner)
+    {
+        nodes.push(owner);
+    }
     Ok(nodes)
 }

@@ -74,41 +74,60 @@ pub(crate) fn of_volume(
     project: &ProjectRef,
     task: &Object<Task>,
 ) -> Result<Verdict> {
+    // The volume's planner ends the task of a move that is running.
     if task.spec.action == Action::Move && volume_move::is_running(state, project, task)? {
         return Ok(Verdict::Wait);
     }
+
     evaluate_target::<Volume>(state, project, task, |task, volume| {
-        if task.spec.action == Action::Detach {
-            return attachment::evaluate(state, project, task, volume);
-        }
-        if let Some(error) = volume.status.search_error() {
-            return Verdict::Failed(error.clone());
-        }
-        if matches!(task.spec.action, Action::Archive | Action::Recall) {
-            return crate::storage::archive::evaluate_task(task, volume);
-        }
-        // A restored state can have a task from before the volume was archived.
-        let needs_data =
-            matches!(task.spec.action, Action::Create | Action::Resize | Action::RotateKey);
-        if needs_data && volume.status.is_archived() {
-            let message = format!("volume \"{}\" was archived meanwhile", volume.name());
-            let hint = "what remains to be done continues when the volume is recalled";
-            return Verdict::Cancelled(Some(Error::conflict(message).hint(hint)));
-        }
-        if volume.status.location.is_none()
-            && let Ok(SourceState::Failed(error)) = pending_image::of_volume(state, project, volume)
-        {
-            return Verdict::Failed(error);
-        }
-        match task.spec.action {
-            Action::Attach => return attachment::evaluate(state, project, task, volume),
-            Action::Resize => return resize_verdict(task, volume),
-            Action::RotateKey => return crate::storage::encryption::evaluate_task(task, volume),
-            _ => {}
-        }
-        let error = volume.status.data.as_ref().and_then(|data| data.error.as_ref());
-        creation_verdict(volume.status.state == VolumeState::Ready, error)
+        evaluate_volume(state, project, task, volume)
     })
+}
+
+/// Evaluates a task whose volume still exists.
+fn evaluate_volume(
+    state: &StoreSnapshot,
+    project: &ProjectRef,
+    task: &Object<Task>,
+    volume: &Object<Volume>,
+) -> Verdict {
+    // A detachment needs no data, so it can succeed for a volume that a search has not found.
+    if task.spec.action == Action::Detach {
+        return attachment::evaluate(state, project, task, volume);
+    }
+    if let Some(error) = volume.status.search_error() {
+        return Verdict::Failed(error.clone());
+    }
+
+    if matches!(task.spec.action, Action::Archive | Action::Recall) {
+        return crate::storage::archive::evaluate_task(task, volume);
+    }
+
+    // A restored state can have a task from before the volume was archived.
+    let needs_data =
+        matches!(task.spec.action, Action::Create | Action::Resize | Action::RotateKey);
+    if needs_data && volume.status.is_archived() {
+        let message = format!("volume \"{}\" was archived meanwhile", volume.name());
+        let hint = "what remains to be done continues when the volume is recalled";
+        return Verdict::Cancelled(Some(Error::conflict(message).hint(hint)));
+    }
+
+    // A volume without a node may be waiting for an image whose import has failed.
+    if volume.status.location.is_none()
+        && let Ok(SourceState::Failed(error)) = pending_image::of_volume(state, project, volume)
+    {
+        return Verdict::Failed(error);
+    }
+
+    match task.spec.action {
+        Action::Attach => attachment::evaluate(state, project, task, volume),
+        Action::Resize => resize_verdict(task, volume),
+        Action::RotateKey => crate::storage::encryption::evaluate_task(task, volume),
+        _ => {
+            let error = volume.status.data.as_ref().and_then(|data| data.error.as_ref());
+            creation_verdict(volume.status.state == VolumeState::Ready, error)
+        }
+    }
 }
 
 pub(crate) fn of_image(
@@ -186,6 +205,8 @@ pub(crate) fn evaluate_target<K: Kind>(
     goal: impl Fn(&Object<Task>, &Object<K>) -> Verdict,
 ) -> Result<Verdict> {
     let spec = &task.spec;
+
+    // An object that has taken the target's name is not the target.
     let found = object::get::<K>(state, Some(project.uid), &spec.target.name)?;
     let Some(target) = found.filter(|found| found.meta.uid == spec.target.uid) else {
         return Ok(match spec.action {
@@ -197,20 +218,26 @@ pub(crate) fn evaluate_target<K: Kind>(
             ))),
         });
     };
+
+    // A deletion and a cancelled creation both end only when the target is gone.
     let is_creation =
         matches!(spec.action, Action::Create | Action::Import | Action::Snapshot | Action::Backup);
-    Ok(match target.meta.deleting {
-        _ if spec.action == Action::Delete => Verdict::Wait,
-        _ if spec.cancel && is_creation => Verdict::Wait,
-        // A cancelled migration must be rolled back first.
-        None if spec.action == Action::Migrate => goal(task, &target),
-        _ if spec.cancel => Verdict::Cancelled(None),
-        Some(_) => {
-            let message = format!("{} is being deleted", display_ref(&spec.target));
-            Verdict::Cancelled(Some(Error::conflict(message)))
-        }
-        None => goal(task, &target),
-    })
+    if spec.action == Action::Delete || (spec.cancel && is_creation) {
+        return Ok(Verdict::Wait);
+    }
+
+    // A cancelled migration must be rolled back first.
+    let is_deleting = target.meta.deleting.is_some();
+    let needs_rollback = spec.action == Action::Migrate && !is_deleting;
+    if spec.cancel && !needs_rollback {
+        return Ok(Verdict::Cancelled(None));
+    }
+    if is_deleting {
+        let message = format!("{} is being deleted", display_ref(&spec.target));
+        return Ok(Verdict::Cancelled(Some(Error::conflict(message))));
+    }
+
+    Ok(goal(task, &target))
 }
 
 pub(crate) fn creation_verdict(ready: bool, error: Option<&Error>) -> Verdict {
@@ -230,21 +257,20 @@ fn resize_verdict(task: &Object<Task>, volume: &Object<Volume>) -> Verdict {
     let Some(error) = data.error.as_ref().or(data.grow_error.as_ref()) else {
         return Verdict::Done;
     };
+
     let retry_hint = format!(
         "the resize is retried automatically; check it with `novacron volume show {}`",
         volume.name()
     );
-    let hint = error
-        .hint
-        .iter()
-        .map(String::as_str)
-        .chain([retry_hint.as_str()])
-        .collect::<Vec<_>>()
-        .join("; ");
+    let hint = match &error.hint {
+        Some(hint) => format!("{hint}; {retry_hint}"),
+        None => retry_hint,
+    };
     let message = format!("volume \"{}\" was not resized: {}", volume.name(), error.message);
     Verdict::Failed(Error { message, ..error.clone() }.hint(hint))
 }
 
+/// Evaluates a task whose VM still exists.
 fn evaluate_vm(
     state: &StoreSnapshot,
     project: &ProjectRef,
@@ -255,18 +281,38 @@ fn evaluate_vm(
         return crate::compute::vm::remote::evaluate_task(task, vm);
     }
     if task.spec.action == Action::Migrate {
+        // The task's `order` is the epoch that the VM has on its new node.
         let epoch = vm.status.placement.as_ref().map_or(0, |placement| placement.epoch);
         return done_if(vm.status.migration.is_none() && epoch >= task.spec.order);
     }
+
     let Some(runtime) = &vm.status.runtime else {
         return evaluate_unreported(state, project, task, vm);
     };
     if let Some(error) = reported_failure(task, runtime) {
         return Verdict::Failed(error);
     }
-    let (spec, done) = (&task.spec, &runtime.done);
+
+    match runtime_verdict(state, task, vm, runtime) {
+        Verdict::Wait => cancel_if_superseded(task, vm),
+        verdict => verdict,
+    }
+}
+
+/// Compares the agent's report on a guest with the goal of a task.
+fn runtime_verdict(
+    state: &StoreSnapshot,
+    task: &Object<Task>,
+    vm: &Object<Vm>,
+    runtime: &Runtime,
+) -> Verdict {
+    let spec = &task.spec;
+    // Restarts, resets and restores are numbered, and the agent reports the last one it has done.
+    let done = &runtime.done;
+    // A report on an earlier generation describes the guest before the request.
     let observed = runtime.observed_generation >= spec.generation;
-    let reached = match spec.action {
+
+    match spec.action {
         Action::Start => start_verdict(vm, runtime, observed),
         Action::Resume => resume_verdict(vm, runtime, observed),
         Action::Restart if done.restart >= spec.order => start_verdict(vm, runtime, observed),
@@ -277,6 +323,7 @@ fn evaluate_vm(
         Action::Stop if reservation::is_due_for_release(state, vm) => Verdict::Wait,
         Action::Stop => done_if(observed && has_exited(runtime)),
         Action::Pause => pause_verdict(vm, runtime, observed),
+        // A creation, or a restore that was carried out, ends in the state that the spec asks for.
         _ => match vm.spec.run {
             Run::Running => start_verdict(vm, runtime, observed),
             Run::Stopped if runtime.state == VmState::Failed && observed => {
@@ -285,10 +332,6 @@ fn evaluate_vm(
             Run::Stopped => done_if(observed && has_exited(runtime)),
             Run::Paused => pause_verdict(vm, runtime, observed),
         },
-    };
-    match reached {
-        Verdict::Wait => cancel_if_superseded(task, vm),
-        verdict => verdict,
     }
 }
 
@@ -306,6 +349,7 @@ fn evaluate_unreported(
     {
         return Verdict::Failed(error);
     }
+
     match task.spec.action {
         Action::Stop if !placed && vm.spec.run == Run::Stopped => Verdict::Done,
         _ => cancel_if_superseded(task, vm),
@@ -323,12 +367,13 @@ fn reported_failure(task: &Object<Task>, runtime: &Runtime) -> Option<Error> {
 }
 
 fn start_verdict(vm: &Object<Vm>, runtime: &Runtime, observed: bool) -> Verdict {
-    let by_guest = runtime.exit.as_ref().is_some_and(|exit| exit.cause == ExitCause::Guest);
+    let shut_down_by_guest =
+        runtime.exit.as_ref().is_some_and(|exit| exit.cause == ExitCause::Guest);
     match runtime.state {
         _ if !observed => Verdict::Wait,
         VmState::Running => Verdict::Done,
         VmState::Paused if io_error(vm, runtime).is_some() => Verdict::Done,
-        VmState::Stopped if by_guest => Verdict::Done,
+        VmState::Stopped if shut_down_by_guest => Verdict::Done,
         VmState::Failed => failure_verdict(vm, runtime),
         _ => Verdict::Wait,
     }
@@ -338,14 +383,18 @@ fn start_verdict(vm: &Object<Vm>, runtime: &Runtime, observed: bool) -> Verdict 
 /// guest run, and the pause can last until a user acts, so no task waits for the running state.
 fn io_error<'a>(vm: &Object<Vm>, runtime: &'a Runtime) -> Option<&'a str> {
     let is_unrequested = vm.spec.run == Run::Running && runtime.state == VmState::Paused;
-    status_reason::io_pause_cause(runtime.reason.as_deref()?).filter(|_| is_unrequested)
+    if !is_unrequested {
+        return None;
+    }
+    status_reason::io_pause_cause(runtime.reason.as_deref()?)
 }
 
 fn resume_verdict(vm: &Object<Vm>, runtime: &Runtime, observed: bool) -> Verdict {
-    let Some(cause) = io_error(vm, runtime).filter(|_| observed) else {
-        return start_verdict(vm, runtime, observed);
-    };
-    Verdict::Failed(Error::unavailable(format!("VM \"{}\" is still paused: {cause}", vm.name())))
+    if observed && let Some(cause) = io_error(vm, runtime) {
+        let message = format!("VM \"{}\" is still paused: {cause}", vm.name());
+        return Verdict::Failed(Error::unavailable(message));
+    }
+    start_verdict(vm, runtime, observed)
 }
 
 fn pause_verdict(vm: &Object<Vm>, runtime: &Runtime, observed: bool) -> Verdict {
@@ -361,6 +410,7 @@ fn failure_verdict(vm: &Object<Vm>, runtime: &Runtime) -> Verdict {
     let name = vm.name();
     let reason = runtime.reason.as_deref().unwrap_or("its node reported no reason");
     let message = format!("VM \"{name}\" has failed: {reason}");
+
     let refused = runtime.exit.as_ref().and_then(|exit| exit.refused.clone());
     Verdict::Failed(match refused {
         Some(Error { code, hint: Some(hint), .. }) => Error::new(code, message).hint(hint),
@@ -386,6 +436,7 @@ fn cancel_if_superseded(task: &Object<Task>, vm: &Object<Vm>) -> Verdict {
     if !conflicts || vm.meta.generation <= task.spec.generation {
         return Verdict::Wait;
     }
+
     let action = match vm.spec.run {
         Run::Running => "run",
         Run::Stopped => "stop",

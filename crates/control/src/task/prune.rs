@@ -5,8 +5,6 @@ use novacron_model::{Seconds, Task, Time, key};
 use novacron_store::{CounterAdd, Key, Precondition, Snapshot, Txn, object};
 use uuid::Uuid;
 
-use super::{add, counter};
-
 pub const KEPT: u64 = 500;
 pub const KEPT_MAX: u64 = 5_000;
 const AGE_MAX: Seconds = Seconds(24 * 3600);
@@ -24,41 +22,54 @@ pub(crate) fn oldest(state: &Snapshot, task_key: &str) -> Option<Key> {
 /// Deletes expired and excess tasks, oldest first (names are UUIDv7, so key order is age). Returns
 /// `None` if there is nothing to delete or `task_key` is not its project's oldest task.
 pub(super) fn plan(state: &Snapshot, task_key: &str, now: Time) -> Option<Txn> {
-    oldest(state, task_key).filter(|oldest| oldest.as_str() == task_key)?;
-    let project: Uuid = task_key.split('/').nth(1)?.parse().ok()?;
-    let mut txn = Txn { frees: true, ..Txn::new() };
-    let mut ended = u64::try_from(state.counter(&counter(project))).unwrap_or(0);
-    if ended <= KEPT {
+    if oldest(state, task_key)?.as_str() != task_key {
         return None;
     }
+
+    let project: Uuid = task_key.split('/').nth(1)?.parse().ok()?;
+    let mut remaining = u64::try_from(state.counter(&finished_counter(project))).unwrap_or(0);
+    if remaining <= KEPT {
+        return None;
+    }
+
     let prefix = key::prefix::<Task>(Some(project));
     let specs = state.scan(&prefix, &prefix).filter(|record| record.key.section().is_none());
+    let mut txn = Txn { frees: true, ..Txn::new() };
     let mut pruned = 0;
     for record in specs {
-        let task_key = record.key.as_str();
-        let Ok(Some(task)) = object::by_key::<Task>(state, task_key) else { continue };
+        let Ok(Some(task)) = object::by_key::<Task>(state, record.key.as_str()) else { continue };
         let Some(outcome) = task.status.outcome else { continue };
-        let old = now >= outcome.finished.plus(AGE_MAX);
-        if ended <= KEPT || (!old && ended <= KEPT_MAX) || pruned == BATCH {
+
+        let is_expired = now >= outcome.finished.plus(AGE_MAX);
+        let limit = if is_expired { KEPT } else { KEPT_MAX };
+        if remaining <= limit || pruned == BATCH {
             break;
         }
+
+        // A task that a user deletes at the same time must not be subtracted twice.
         txn.preconditions.push(Precondition::At(record.key.clone(), record.revision));
-        txn.deletes
-            .extend(state.object_records(task_key).into_iter().map(|record| record.key.clone()));
-        txn.counters.push(count(project, -1));
-        ended -= 1;
+        let records = state.object_records(record.key.as_str());
+        txn.deletes.extend(records.into_iter().map(|record| record.key.clone()));
+        txn.counters.push(count_finished(project, -1));
+        remaining -= 1;
         pruned += 1;
     }
-    (pruned > 0).then_some(txn)
+
+    if pruned > 0 { Some(txn) } else { None }
+}
+
+/// The name of the counter of a project's retained finished tasks.
+fn finished_counter(project: Uuid) -> String {
+    format!("tasks/{project}")
 }
 
 /// Adjusts the count of finished tasks.
-pub(super) fn count(project: Uuid, delta: i64) -> CounterAdd {
-    add(project, delta)
+pub(super) fn count_finished(project: Uuid, delta: i64) -> CounterAdd {
+    CounterAdd { name: finished_counter(project), delta, min: None, max: None }
 }
 
 /// Resets the task counter of a project that is being deleted.
 pub(crate) fn forget_all(state: &Snapshot, project: Uuid) -> Option<CounterAdd> {
-    let ended = state.counter(&counter(project));
-    (ended != 0).then(|| add(project, -ended))
+    let finished = state.counter(&finished_counter(project));
+    (finished != 0).then(|| count_finished(project, -finished))
 }

@@ -1,6 +1,6 @@
 //! Determines whether an attach or detach task has reached its goal.
 
-use novacron_model::compute::vm::RefusedChange;
+use novacron_model::compute::vm::{Disk, RefusedChange};
 use novacron_model::storage::volume::Attachment;
 use novacron_model::task::Action;
 use novacron_model::{Code, Error, Object, Task, Vm, Volume, key};
@@ -11,6 +11,7 @@ use crate::admission::ProjectRef;
 use crate::compute::vm::is_live;
 use crate::index::{self, OPEN, row};
 
+/// Evaluates an attach or detach task against its volume, and the report of the VM's node.
 pub(super) fn evaluate(
     state: &StateSnapshot,
     project: &ProjectRef,
@@ -20,29 +21,30 @@ pub(super) fn evaluate(
     // The volume may be attached to another VM by now.
     let attachment = volume.status.attachment.as_ref();
     let attachment = attachment.filter(|attachment| is_watched(state, project, task, attachment));
-    let data = volume.status.data.as_ref();
-    if task.spec.action == Action::Attach
-        && let Some(error) = data.and_then(|data| data.error.as_ref())
-    {
+
+    if task.spec.action != Action::Attach {
+        // A detachment is done when the volume is no longer leaving that VM.
+        let Some(leaving) = attachment.filter(|attachment| attachment.leaving) else {
+            return Verdict::Done;
+        };
+        let Some(vm) = attached_vm(state, project, leaving) else { return Verdict::Wait };
+        return rejection_verdict(task, volume, &vm).unwrap_or(Verdict::Wait);
+    }
+
+    if let Some(error) = volume.status.data.as_ref().and_then(|data| data.error.as_ref()) {
         return Verdict::Failed(error.clone());
     }
-    match (task.spec.action, attachment) {
-        (Action::Attach, Some(attachment)) if !attachment.leaving => {
-            with_vm(state, project, attachment, |vm| match rejection_verdict(task, volume, vm) {
-                Some(verdict) => verdict,
-                None if !is_live(vm) || guest_has_volume(vm, volume) => Verdict::Done,
-                None => Verdict::Wait,
-            })
-        }
-        (Action::Attach, _) => Verdict::Cancelled(Some(Error::conflict(format!(
-            "volume \"{}\" was detached meanwhile",
-            volume.name()
-        )))),
-        (_, Some(attachment)) if attachment.leaving => {
-            let verdict = |vm: &Object<Vm>| rejection_verdict(task, volume, vm);
-            with_vm(state, project, attachment, |vm| verdict(vm).unwrap_or(Verdict::Wait))
-        }
-        _ => Verdict::Done,
+    let Some(attachment) = attachment.filter(|attachment| !attachment.leaving) else {
+        let message = format!("volume \"{}\" was detached meanwhile", volume.name());
+        return Verdict::Cancelled(Some(Error::conflict(message)));
+    };
+
+    let Some(vm) = attached_vm(state, project, attachment) else { return Verdict::Wait };
+    match rejection_verdict(task, volume, &vm) {
+        Some(verdict) => verdict,
+        // A VM without a guest gets the disk at its next start.
+        None if !is_live(&vm) || guest_has_volume(&vm, volume) => Verdict::Done,
+        None => Verdict::Wait,
     }
 }
 
@@ -58,24 +60,26 @@ fn is_watched(
     state.get(&open).is_some_and(|open| open.index.contains(&row(index::WAITS_ON, &vm)))
 }
 
-fn with_vm(
+/// The VM of an attachment. If that is gone, the task waits: the VM's deletion frees the volume.
+fn attached_vm(
     state: &StateSnapshot,
     project: &ProjectRef,
     attachment: &Attachment,
-    evaluate: impl Fn(&Object<Vm>) -> Verdict,
-) -> Verdict {
-    match object::get::<Vm>(state, Some(project.uid), attachment.vm.as_str()) {
-        Ok(Some(vm)) if vm.meta.uid == attachment.vm_uid => evaluate(&vm),
-        // The VM's deletion frees the volume.
-        _ => Verdict::Wait,
-    }
+) -> Option<Object<Vm>> {
+    let found = object::get::<Vm>(state, Some(project.uid), attachment.vm.as_str()).ok()?;
+    found.filter(|vm| vm.meta.uid == attachment.vm_uid)
 }
 
 /// The guest's disks are known to include the volume.
 fn guest_has_volume(vm: &Object<Vm>, volume: &Object<Volume>) -> bool {
     let hardware = vm.status.runtime.as_ref().and_then(|runtime| runtime.hardware.as_ref());
-    let disks = hardware.map_or(&[][..], |hardware| &hardware.disks);
-    disks.iter().any(|disk| disk.volume.as_ref().is_some_and(|name| name.as_str() == volume.name()))
+    hardware.is_some_and(|hardware| find_disk(&hardware.disks, volume).is_some())
+}
+
+fn find_disk<'a>(disks: &'a [Disk], volume: &Object<Volume>) -> Option<&'a Disk> {
+    disks
+        .iter()
+        .find(|disk| disk.volume.as_ref().is_some_and(|name| name.as_str() == volume.name()))
 }
 
 /// The task's result if the node reports that the running guest rejected the change.
@@ -84,14 +88,17 @@ fn rejection_verdict(
     volume: &Object<Volume>,
     vm: &Object<Vm>,
 ) -> Option<Verdict> {
-    let runtime = vm.status.runtime.as_ref().filter(|_| is_live(vm))?;
-    let disk_of = |disks: &[novacron_model::compute::vm::Disk]| {
-        let named = |name: &novacron_model::Name| name.as_str() == volume.name();
-        let disk = disks.iter().find(|disk| disk.volume.as_ref().is_some_and(named));
-        disk.map(|disk| disk.name.to_string())
-    };
-    let guest_disk = runtime.hardware.as_ref().and_then(|hardware| disk_of(&hardware.disks));
-    let device = disk_of(&vm.spec.disks).or(guest_disk)?;
+    let runtime = vm.status.runtime.as_ref()?;
+    if !is_live(vm) {
+        return None;
+    }
+
+    // A disk that is being detached is no longer in the spec, but the guest still has it.
+    let guest_disk =
+        runtime.hardware.as_ref().and_then(|hardware| find_disk(&hardware.disks, volume));
+    let device = find_disk(&vm.spec.disks, volume).or(guest_disk)?.name.to_string();
+
+    // The task's `order` is the VM's generation with this change, so older refusals do not count.
     let is_relevant = |refused: &&RefusedChange| {
         refused.device == device && refused.generation >= task.spec.order
     };
@@ -100,6 +107,7 @@ fn rejection_verdict(
         // Like any change that cannot be applied live, it is shown as pending on the VM.
         return Some(Verdict::Done);
     }
+
     let next_step = match task.spec.action {
         Action::Attach => "the disk will be attached at its next start",
         _ => "the disk will be detached when the guest releases it, or at its next start",
