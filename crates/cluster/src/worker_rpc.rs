@@ -104,12 +104,26 @@ fn parse_request<T: DeserializeOwned>(
     let WorkerRequest { node, payload } = serde_json::from_slice(body)
         .map_err(|error| Error::invalid("body", format!("invalid worker request: {error}")))?;
 
-    let state = member.store()?.snapshot();
-    let listed = object::get::<MemberKind>(&state, None, node.as_str())?;
+    check_caller(&member.store()?.snapshot(), node.as_str(), number)?;
+    Ok((node, payload))
+}
+
+/// Checks that member `number` is `node`. Fails with [`Code::NotFound`] if it has been removed.
+fn check_caller(state: &Snapshot, node: &str, number: u64) -> Result<()> {
+    // Numbers are never reused, so even a stale replica is sure of a removal.
+    let was_removed = || {
+        was_assigned(state, number)
+            && object::list::<MemberKind>(state, None)
+                .iter()
+                .all(|other| other.spec.number != number)
+    };
+
+    let listed = object::get::<MemberKind>(state, None, node)?;
     match listed.map(|listed| listed.spec.number) {
-        Some(listed) if listed == number => Ok((node, payload)),
-        // Numbers are never reused, so even a stale replica is sure of this removal.
-        None if was_assigned(&state, number) => Err(Error::not_found("member", node.as_str())),
+        Some(listed) if listed == number => Ok(()),
+        None if was_assigned(state, number) => Err(Error::not_found("member", node)),
+        // A new member has taken the name.
+        Some(_) if was_removed() => Err(Error::not_found("member", node)),
         None => Err(Error::unavailable(format!("member \"{node}\" is not known here yet"))),
         Some(_) => Err(Error::new(Code::Denied, format!("node \"{node}\" is another member's"))),
     }
@@ -319,4 +333,26 @@ pub fn credentials(member: &Member, key: &PublicKey, number: u64) -> Result<Cred
         certificate: encode_base64(&certificate),
         replicas: replicas.map(contact).collect(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use novacron_control::cluster::member::register;
+    use novacron_store::State;
+
+    use super::*;
+    use crate::{clock, identity};
+
+    #[test]
+    fn a_removed_worker_is_told_so_after_its_name_is_reused() {
+        let empty = Snapshot::new(State::default().into());
+        let name = Name::new("w").unwrap();
+        let txn = register(&empty, clock::now(), identity::fresh_uid(), &name, 3, "").unwrap();
+        let state = empty.after(&txn).unwrap();
+
+        let check = |number| check_caller(&state, "w", number).map_err(|error| error.code);
+        assert_eq!(check(3), Ok(()));
+        assert_eq!(check(2), Err(Code::NotFound));
+        assert_eq!(check(4), Err(Code::Denied), "this replica may be stale");
+    }
 }
