@@ -53,7 +53,8 @@ impl Control for QemuHypervisor {
 
 impl Guest {
     async fn phase(&self) -> Result<Phase> {
-        Ok(self.phase_of(&self.run_state().await?).0)
+        let (phase, _) = self.phase_of(&self.run_state().await?)?;
+        Ok(phase)
     }
 
     async fn await_reset(&self) -> Result<()> {

@@ -211,7 +211,8 @@ impl Guest {
 
     /// Thaws a guest that an earlier daemon left frozen.
     pub fn thaw_if_marked(self: &Arc<Self>, stop: CancellationToken) {
-        if self.run.is_marked(Marker::Frozen) {
+        // If the marker cannot be read, a redundant thaw is better than a guest that stays frozen.
+        if self.run.is_marked(Marker::Frozen).unwrap_or(true) {
             tracing::warn!(uid = %self.handle.uid, "a guest was left frozen; thawing it");
             let guest = Arc::clone(self);
             tokio::spawn(stop.run_until_cancelled_owned(async move { guest.thaw().await }));

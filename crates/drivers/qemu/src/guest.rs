@@ -157,7 +157,7 @@ impl Guest {
         } else if status::affects_state(&event.name) {
             self.emit(&event.name);
             // A paused guest may have been given CPUs or memory.
-            if event.name == "RESUME" && !self.run.is_marked(Marker::Partial) {
+            if event.name == "RESUME" && self.run.is_marked(Marker::Partial) == Ok(false) {
                 self.online_hotplugged();
             }
         }
@@ -254,14 +254,15 @@ impl Guest {
     }
 
     /// Maps a QEMU run state to this guest's phase and an optional explanation.
-    pub fn phase_of(&self, run_state: &str) -> (Phase, Option<&'static str>) {
-        let is_post_copy_source =
-            run_state != "running" && self.run.is_marked(Marker::PostCopySource);
-        if is_post_copy_source { (Phase::PostCopySource, None) } else { status::phase(run_state) }
+    pub fn phase_of(&self, run_state: &str) -> Result<(Phase, Option<&'static str>)> {
+        if run_state != "running" && self.run.is_marked(Marker::PostCopySource)? {
+            return Ok((Phase::PostCopySource, None));
+        }
+        Ok(status::phase(run_state))
     }
 
     pub async fn observe(self: &Arc<Self>) -> Result<Observed> {
-        if self.run.is_marked(Marker::Partial) {
+        if self.run.is_marked(Marker::Partial)? {
             self.observe_partial().await
         } else {
             self.query_state().await
@@ -284,7 +285,7 @@ impl Guest {
             None => (self.run_state().await?, None),
         };
 
-        let (phase, reason) = self.phase_of(&run_state);
+        let (phase, reason) = self.phase_of(&run_state)?;
         let mut reason = reason.map(str::to_owned);
         if phase == Phase::PausedOnIoError {
             reason = Some(status::io_error(&self.call("query-block", Value::Null).await?));

@@ -772,9 +772,9 @@ impl Guest {
         };
 
         // Either side of an unfinished post-copy has nothing to flush, and may block forever on the
-        // other side.
-        let is_in_post_copy =
-            self.run.is_marked(Marker::PostCopySource) || self.run.is_marked(Marker::Partial);
+        // other side. If the markers cannot be read, QEMU gets its chance to flush.
+        let is_in_post_copy = self.run.is_marked(Marker::PostCopySource).unwrap_or(false)
+            || self.run.is_marked(Marker::Partial).unwrap_or(false);
         if !is_in_post_copy {
             tracing::debug!(uid = %self.handle.uid, pid = self.handle.pid, "asking QEMU to quit");
             let _ = tokio::time::timeout(QUIT_TIMEOUT, quit).await;

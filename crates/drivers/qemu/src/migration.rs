@@ -151,7 +151,7 @@ impl Migration for QemuHypervisor {
     async fn roll_back(&self, handle: &Handle, paused: bool) -> Result<()> {
         let guest = self.guest(handle)?;
         // The guest may have run on the target, so this copy of it must never run again.
-        if guest.run.is_marked(Marker::PostCopySource) {
+        if guest.run.is_marked(Marker::PostCopySource)? {
             return Err(post_copy_source_cannot_resume(handle));
         }
 
@@ -321,7 +321,7 @@ impl Guest {
 
     /// Fails if disks were hot-plugged, because source and target need the same device layout.
     pub(super) fn check_as_started(&self) -> Result<()> {
-        if self.run.is_marked(Marker::DisksChanged) {
+        if self.run.is_marked(Marker::DisksChanged)? {
             let message = "the guest's disks have changed since it was started";
             return Err(Error::unsupported(message).hint("restart the VM, then migrate it"));
         }

@@ -254,8 +254,8 @@ impl RunDir {
         fs::write(self.path.join(mark.name()), "").map_err(|error| self.failed("write to", &error))
     }
 
-    pub fn is_marked(&self, mark: Marker) -> bool {
-        self.has(mark.name())
+    pub fn is_marked(&self, mark: Marker) -> Result<bool> {
+        self.path.join(mark.name()).try_exists().map_err(|error| self.failed("read in", &error))
     }
 
     pub fn remove_mark(&self, mark: Marker) {
@@ -356,5 +356,22 @@ fn remove_if_exists(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unreadable_marker_does_not_count_as_absent() {
+        let dir = tempfile::tempdir().unwrap();
+        let run = RunDir::at(dir.path().to_owned());
+        assert_eq!(run.is_marked(Marker::PostCopySource), Ok(false));
+
+        // Not even root can follow a link to itself.
+        let marker = dir.path().join(Marker::PostCopySource.name());
+        std::os::unix::fs::symlink(&marker, &marker).unwrap();
+        assert!(run.is_marked(Marker::PostCopySource).is_err());
     }
 }
