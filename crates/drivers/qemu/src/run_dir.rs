@@ -15,6 +15,7 @@ use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
+use novacron_base::file::AtomicFile;
 use novacron_model::units::Time;
 use novacron_model::{Code, Error, Result};
 use rustix::fs::{Mode, OFlags};
@@ -273,7 +274,9 @@ impl RunDir {
     pub fn mark_sending(&self, migration: OutgoingMigration) -> Result<()> {
         let suffix = if migration.is_pending { PENDING_SUFFIX } else { "" };
         let mark = format!("{}{suffix}", migration.id);
-        let written = fs::write(self.sending_file(), mark);
+
+        // An observer, or the next daemon, would read an empty file as no migration at all.
+        let written = AtomicFile::new(&self.sending_file()).volatile().write(mark);
         written.map_err(|error| self.failed("write to", &error))
     }
 
@@ -373,5 +376,18 @@ mod tests {
         let marker = dir.path().join(Marker::PostCopySource.name());
         std::os::unix::fs::symlink(&marker, &marker).unwrap();
         assert!(run.is_marked(Marker::PostCopySource).is_err());
+    }
+
+    #[test]
+    fn a_new_migration_record_does_not_disturb_a_reader() {
+        let dir = tempfile::tempdir().unwrap();
+        let run = RunDir::at(dir.path().to_owned());
+        let id = Uuid::now_v7();
+        run.mark_sending(OutgoingMigration { id, is_pending: true }).unwrap();
+        let reader = fs::File::open(run.sending_file()).unwrap();
+
+        run.mark_sending(OutgoingMigration { id, is_pending: false }).unwrap();
+        assert_eq!(io::read_to_string(reader).unwrap(), format!("{id}{PENDING_SUFFIX}"));
+        assert!(!run.sending().unwrap().is_pending);
     }
 }
