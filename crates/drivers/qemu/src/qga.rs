@@ -115,10 +115,15 @@ impl Qga {
     }
 
     async fn line(&mut self) -> Result<BytesMut, QgaError> {
+        // A long line arrives in thousands of reads, so only new bytes are searched for its end.
+        let mut searched = 0;
         loop {
-            if let Some(line) = take_line(&mut self.buffer) {
+            if self.buffer[searched..].contains(&b'\n')
+                && let Some(line) = take_line(&mut self.buffer)
+            {
                 return Ok(line);
             }
+            searched = self.buffer.len();
 
             if self.buffer.len() > LINE_MAX {
                 return Err(QgaError::NoResponse);

@@ -89,3 +89,12 @@ async fn invalid_response_counts_as_no_response() {
     qga.sync().await.unwrap();
     assert!(matches!(qga.call("guest-info", Value::Null).await, Err(QgaError::NoResponse)));
 }
+
+#[tokio::test]
+async fn a_response_may_take_many_reads() {
+    const LENGTH: usize = 1 << 20;
+    let mut qga = agent(|_| format!("{{\"return\": \"{}\"}}\n", "x".repeat(LENGTH)).into_bytes());
+    qga.sync().await.unwrap();
+    let response = qga.call("guest-exec-status", Value::Null).await.unwrap();
+    assert_eq!(response.as_str().unwrap().len(), LENGTH);
+}
