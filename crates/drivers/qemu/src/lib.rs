@@ -390,8 +390,9 @@ impl Hypervisor for QemuHypervisor {
     }
 
     async fn self_test(&self) -> Result<Capabilities> {
+        let config = &self.shared.config;
         let features =
-            probe::self_test(&self.shared.config.binary, self.shared.accelerator).await?;
+            probe::self_test(&config.binary, &config.qemu_img, self.shared.accelerator).await?;
         let lacks = missing_features(&features);
         Ok(Capabilities {
             lacks,

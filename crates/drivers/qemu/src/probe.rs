@@ -54,9 +54,10 @@ pub(super) fn is_in_path(program: &str) -> bool {
 /// Proves that QEMU can build a machine and load its BIOS, and that `qemu-img` runs.
 pub(super) async fn self_test(
     binary: &Path,
+    qemu_img: &Path,
     accelerator: Accelerator,
 ) -> novacron_model::Result<QemuFeatures> {
-    for program in [binary, Path::new("qemu-img")] {
+    for program in [binary, qemu_img] {
         start::version(program).await?;
     }
 

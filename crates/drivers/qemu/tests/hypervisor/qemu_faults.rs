@@ -373,6 +373,15 @@ async fn without_qemu_the_driver_names_the_package() {
 }
 
 #[tokio::test]
+async fn self_test_runs_the_configured_qemu_img() {
+    let qemu = Qemu::new();
+    let config = QemuConfig { qemu_img: "no-such-qemu-img".into(), ..qemu.config() };
+    let driver = QemuHypervisor::new(config).await.unwrap();
+    let error = driver.self_test().await.err().unwrap();
+    assert!(error.message.contains("no-such-qemu-img"), "{error}");
+}
+
+#[tokio::test]
 async fn missing_guest_agent_is_reported_immediately() {
     let qemu = Qemu::new();
     let driver = qemu.driver().await;
