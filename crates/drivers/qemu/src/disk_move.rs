@@ -24,6 +24,7 @@ use uuid::Uuid;
 use crate::disk_io::DiskIo;
 use crate::guest::Guest;
 use crate::qmp::items;
+use crate::tuning::TuningRecord;
 use crate::{QemuHypervisor, command};
 
 /// No name of a disk ends like this: serial numbers have no underscore.
@@ -226,8 +227,13 @@ impl Guest {
             shared,
         };
 
+        // QEMU has `io_uring` only for files and block devices.
+        let io_uring =
+            target.source.path().is_some() && TuningRecord::read(&self.run)?.uses_io_uring();
+        let io = DiskIo { io_uring, ..DiskIo::for_drive(&target, None) };
+
         let name = next_name(node);
-        let block = DiskIo::for_drive(&target, None).apply(command::disk_block(&name, &target)?);
+        let block = io.apply(command::disk_block(&name, &target)?);
         self.add_disk_block(block, target.key.as_ref()).await?;
         Ok(name)
     }

@@ -36,6 +36,11 @@ impl TuningRecord {
         }
     }
 
+    /// Whether `io_uring` was wanted and available when the guest started.
+    pub fn uses_io_uring(&self) -> bool {
+        self.states.iter().any(|state| state.setting == "io_uring" && state.reason.is_none())
+    }
+
     pub fn write(&self, run: &RunDir) -> Result<()> {
         let bytes = serde_json::to_vec(self).map_err(|error| Error::internal(error.to_string()))?;
         let written = fs::write(run.path().join(RECORD), bytes);
