@@ -419,10 +419,11 @@ impl Hypervisor for QemuHypervisor {
 
     async fn guests(&self) -> Result<Vec<Handle>> {
         let runs = &self.shared.runs;
-        let listed = std::fs::read_dir(runs).map_err(|error| io_failed("list", runs, &error))?;
+        let failed = |error: std::io::Error| io_failed("list", runs, &error);
 
         let mut handles = Vec::new();
-        for entry in listed.flatten() {
+        for entry in std::fs::read_dir(runs).map_err(failed)? {
+            let entry = entry.map_err(failed)?;
             let uid = entry.file_name().to_str().and_then(|name| name.parse::<Uuid>().ok());
             if let Some(uid) = uid
                 && let Some(guest) = self.shared.find(uid)?
@@ -671,8 +672,13 @@ impl Shared {
 
             // The TPM emulator must outlive the daemon too.
             if tpm.exists() {
-                for pid in tpm::processes(&tpm) {
-                    cgroups.add_process(uid, pid, is_alive);
+                match tpm::processes(&tpm) {
+                    Ok(emulators) => {
+                        for pid in emulators {
+                            cgroups.add_process(uid, pid, is_alive);
+                        }
+                    }
+                    Err(error) => tracing::warn!(%uid, %error, "no cgroup for the TPM emulator"),
                 }
             }
         });

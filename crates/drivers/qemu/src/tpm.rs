@@ -10,12 +10,14 @@ use std::process::{Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
+use novacron_base::file::entry_names;
 use novacron_base::process::{Signal, signal_if};
 use novacron_model::{Error, Result};
 use rustix::io::FdFlags;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socketpair};
 use tokio::time::{Instant, sleep};
 
+use super::run_dir::io_failed;
 use super::spawn;
 
 const PROGRAM: &str = "swtpm";
@@ -102,7 +104,7 @@ pub(super) fn apparmor_advice(data_dir: &Path) -> String {
 pub(super) async fn stop(state: &Path) -> Result<()> {
     let started = Instant::now();
     loop {
-        let pids = processes(state);
+        let pids = processes(state)?;
         if pids.is_empty() {
             return Ok(());
         }
@@ -116,8 +118,9 @@ pub(super) async fn stop(state: &Path) -> Result<()> {
         if started.elapsed() > TIMEOUT {
             for pid in pids {
                 tracing::info!(pid, "killing a TPM emulator that has outlived its guest");
+                let uses_state = || processes(state).is_ok_and(|current| current.contains(&pid));
                 // If this fails, the process is found again, and reported in the end.
-                let _ = signal_if(pid, Signal::KILL, || processes(state).contains(&pid));
+                let _ = signal_if(pid, Signal::KILL, uses_state);
             }
         }
         sleep(POLL_INTERVAL).await;
@@ -125,7 +128,7 @@ pub(super) async fn stop(state: &Path) -> Result<()> {
 }
 
 /// The swtpm processes that use this state directory; at most one is expected.
-pub(super) fn processes(state: &Path) -> Vec<u32> {
+pub(super) fn processes(state: &Path) -> Result<Vec<u32>> {
     // A directory with a comma is the process's working directory instead of an argument.
     let directory = if has_comma(state) { fs::canonicalize(state).ok() } else { None };
     let works_in_directory = |pid: &u32| {
@@ -140,10 +143,10 @@ pub(super) fn processes(state: &Path) -> Vec<u32> {
         is_swtpm && (args.any(|arg| arg.starts_with(wanted.as_bytes())) || works_in_directory(pid))
     };
 
-    let Ok(entries) = fs::read_dir("/proc") else { return Vec::new() };
-    let pids =
-        entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
-    pids.filter(uses_state).collect()
+    let procfs = Path::new("/proc");
+    let names = entry_names(procfs).map_err(|error| io_failed("list", procfs, &error))?;
+    let pids = names.iter().filter_map(|name| name.parse::<u32>().ok());
+    Ok(pids.filter(uses_state).collect())
 }
 
 fn has_comma(path: &Path) -> bool {
