@@ -474,6 +474,9 @@ impl Hypervisor for QemuHypervisor {
         }
         state_dir.remove()?;
 
+        // The cgroups are left if the guest exited before its TPM emulator, or while no daemon ran.
+        self.shared.cgroups.remove(uid);
+
         self.shared.exit_reasons.lock().remove(&uid);
         self.shared.guest_locks.lock().remove(&uid);
         Ok(())

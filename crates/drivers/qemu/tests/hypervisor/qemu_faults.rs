@@ -163,6 +163,21 @@ async fn guest_gets_own_cgroup() {
 }
 
 #[tokio::test]
+async fn a_forgotten_guest_leaves_no_cgroup() {
+    let qemu = Qemu::new();
+    let driver = qemu.hypervisor().await;
+
+    // Simulate a guest that exited while no daemon ran.
+    let uid = Uuid::now_v7();
+    let parent = novacron_cgroups().pop().expect("this test creates cgroups: run it as root");
+    let group = parent.join(uid.to_string());
+    fs::create_dir(&group).unwrap();
+
+    driver.forget(uid).await.unwrap();
+    assert!(!group.exists());
+}
+
+#[tokio::test]
 async fn full_disk_pauses_guest_until_space_is_freed() {
     let pool = SmallPool::mount("6m");
     let qemu = Qemu::new();
