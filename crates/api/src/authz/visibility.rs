@@ -1,13 +1,11 @@
 //! Per-object authorization for tenant-owned objects outside projects: who can see, create, update
 //! and delete them. Also redacts the kinds that tenants share.
 
-use std::sync::LazyLock;
-
 use novacron_access::{AccessScope, Permission, Permissions, UserPermissions, permissions_of};
 use novacron_control::identity::user;
 use novacron_model::identity::grant::GRANTEE_INDEX;
 use novacron_model::kind::{self, Redaction, TenantKind, WriteCheck};
-use novacron_model::tenancy::project::organization_of;
+use novacron_model::tenancy::project::{self, organization_of};
 use novacron_model::{
     Code, DiscoveredVm, Error, Grant, Kind, KindId, Name, User, UserRef, Vm, Volume, key,
 };
@@ -24,13 +22,6 @@ use crate::problem::{ApiError, ApiResult};
 use crate::resource::{self, RenderedObject, Target, to_json};
 use crate::route_table::Row;
 use crate::state::Api;
-
-/// The names of the tenant-owned kinds outside projects, which are authorized per object.
-pub(crate) static PER_OBJECT_KINDS: LazyLock<Vec<&str>> = LazyLock::new(|| {
-    let per_object =
-        |id: &KindId| matches!(id.descriptor().visibility, kind::Visibility::PerObject(_));
-    KindId::all().filter(per_object).map(KindId::name).collect()
-});
 
 /// The visibility of a restricted caller. Unrestricted callers have no `Visibility`.
 #[derive(Debug, Clone)]
@@ -64,6 +55,19 @@ impl Visibility {
             Some(Requirement::System(permission)) => {
                 self.permissions.in_scope(AccessScope::System).has(permission)
             }
+        }
+    }
+
+    /// Whether [`Self::can_see`] may hide some objects of a kind that the caller may read.
+    pub(crate) fn may_hide_objects(&self, row: &Row, project: Option<&str>) -> bool {
+        match row.id.descriptor().visibility {
+            kind::Visibility::ByPermission | kind::Visibility::Everyone => false,
+            // The cluster's own tasks and alerts are stored in the default project.
+            kind::Visibility::ByTarget | kind::Visibility::ByAlertScope => {
+                project == Some(project::DEFAULT)
+                    && !self.has_permission(row.kind, "read", AccessScope::System)
+            }
+            kind::Visibility::PerObject(_) => true,
         }
     }
 

@@ -16,7 +16,7 @@ use uuid::Uuid;
 use super::listing::Listing;
 use super::{FeedItem, Notice};
 use crate::auth::Caller;
-use crate::authz::visibility::{PER_OBJECT_KINDS, Visibility};
+use crate::authz::visibility::Visibility;
 use crate::monitoring::events;
 use crate::problem::ApiResult;
 use crate::resource::{self, RenderedObject, list};
@@ -41,6 +41,8 @@ pub struct FeedSpec {
 pub(super) struct Part {
     pub row: Row,
     pub prefix: String,
+    /// Some objects under the prefix may be hidden from the watcher.
+    may_hide_objects: bool,
 }
 
 /// Minimum interval between progress reports.
@@ -61,6 +63,8 @@ pub struct Feed {
     queue: VecDeque<FeedItem>,
     /// Uids of the objects sent so far, by object key, for their `gone` notices.
     known: BTreeMap<String, Uuid>,
+    /// The feed began without a listing, so the watcher may have objects that are not in `known`.
+    is_resumed: bool,
     /// Running tasks sent so far: their spec and last reported progress.
     running: BTreeMap<String, (TaskSpec, Value)>,
 }
@@ -90,14 +94,18 @@ impl Feed {
                     resource::scope_uid(&state, wanted.project.as_deref())?
                 }
             };
-            parts.push(Part { row, prefix: row.ops.prefix(scope) });
+            let may_hide_objects = visibility.as_ref().is_some_and(|visibility| {
+                visibility.may_hide_objects(&row, wanted.project.as_deref())
+            });
+            parts.push(Part { row, prefix: row.ops.prefix(scope), may_hide_objects });
         }
 
-        // A revision that is still ahead means that the store was recreated. Tenant-owned kinds
-        // cannot resume either: it is unknown who could see an object that has since been deleted.
-        let is_tenant_owned =
-            |part: &Part| visibility.is_some() && PER_OBJECT_KINDS.contains(&part.row.kind);
-        let must_relist = parts.iter().any(is_tenant_owned);
+        // A kind with hidden objects cannot resume: it is unknown who could see an object that has
+        // since been deleted. Tasks can, because their names are only UUIDs, and the CLI resumes a
+        // watch whenever it waits for one.
+        let must_relist =
+            parts.iter().any(|part| part.may_hide_objects && part.row.kind != Task::KIND);
+        // A revision that is still ahead means that the store was recreated.
         let from = wanted.from.filter(|from| *from <= state.revision() && !must_relist);
 
         let start = from.unwrap_or(state.revision());
@@ -124,6 +132,7 @@ impl Feed {
             live_due: None,
             queue,
             known: BTreeMap::new(),
+            is_resumed: from.is_some(),
             running: BTreeMap::new(),
         })
     }
@@ -190,6 +199,7 @@ impl Feed {
         }
 
         self.known.clear();
+        self.is_resumed = false;
         self.running.clear();
         self.queue.push_back(FeedItem { notice: Notice::Reset, id: None });
         self.listing = Some(Listing::new(state));
@@ -293,10 +303,9 @@ impl Feed {
         let Some(part) = self.part_of(object_key) else { return };
         let uid = self.known.remove(object_key);
 
-        // The notice would reveal the name of an object that may belong to another tenant.
-        let is_tenant_owned = PER_OBJECT_KINDS.contains(&self.parts[part].row.kind);
-        let was_sent = uid.is_some();
-        if self.visibility.is_some() && is_tenant_owned && !was_sent {
+        // The notice would reveal the name of an object that is hidden from the watcher.
+        let may_have_been_sent = uid.is_some() || self.is_resumed;
+        if self.parts[part].may_hide_objects && !may_have_been_sent {
             return;
         }
 

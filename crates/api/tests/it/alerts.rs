@@ -4,7 +4,7 @@ use novacron_store::{Key, Put, Store, Txn, version};
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 
-use crate::harness::{ApiResponse, Server, VMS};
+use crate::harness::{ApiResponse, Server, Sse, VMS};
 
 const ROUTES: &str = "/v1/projects/default/alert-routes";
 
@@ -64,4 +64,26 @@ async fn a_task_shows_only_its_own_part_of_a_shared_trace() {
     let whole = format!("/v1/traces/{id}");
     server.send_as(&ana, Method::GET, &whole, &json!({})).await.expect(StatusCode::FORBIDDEN);
     assert_eq!(server.get(&whole).await.body["spans"].as_array().unwrap().len(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_tenants_watch_does_not_name_deleted_cluster_objects() {
+    let server = Server::start().await;
+    let ana = server.user("ana", &[("admin", json!({"project": "default"}))]).await;
+
+    for resumes in [false, true] {
+        server.post(ROUTES, route("ops")).await.expect(StatusCode::CREATED);
+        server.send_as(&ana, Method::POST, ROUTES, &route("own")).await.expect(StatusCode::CREATED);
+
+        let mut request = server.anonymous(Method::GET, &format!("{ROUTES}?watch=true"));
+        if resumes {
+            request = request.header("last-event-id", server.store.snapshot().revision());
+        }
+        let mut watch = Sse::of(request.bearer_auth(&ana).send().await.unwrap());
+
+        for name in ["ops", "own"] {
+            server.delete(&format!("{ROUTES}/{name}")).await.expect(StatusCode::NO_CONTENT);
+        }
+        assert_eq!(watch.until("gone").await.data["name"], "own");
+    }
 }
