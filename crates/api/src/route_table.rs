@@ -100,6 +100,7 @@ impl Row {
         self.id.use_released_names(&mut body)?;
         visibility::authorize_create(api, caller, self, &body)?;
         alerting::prepare_draft(api, caller, self, project, &mut body)?;
+        crate::autoscaling::check_queries(api, self.id, &body)?;
         self.ops.preview_create(api, caller, project, body).await
     }
 
@@ -114,6 +115,7 @@ impl Row {
         visibility::authorize_object(api, caller, self, "update", target)?;
         let patch = &mut patch.clone();
         self.id.use_released_names(patch)?;
+        crate::autoscaling::check_queries(api, self.id, patch)?;
         alerting::check_queries(api, self, patch)?;
         self.ops.preview_patch(api, caller, target, patch, if_match)
     }

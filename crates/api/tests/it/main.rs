@@ -5,6 +5,7 @@
 mod actions;
 mod alerts;
 mod auth;
+mod autoscaling;
 mod backups;
 mod base_path;
 mod bodies;
