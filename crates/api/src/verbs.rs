@@ -84,7 +84,11 @@ pub async fn perform(
             visibility::authorize_create(api, caller, &route_table::row_of(Vm::KIND), &draft)?;
         }
         VerbCommand::ArchiveVolume(body) => {
-            backup::keys::generate_default(api, caller, target.project, body.key.as_str()).await?;
+            let key = body.key.clone();
+            backup::keys::generate_default(api, caller, target.project, key.as_str(), |request| {
+                command.admit(request, target.name)
+            })
+            .await?;
         }
         _ => {}
     }

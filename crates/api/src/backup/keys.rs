@@ -1,17 +1,19 @@
 //! Backup keys in plain text: their generation, import and export.
 
 use novacron_backup::Key;
-use novacron_control::Resource;
 use novacron_control::backup::key as admission;
+use novacron_control::storage::catalogue::Published;
+use novacron_control::{Admitted, Request, Resource, commit_error};
 use novacron_model::backup::key::{BackupKeySpec, DEFAULT, ExportedBackupKey};
 use novacron_model::request::{Draft, DraftMeta};
 use novacron_model::{Backup, BackupKey, BackupPolicy, Error, Secret};
-use novacron_store::object;
+use novacron_store::{Txn, object};
 use serde_json::Value;
 
 use crate::audit::AuditedAction;
 use crate::auth::Caller;
 use crate::cluster::keys;
+use crate::entropy;
 use crate::problem::ApiResult;
 use crate::resource::idempotency::Claim;
 use crate::resource::typed::create_from;
@@ -64,7 +66,10 @@ pub async fn ensure_default(
     backup: &Value,
 ) -> ApiResult<()> {
     let draft: Draft<Backup> = body::strict(backup)?;
-    generate_default(api, caller, project, draft.spec.key.as_str()).await
+    generate_default(api, caller, project, draft.spec.key.as_str(), |request| {
+        Ok(Backup::create(request, body::strict(backup)?)?)
+    })
+    .await
 }
 
 /// Like [`ensure_default`], for the draft of a policy.
@@ -76,15 +81,22 @@ pub async fn ensure_default_for_policy(
 ) -> ApiResult<()> {
     let mut draft: Draft<BackupPolicy> = body::strict(policy)?;
     novacron_control::backup::policy::check_spec(&mut draft.spec)?;
-    generate_default(api, caller, project, draft.spec.key.as_str()).await
+    generate_default(api, caller, project, draft.spec.key.as_str(), |request| {
+        Ok(BackupPolicy::create(request, body::strict(policy)?)?)
+    })
+    .await
 }
 
 /// Generates the project's default key if `name` is that key and it does not exist.
+///
+/// `admit` admits the request that needs the key. If it refuses, no key is stored: an unwanted one
+/// would take the name under which a user imports the key of another cluster.
 pub async fn generate_default(
     api: &Api,
     caller: &Caller,
     project: Option<&str>,
     name: &str,
+    admit: impl Fn(&mut Request<'_>) -> ApiResult<Admitted> + Send + Sync,
 ) -> ApiResult<()> {
     if name != DEFAULT {
         return Ok(());
@@ -98,9 +110,34 @@ pub async fn generate_default(
         }
 
         let meta = DraftMeta { name: DEFAULT.to_owned(), ..DraftMeta::default() };
-        Ok((BackupKey::create(request, Draft { meta, spec: spec_of(&generate()?) })?, ()))
+        let created = BackupKey::create(request, Draft { meta, spec: spec_of(&generate()?) })?;
+        check_admitted_after(request, &created.txn, &admit)?;
+        Ok((created, ()))
     })
     .await?;
+    Ok(())
+}
+
+/// Checks that `admit` would succeed once `txn` is committed.
+fn check_admitted_after(
+    request: &Request<'_>,
+    txn: &Txn,
+    admit: &dyn Fn(&mut Request<'_>) -> ApiResult<Admitted>,
+) -> ApiResult<()> {
+    let state = request.state.after(txn).map_err(|error| commit_error(&error))?;
+    let mut trial = Request {
+        state: &state,
+        now: request.now,
+        actor: request.actor,
+        owner: request.owner,
+        fresh_uid: &mut entropy::fresh_uid,
+        seal: request.seal,
+        project: request.project,
+        published: Published::default(),
+    };
+
+    let mut admitted = admit(&mut trial)?;
+    novacron_control::admission::finalize(&state, &mut admitted.txn, request.now)?;
     Ok(())
 }
 

@@ -1,4 +1,4 @@
-//! State backups.
+//! State backups, and the default backup key.
 
 use std::sync::Arc;
 
@@ -48,4 +48,23 @@ async fn backup_that_fails_midway_fails_the_download() {
         Err(error) => Err(error),
     };
     assert!(read.is_err(), "{read:?}");
+}
+
+#[tokio::test]
+async fn only_an_accepted_request_generates_the_default_key() {
+    let server = Server::start().await;
+    let path = |end: &str| format!("/v1/projects/default/{end}");
+    let policy = json!({"meta": {"name": "nightly"}, "spec": {"repository": "main"}});
+    let backup = json!({"meta": {"name": "first"}, "spec": {"vm": "web", "repository": "main"}});
+
+    server.post(&path("backup-policies"), policy.clone()).await.problem(422, "spec.repository");
+    server.post(&path("backups"), backup).await.problem(404, "spec.vm");
+    let archived = server.post(&path("volumes/data/archive"), json!({"repository": "main"})).await;
+    archived.expect(StatusCode::NOT_FOUND);
+    server.get(&path("backup-keys/default")).await.expect(StatusCode::NOT_FOUND);
+
+    let repository = json!({"meta": {"name": "main"}, "spec": {"path": "/srv/main"}});
+    server.post("/v1/repositories", repository).await.expect(StatusCode::CREATED);
+    server.post(&path("backup-policies"), policy).await.expect(StatusCode::CREATED);
+    server.get(&path("backup-keys/default")).await.expect(StatusCode::OK);
 }
