@@ -58,9 +58,12 @@ impl Stabilizer {
     /// Adds a recommendation and returns the largest one in the window. A new stabilizer assumes
     /// that `current` was just recommended, so that a new leader waits for a whole window.
     pub fn stabilize(&mut self, now: Time, window: Seconds, current: u32, size: u32) -> u32 {
+        // It also starts over if the clock was set back.
         if self.recent.back().is_none_or(|(time, _)| *time > now) {
             self.recent = VecDeque::from([(now, current)]);
         }
+
+        // An earlier size that does not exceed this one can never be the largest again.
         self.recent.retain(|(time, earlier)| *earlier > size && time.plus(window) > now);
         self.recent.push_back((now, size));
         self.recent.front().map_or(size, |(_, largest)| *largest)
@@ -74,6 +77,8 @@ pub fn members_for(load: f64, target: f64) -> u32 {
     (load / target - 1e-9).ceil().clamp(0.0, f64::from(1000 * MEMBERS_MAX)) as u32
 }
 
+/// Recommends the size of a group. It starts from the size for the current load, and then applies
+/// the forecast, the rules that delay a change, the schedules and the policy's limits.
 pub fn decide(
     policy: &ScalingPolicy,
     situation: &Situation,
@@ -81,44 +86,72 @@ pub fn decide(
     stabilizer: &mut Stabilizer,
 ) -> Recommendation {
     let Situation { now, desired: current, .. } = *situation;
-    let is_missing = |signal: &Signal| readings.get(signal).is_none_or(|it| !it.complete);
-    let missing = signals::horizontal(policy).into_iter().find(is_missing).map(|it| it.metric);
-    let (reactive, mut cause) = react(policy, situation, readings);
+    let is_missing = |signal: &Signal| readings.get(signal).is_none_or(|reading| !reading.complete);
+    let missing =
+        signals::horizontal(policy).into_iter().find(is_missing).map(|signal| signal.metric);
+
+    let (reactive, mut cause) = reactive_size(policy, situation, readings);
     let mut size = reactive;
     if policy.uses_metrics() {
-        let predicted = situation.predicted.filter(|_| policy.predictive == PredictiveMode::On);
-        if let Some(predicted) = predicted.filter(|predicted| *predicted > size) {
-            (size, cause) = (predicted, Cause::Forecast);
+        // A forecast only adds members, so a wrong one cannot leave the current load unserved.
+        if policy.predictive == PredictiveMode::On
+            && let Some(predicted) = situation.predicted
+            && predicted > size
+        {
+            size = predicted;
+            cause = Cause::Forecast;
         }
+
+        // Missing data looks like less load.
         if missing.is_some() && size < current {
-            (size, cause) = (current, Cause::Unchanged);
+            size = current;
+            cause = Cause::Unchanged;
         }
-        let stable = stabilizer.stabilize(now, policy.stabilization, current, policy.bounded(size));
-        if size < current && stable > policy.bounded(size) {
-            (size, cause) = (stable.min(current), Cause::Stabilization);
+
+        // The stabilizer records every recommendation, but only limits a scale-in.
+        let bounded = policy.bounded(size);
+        let recent_peak = stabilizer.stabilize(now, policy.stabilization, current, bounded);
+        if size < current && recent_peak > bounded {
+            size = recent_peak.min(current);
+            cause = Cause::Stabilization;
         }
+
         if is_cooling_down(policy, situation, size) {
-            (size, cause) = (current, Cause::Unchanged);
+            size = current;
+            cause = Cause::Unchanged;
         }
     }
+
+    // Schedules come last, so that a cool-down does not delay them.
     let active = policy.schedules.iter().filter(|schedule| schedule.includes(now));
     let scheduled = active.map(|schedule| schedule.min).max();
-    if let Some(floor) = scheduled.filter(|floor| *floor > size) {
-        (size, cause) = (floor, Cause::Schedule);
+    if let Some(floor) = scheduled
+        && floor > size
+    {
+        size = floor;
+        cause = Cause::Schedule;
     }
+
     Recommendation { desired: policy.bounded(size), cause, reactive, scheduled, missing }
 }
 
 /// The largest size that a target or a step asks for.
-fn react(policy: &ScalingPolicy, situation: &Situation, readings: &Readings) -> (u32, Cause) {
+fn reactive_size(
+    policy: &ScalingPolicy,
+    situation: &Situation,
+    readings: &Readings,
+) -> (u32, Cause) {
     if !policy.uses_metrics() {
         return (policy.initial_size(), Cause::Size);
     }
+
     let targets = policy.targets.iter().enumerate().filter_map(|(position, target)| {
         let reading = readings.get(&Signal::new(target.metric, target.query.as_deref()))?;
         Some((members_for(reading.total, target.value), Cause::Target(position)))
     });
-    let matching = policy.steps.iter().enumerate().filter(|(_, step)| matches(step, readings));
+
+    // One step applies: a scale-out before a scale-in, and then the largest change.
+    let matching = policy.steps.iter().enumerate().filter(|(_, step)| step_matches(step, readings));
     let step = matching.max_by_key(|(_, step)| (step.change > 0, step.change.unsigned_abs()));
     let step = step.map(|(position, step)| {
         let Situation { desired, serving, settling, .. } = *situation;
@@ -130,11 +163,12 @@ fn react(policy: &ScalingPolicy, situation: &Situation, readings: &Readings) -> 
         };
         (size, Cause::Step(position))
     });
+
     let largest = targets.chain(step).max_by_key(|(size, _)| *size);
     largest.unwrap_or((situation.desired, Cause::Unchanged))
 }
 
-fn matches(step: &ScalingStep, readings: &Readings) -> bool {
+fn step_matches(step: &ScalingStep, readings: &Readings) -> bool {
     readings.get(&Signal::new(step.metric, step.query.as_deref())).is_some_and(|reading| {
         step.above.is_none_or(|above| reading.average > above)
             && step.below.is_none_or(|below| reading.average < below)

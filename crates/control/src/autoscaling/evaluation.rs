@@ -43,7 +43,8 @@ pub struct Evaluation {
 }
 
 impl Evaluator {
-    /// `group` must have been read from `state`.
+    /// Decides the number and the size of a group's members, and returns a transaction if the
+    /// autoscaler's status has changed. `group` must have been read from `state`.
     pub fn evaluate(
         &mut self,
         state: &Snapshot,
@@ -52,12 +53,14 @@ impl Evaluator {
         predictions: &Predictions,
         now: Time,
     ) -> Result<Evaluation> {
-        let (policy, project) = (&group.spec.policy, ProjectRef::of(state, group)?.uid);
+        let policy = &group.spec.policy;
+        let project = ProjectRef::of(state, group)?.uid;
         let stored = group.status.autoscaler.clone();
         let before = stored.clone().unwrap_or_else(|| AutoscalerStatus {
             desired: group.status.desired,
             ..AutoscalerStatus::default()
         });
+
         let situation = Situation {
             now,
             desired: group.status.desired,
@@ -68,25 +71,37 @@ impl Evaluator {
             predicted: predicted_size(policy, predictions, group.status.desired),
         };
         let outcome = decide(policy, &situation, readings, &mut self.stabilizer);
-        let mut status = updated(policy, &before, &situation, &outcome);
+        let mut status = next_status(policy, &before, &situation, &outcome);
+
         let mut reasons = Vec::new();
         if status.desired != before.desired {
-            reasons.push(reason(policy, &situation, &outcome, readings));
+            reasons.push(describe_change(policy, &situation, &outcome, readings));
         }
-        reasons.extend(status.warning.clone().filter(|_| before.warning.is_none()));
-        if let (Some(_), Some(wanted)) = (&policy.vertical, &group.status.fleet.wanted) {
+        // A warning is recorded only when it first appears.
+        if before.warning.is_none() {
+            reasons.extend(status.warning.clone());
+        }
+
+        if policy.vertical.is_some()
+            && let Some(wanted) = &group.status.fleet.wanted
+        {
             let member = template::definition(state, project, wanted)?.vm;
             reasons.extend(self.resizer.resize(policy, &member, readings, now, &mut status));
         }
-        let (reactive, predicted) = (outcome.reactive, situation.predicted);
+
+        let reactive = outcome.reactive;
+        let predicted = situation.predicted;
         if stored.as_ref() == Some(&status) {
             return Ok(Evaluation { txn: None, reactive, predicted });
         }
+
+        // The decision is valid only for the policy and the status that it was made from.
         let group_key = key::object::<ScalingGroup>(Some(project), group.name());
         let mut txn =
             Txn::new().require(Precondition::At(group_key.clone().into(), group.meta.revision));
         require_unchanged_record(&mut txn, state, &key::section(&group_key, AUTOSCALER));
         object::put_section(&mut txn, state, &group_key, AUTOSCALER, &status, Vec::new())?;
+
         if !reasons.is_empty() {
             let decision = ScalingDecision {
                 time: now,
@@ -97,10 +112,11 @@ impl Evaluator {
                 reactive,
                 scheduled: outcome.scheduled,
                 predicted,
-                inputs: inputs(policy, readings),
+                inputs: decision_inputs(policy, readings),
             };
-            record(&mut txn, state, &group_key, group, decision)?;
+            record_decision(&mut txn, state, &group_key, group, decision)?;
         }
+
         Ok(Evaluation { txn: Some(txn), reactive, predicted })
     }
 }
@@ -117,13 +133,19 @@ pub(super) fn predicted_size(
 
     let sizes = policy.targets.iter().filter_map(|target| {
         let load = predictions.get(&Signal::new(target.metric, target.query.as_deref()))?;
+        if !load.is_finite() {
+            return None;
+        }
+
         let kept = members_for(load * HYSTERESIS, target.value).min(current);
-        load.is_finite().then(|| members_for(*load, target.value).max(kept))
+        Some(members_for(*load, target.value).max(kept))
     });
     sizes.max()
 }
 
-fn updated(
+/// The autoscaler's status after a recommendation: the desired size, when it changed, and a warning
+/// if a metric is missing unexpectedly.
+fn next_status(
     policy: &ScalingPolicy,
     before: &AutoscalerStatus,
     situation: &Situation,
@@ -135,6 +157,7 @@ fn updated(
     } else if outcome.desired < situation.desired {
         status.scaled_in = Some(situation.now);
     }
+
     // It is normal that members that have just started have no metrics.
     let is_starting = situation.settling || situation.serving == 0;
     // Without a schedule, only its query can make an empty group grow.
@@ -142,38 +165,43 @@ fn updated(
         && outcome.missing == Some(ScalingMetric::Query)
         && policy.schedules.is_empty();
     let is_expected = is_starting && !is_stranded && before.warning.is_none();
-    status.warning = outcome.missing.filter(|_| !is_expected).map(|metric| {
-        format!(
+    status.warning = match outcome.missing {
+        Some(metric) if !is_expected => Some(format!(
             "the metric {} is missing or incomplete; the group does not shrink",
             metric.as_str()
-        )
-    });
+        )),
+        _ => None,
+    };
+
     status
 }
 
-fn reason(
+/// Explains to the user why the stored size changes.
+fn describe_change(
     policy: &ScalingPolicy,
     situation: &Situation,
     outcome: &Recommendation,
     readings: &Readings,
 ) -> String {
-    let measured = |signal: Signal| {
-        let value = readings.get(&signal).map(|reading| signal.metric.display(reading.average));
-        format!("{} is {} per member", signal.metric.as_str(), value.unwrap_or_default())
-    };
+    // The group's size was already clamped to new limits, and the stored one only follows it.
     if outcome.desired == situation.desired {
         return format!("the limits are {} to {}", policy.min, policy.max);
     }
+
+    let describe_reading = |signal: Signal| {
+        let value = readings.get(&signal).map(|reading| signal.metric.display(reading.average));
+        format!("{} is {} per member", signal.metric.as_str(), value.unwrap_or_default())
+    };
     let text = match outcome.cause {
         Cause::Size | Cause::Unchanged => format!("the configured size is {}", outcome.desired),
         Cause::Target(position) => {
             let target = &policy.targets[position];
-            let value = measured(Signal::new(target.metric, target.query.as_deref()));
+            let value = describe_reading(Signal::new(target.metric, target.query.as_deref()));
             format!("{value}, target {}", target.metric.display(target.value))
         }
         Cause::Step(position) => {
             let step = &policy.steps[position];
-            let value = measured(Signal::new(step.metric, step.query.as_deref()));
+            let value = describe_reading(Signal::new(step.metric, step.query.as_deref()));
             format!("{value}, step {:+}", step.change)
         }
         Cause::Forecast => {
@@ -190,14 +218,16 @@ fn reason(
             format!("no more than {} members were needed for {window} s", outcome.desired)
         }
     };
+
     if outcome.reactive > policy.max { format!("{text}; limited by the maximum") } else { text }
 }
 
-fn inputs(policy: &ScalingPolicy, readings: &Readings) -> Vec<ScalingInput> {
+fn decision_inputs(policy: &ScalingPolicy, readings: &Readings) -> Vec<ScalingInput> {
     let input = |signal: Signal| {
         let reading = readings.get(&signal);
         let mut targets = policy.targets.iter();
-        let target = targets.find(|it| it.metric == signal.metric && it.query == signal.query);
+        let target =
+            targets.find(|target| target.metric == signal.metric && target.query == signal.query);
         ScalingInput {
             metric: signal.metric,
             value: reading.map(|reading| (reading.average * 1000.0).round() / 1000.0),
@@ -208,7 +238,8 @@ fn inputs(policy: &ScalingPolicy, readings: &Readings) -> Vec<ScalingInput> {
     signals::all(policy).into_iter().map(input).collect()
 }
 
-fn record(
+/// Records a decision as an event, and among the group's latest decisions.
+fn record_decision(
     txn: &mut Txn,
     state: &Snapshot,
     group_key: &str,
@@ -220,11 +251,14 @@ fn record(
     let text = format!("scaling group \"{}\"{change}: {}", group.name(), decision.reason);
     let is_complete = decision.inputs.iter().all(|input| input.complete);
     let level = if from == to && !is_complete { Level::Warning } else { Level::Info };
-    let (actor, object) = (format!("scaling group {}", group.name()), Some(group.reference()));
+    let actor = format!("scaling group {}", group.name());
+    let object = Some(group.reference());
     let kind = "scaling-group.decided";
     events::note(txn, time, EventDraft { actor: &actor, level, kind, object, text })?;
+
     let earlier = &group.status.decisions;
-    let mut decisions = earlier[(earlier.len() + 1).saturating_sub(DECISIONS_KEPT)..].to_vec();
+    let excess = (earlier.len() + 1).saturating_sub(DECISIONS_KEPT);
+    let mut decisions = earlier[excess..].to_vec();
     decisions.push(decision);
     object::put_section(txn, state, group_key, DECISIONS, &decisions, Vec::new())
 }

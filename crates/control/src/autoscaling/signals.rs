@@ -38,8 +38,9 @@ pub type Readings = BTreeMap<Signal, Reading>;
 
 /// The signals of targets and steps.
 pub fn horizontal(policy: &ScalingPolicy) -> BTreeSet<Signal> {
-    let targets = policy.targets.iter().map(|it| Signal::new(it.metric, it.query.as_deref()));
-    let steps = policy.steps.iter().map(|it| Signal::new(it.metric, it.query.as_deref()));
+    let targets =
+        policy.targets.iter().map(|target| Signal::new(target.metric, target.query.as_deref()));
+    let steps = policy.steps.iter().map(|step| Signal::new(step.metric, step.query.as_deref()));
     targets.chain(steps).collect()
 }
 
@@ -47,8 +48,12 @@ pub fn horizontal(policy: &ScalingPolicy) -> BTreeSet<Signal> {
 pub fn all(policy: &ScalingPolicy) -> BTreeSet<Signal> {
     let mut signals = horizontal(policy);
     if let Some(bounds) = &policy.vertical {
-        signals.extend(bounds.max_cpus.map(|_| Signal::new(ScalingMetric::Cpu, None)));
-        signals.extend(bounds.max_memory.map(|_| Signal::new(ScalingMetric::Memory, None)));
+        if bounds.max_cpus.is_some() {
+            signals.insert(Signal::new(ScalingMetric::Cpu, None));
+        }
+        if bounds.max_memory.is_some() {
+            signals.insert(Signal::new(ScalingMetric::Memory, None));
+        }
     }
     signals
 }
@@ -59,6 +64,7 @@ pub fn query(group: &Object<ScalingGroup>, signal: &Signal, now: Time) -> Query 
     let window = group.spec.policy.window.0;
     let members = format!("{{vm=~\"{}[0-9]+\"}}[{window}s]", member_prefix(&group.meta));
     let average = |name: &str| format!("avg_over_time(novacron_vm_{name}{members})");
+
     let expression = match signal.metric {
         ScalingMetric::Cpu => {
             format!("100 * rate(novacron_vm_cpu_seconds_total{members}) / {}", average("cpus"))
@@ -79,21 +85,25 @@ pub fn query(group: &Object<ScalingGroup>, signal: &Signal, now: Time) -> Query 
             signal.query.clone().unwrap_or_default()
         }
     };
+
+    // A tenant writes the query, so it must not see the series of other projects.
     let project = group.meta.project.as_ref().map_or("", ProjectName::as_str);
     Query::instant(expression, now).in_project(project)
 }
 
 /// Whether a member began to serve during the window, so that its metrics include its start-up.
 pub fn is_settling(group: &Object<ScalingGroup>, now: Time) -> bool {
-    let (members, window) = (&group.status.fleet.members, group.spec.policy.window);
-    members.iter().any(|it| it.phase == MemberPhase::Serving && it.since.plus(window) > now)
+    let window = group.spec.policy.window;
+    let mut members = group.status.fleet.members.iter();
+    members.any(|member| member.phase == MemberPhase::Serving && member.since.plus(window) > now)
 }
 
 /// Whether a member has just become unhealthy. An overloaded group completes fewer requests, which
 /// must not look like less load.
-fn is_ailing(group: &Object<ScalingGroup>, now: Time) -> bool {
-    let (members, timeout) = (&group.status.fleet.members, group.spec.health.timeout);
-    members.iter().any(|it| it.phase == MemberPhase::Unhealthy && it.since.plus(timeout) > now)
+fn has_newly_unhealthy_member(group: &Object<ScalingGroup>, now: Time) -> bool {
+    let timeout = group.spec.health.timeout;
+    let mut members = group.status.fleet.members.iter();
+    members.any(|member| member.phase == MemberPhase::Unhealthy && member.since.plus(timeout) > now)
 }
 
 /// Interprets the result of [`query`]. Values that are not finite count as missing.
@@ -103,7 +113,10 @@ pub fn read(
     result: &QueryResult,
     now: Time,
 ) -> Option<Reading> {
-    let (members, window) = (&group.status.fleet.members, group.spec.policy.window);
+    // A member counts once it has served for a whole window, so that its boot is not taken for
+    // load.
+    let members = &group.status.fleet.members;
+    let window = group.spec.policy.window;
     let is_settled = |name: Option<&str>| {
         members.iter().any(|member| {
             Some(member.name.as_str()) == name
@@ -111,24 +124,41 @@ pub fn read(
                 && member.since.plus(window) <= now
         })
     };
+
     let is_per_member = signal.metric.is_percentage();
-    let series = result.series.iter().filter(|it| !is_per_member || is_settled(it.label("vm")));
-    let values = series.filter_map(|it| it.last_value().filter(|value| value.is_finite()));
-    let (sum, count) =
-        values.fold((0.0, 0_u32), |(sum, count), value: f64| (sum + value.max(0.0), count + 1));
-    if count == 0 || !f64::is_finite(sum) {
+    let mut sum = 0.0_f64;
+    let mut count = 0_u32;
+    for series in &result.series {
+        if is_per_member && !is_settled(series.label("vm")) {
+            continue;
+        }
+        if let Some(value) = series.last_value()
+            && value.is_finite()
+        {
+            sum += value.max(0.0);
+            count += 1;
+        }
+    }
+    if count == 0 || !sum.is_finite() {
         return None;
     }
-    let serving = f64::from(group.status.serving.max(1));
+
     let complete = if is_per_member {
         count >= group.status.serving
     } else {
-        !result.is_partial() && count as usize == result.series.len() && !is_ailing(group, now)
+        let has_all_series = !result.is_partial() && count as usize == result.series.len();
+        has_all_series && !has_newly_unhealthy_member(group, now)
     };
-    let (total, average) = match signal.metric {
-        ScalingMetric::Cpu | ScalingMetric::Memory => (sum, sum / f64::from(count)),
-        ScalingMetric::Requests | ScalingMetric::Query => (sum, sum / serving),
-        ScalingMetric::AverageQuery => (sum / f64::from(count) * serving, sum / f64::from(count)),
-    };
-    Some(Reading { total, average, complete })
+
+    let serving = f64::from(group.status.serving.max(1));
+    let mean = sum / f64::from(count);
+    Some(match signal.metric {
+        ScalingMetric::Cpu | ScalingMetric::Memory => {
+            Reading { total: sum, average: mean, complete }
+        }
+        ScalingMetric::Requests | ScalingMetric::Query => {
+            Reading { total: sum, average: sum / serving, complete }
+        }
+        ScalingMetric::AverageQuery => Reading { total: mean * serving, average: mean, complete },
+    })
 }

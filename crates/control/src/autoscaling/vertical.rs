@@ -22,8 +22,8 @@ pub(super) struct Resizer {
 struct Resource {
     metric: ScalingMetric,
     current: u32,
-    least: u32,
-    most: u32,
+    min: u32,
+    max: u32,
 }
 
 impl Resizer {
@@ -37,35 +37,44 @@ impl Resizer {
         status: &mut AutoscalerStatus,
     ) -> Option<String> {
         let bounds = policy.vertical?;
+
         // The metrics must show the last change first.
         if status.resized.is_some_and(|time| time <= now && now < time.plus(policy.window)) {
             return None;
         }
+
         let input = Input { policy, readings, now, desired: status.desired };
         let mut reasons = Vec::new();
-        if let Some(most) = bounds.max_cpus {
-            let (least, current) = (template.cpus, status.cpus.unwrap_or(template.cpus));
-            let cpus = Resource { metric: ScalingMetric::Cpu, current, least, most };
-            if let Some((wanted, reason)) = input.wanted(&cpus, &mut self.cpus) {
+        if let Some(max) = bounds.max_cpus {
+            let current = status.cpus.unwrap_or(template.cpus);
+            let cpus = Resource { metric: ScalingMetric::Cpu, current, min: template.cpus, max };
+            if let Some((wanted, reason)) = input.new_amount(&cpus, &mut self.cpus) {
                 reasons.push(format!("CPUs {current} → {wanted}: {reason}"));
                 status.cpus = Some(wanted);
             }
         }
-        if let Some(most) = bounds.max_memory {
+
+        if let Some(max) = bounds.max_memory {
             // Counted from the template's size, which need not be a multiple of the step.
-            let rest = template.memory.0 % MEMORY_STEP;
-            let steps = |size: Bytes| {
-                u32::try_from(size.0.saturating_sub(rest) / MEMORY_STEP).unwrap_or(u32::MAX)
+            let remainder = template.memory.0 % MEMORY_STEP;
+            let to_steps = |size: Bytes| {
+                u32::try_from(size.0.saturating_sub(remainder) / MEMORY_STEP).unwrap_or(u32::MAX)
             };
+
             let before = status.memory.unwrap_or(template.memory);
-            let (current, least, most) = (steps(before), steps(template.memory), steps(most));
-            let memory = Resource { metric: ScalingMetric::Memory, current, least, most };
-            if let Some((wanted, reason)) = input.wanted(&memory, &mut self.memory) {
-                let wanted = Bytes(u64::from(wanted) * MEMORY_STEP + rest);
+            let memory = Resource {
+                metric: ScalingMetric::Memory,
+                current: to_steps(before),
+                min: to_steps(template.memory),
+                max: to_steps(max),
+            };
+            if let Some((steps, reason)) = input.new_amount(&memory, &mut self.memory) {
+                let wanted = Bytes(u64::from(steps) * MEMORY_STEP + remainder);
                 reasons.push(format!("memory {before} → {wanted}: {reason}"));
                 status.memory = Some(wanted);
             }
         }
+
         if reasons.is_empty() {
             return None;
         }
@@ -83,30 +92,49 @@ struct Input<'a> {
 
 impl Input<'_> {
     /// The new amount of a resource and the reason, if it should change.
-    fn wanted(&self, resource: &Resource, stabilizer: &mut Stabilizer) -> Option<(u32, String)> {
-        let Resource { metric, current, least, most } = *resource;
-        let (policy, signal) = (self.policy, Signal::new(metric, None));
+    fn new_amount(
+        &self,
+        resource: &Resource,
+        stabilizer: &mut Stabilizer,
+    ) -> Option<(u32, String)> {
+        let Resource { metric, current, min, max } = *resource;
+        let policy = self.policy;
         let utilization = policy.vertical?.utilization;
+        let signal = Signal::new(metric, None);
         let reading = self.readings.get(&signal).filter(|reading| reading.complete);
-        let needed =
-            reading.map(|it| members_for(it.average * f64::from(current.max(1)), utilization));
-        // Adding and removing members has priority over resizing them.
-        let is_shared = signals::horizontal(policy).contains(&signal);
-        let needed = needed.filter(|needed| {
-            !is_shared || self.desired == if *needed > current { policy.max } else { policy.min }
-        });
-        let size = needed.unwrap_or(current);
-        let stable = stabilizer.stabilize(self.now, policy.stabilization, current, size);
-        let size = if size < current { stable.min(current) } else { size };
-        let size = size.min(most).max(least);
-        let reason = reading.map_or_else(
-            || "the bounds have changed".to_owned(),
-            |reading| {
-                let (value, target) =
-                    (metric.display(reading.average), metric.display(utilization));
+
+        let mut amount = current;
+        if let Some(reading) = reading {
+            let needed = members_for(reading.average * f64::from(current.max(1)), utilization);
+
+            // Adding and removing members has priority over resizing them.
+            let scales_horizontally = signals::horizontal(policy).contains(&signal);
+            let member_limit = if needed > current { policy.max } else { policy.min };
+            if !scales_horizontally || self.desired == member_limit {
+                amount = needed;
+            }
+        }
+
+        // The stabilizer records every recommendation, but only limits a decrease.
+        let recent_peak = stabilizer.stabilize(self.now, policy.stabilization, current, amount);
+        if amount < current {
+            amount = recent_peak.min(current);
+        }
+
+        // Not `clamp`, which would panic if a later template version exceeds the bound.
+        let amount = amount.min(max).max(min);
+        if amount == current {
+            return None;
+        }
+
+        let reason = match reading {
+            Some(reading) => {
+                let value = metric.display(reading.average);
+                let target = metric.display(utilization);
                 format!("{} is {value}, target {target}", metric.as_str())
-            },
-        );
-        (size != current).then_some((size, reason))
+            }
+            None => "the bounds have changed".to_owned(),
+        };
+        Some((amount, reason))
     }
 }
