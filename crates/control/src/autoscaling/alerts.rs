@@ -13,10 +13,10 @@ pub(crate) const STUCK: BuiltIn = BuiltIn {
     description: "A scaling group cannot add a member or read its metric, or its rollout has halted.",
     severity: Severity::Warning,
     pending: Seconds(300),
-    check: Check::State(stuck),
+    check: Check::State(stuck_groups),
 };
 
-fn stuck(state: &Snapshot, _: Time) -> Vec<Finding> {
+fn stuck_groups(state: &Snapshot, _: Time) -> Vec<Finding> {
     object::list::<ScalingGroup>(state, None).iter().filter_map(finding).collect()
 }
 
@@ -29,7 +29,9 @@ fn finding(group: &Object<ScalingGroup>) -> Option<Finding> {
         _ if warning.is_some() => "cannot follow its load",
         _ => return None,
     };
-    let (name, reason) = (group.name(), group.status.reason.as_deref().unwrap_or_default());
+
+    let name = group.name();
+    let reason = group.status.reason.as_deref().unwrap_or_default();
     let finding = Finding::new(format!("scaling group \"{name}\" {condition}: {reason}"));
     Some(finding.label("scaling_group", name).in_project(group.meta.project.as_ref()?.as_str()))
 }

@@ -34,12 +34,16 @@ pub(super) fn find(
         Error::invalid("spec.load_balancer", format!("load balancer \"{name}\" does not exist"))
             .hint("see `novacron lb list`")
     })?;
+
+    // A group that names no backend uses the first one.
     let mut backends = found.spec.backends.into_iter();
-    let backend = backends.find(|it| spec.backend.as_ref().is_none_or(|name| *name == it.name));
+    let backend =
+        backends.find(|backend| spec.backend.as_ref().is_none_or(|name| *name == backend.name));
     let backend = backend.ok_or_else(|| {
         Error::invalid("spec.backend", format!("load balancer \"{name}\" has no such backend"))
             .hint(format!("`novacron lb show {name}` lists its backends"))
     })?;
+
     let key = key::object::<LoadBalancer>(Some(project), name.as_str());
     Ok(Some(Balancer { key, selector: backend.labels, status: found.status }))
 }

@@ -29,8 +29,10 @@ impl Resource for ScalingGroup {
             let message = format!("a scaling group's name has at most {NAME_BYTES_MAX} characters");
             return Err(Error::invalid("meta.name", message));
         }
+
         let rows = resolve(request, &mut txn, &draft.spec)?;
         add_placement_group(request, &mut txn, &meta.name, draft.spec.spread)?;
+
         let status = ScalingGroupStatus::default();
         request.put_new(&mut txn, &Object::<Self> { meta, spec: draft.spec, status }, rows)?;
         Ok(Admitted::done(txn))
@@ -43,6 +45,7 @@ impl Resource for ScalingGroup {
     ) -> Result<Admitted> {
         check_not_deleting(old)?;
         check_immutable(old, &new)?;
+
         let mut txn = Txn::new();
         let rows = resolve(request, &mut txn, &new.spec)?;
         request.put_changed(&mut txn, old, &new, Some(rows))?;
@@ -57,6 +60,7 @@ impl Resource for ScalingGroup {
         if old.meta.deleting.is_some() {
             return task::find_or_start(request, old, Action::Delete);
         }
+
         let mut txn = Txn::new();
         let task = storage_placement::start_deletion(request, &mut txn, old)?;
         Ok(Admitted::task(txn, task))
@@ -80,16 +84,21 @@ impl Resource for ScalingGroup {
 /// Forgets the failures of members, so that new ones are created at once.
 pub fn retry(request: &mut Request<'_>, group: &Object<ScalingGroup>) -> Result<Admitted> {
     check_not_deleting(group)?;
-    let (mut txn, mut fleet) = (Txn::new(), group.status.fleet.clone());
+
+    let mut txn = Txn::new();
+    let mut fleet = group.status.fleet.clone();
     if fleet.failure.take().is_none() {
         return Ok(Admitted::done(txn));
     }
+
     let group_key = key::object::<ScalingGroup>(Some(request.project_ref()?.uid), group.name());
     let section = key::section(&group_key, FLEET);
     require_unchanged_record(&mut txn, request.state, &section);
+    // The planner's index rows stay, because they keep the members' templates from being deleted.
     let rows = request.state.get(&section).map(|record| record.index.to_vec());
     let rows = rows.unwrap_or_default();
     object::put_section(&mut txn, request.state, &group_key, FLEET, &fleet, rows)?;
+
     let text = format!("scaling group \"{}\" retries its template", group.name());
     request.record_event(&mut txn, "scaling-group.retried", &group.reference(), text)?;
     Ok(Admitted::done(txn))
@@ -110,22 +119,29 @@ pub(super) fn member_prefix(group: &Meta) -> String {
 /// Validates the spec and its references, and returns its index rows.
 fn resolve(request: &Request<'_>, txn: &mut Txn, spec: &ScalingGroupSpec) -> Result<Vec<Row>> {
     check::group(spec)?;
-    let (state, project) = (request.state, request.project_ref()?.uid);
+
+    let state = request.state;
+    let project = request.project_ref()?.uid;
     let name = spec.template.as_str();
     let found: Object<Template> =
         reference::find(state, txn, Some(project), name, "spec.template")?;
     let version = spec.template_version.unwrap_or(found.meta.generation);
     let wanted = TemplateRef { name: spec.template.clone(), version };
     let member = template::definition(state, project, &wanted)?.vm;
-    if let Some(bounds) = &spec.policy.vertical
-        && (bounds.max_cpus.is_some_and(|max| max < member.cpus)
-            || bounds.max_memory.is_some_and(|max| max < member.memory))
-    {
-        let (cpus, memory) = (member.cpus, member.memory);
-        let message =
-            format!("a bound is below the size of {wanted}: {}, {memory}", count(cpus, "CPU"));
-        return Err(Error::invalid("spec.policy.vertical", message));
+
+    if let Some(bounds) = &spec.policy.vertical {
+        let exceeds_cpus = bounds.max_cpus.is_some_and(|max| max < member.cpus);
+        let exceeds_memory = bounds.max_memory.is_some_and(|max| max < member.memory);
+        if exceeds_cpus || exceeds_memory {
+            let cpus = count(member.cpus, "CPU");
+            let message =
+                format!("a bound is below the size of {wanted}: {cpus}, {}", member.memory);
+            return Err(Error::invalid("spec.policy.vertical", message));
+        }
     }
+
+    // The rows block the template's deletion, and wake the group when the template or the load
+    // balancer changes.
     let template_key = key::object::<Template>(Some(project), name);
     let mut rows = vec![row(TEMPLATE_INDEX, &template_key), row(index::WAITS_ON, &template_key)];
     if let Some(found) = balancer::find(state, project, spec)? {
@@ -134,6 +150,7 @@ fn resolve(request: &Request<'_>, txn: &mut Txn, spec: &ScalingGroupSpec) -> Res
     Ok(rows)
 }
 
+/// Creates the anti-affinity group that spreads the members, unless it exists.
 fn add_placement_group(
     request: &mut Request<'_>,
     txn: &mut Txn,
@@ -145,11 +162,13 @@ fn add_placement_group(
         MemberSpread::Zone => GroupTopology::Zone,
         MemberSpread::None => return Ok(()),
     };
+
     let name = spread_name(group);
     // It outlives an earlier group of this name that left protected members.
     if request.state.get(&key::object::<Group>(request.scope::<Group>(), &name)).is_some() {
         return Ok(());
     }
+
     let labels = [(novacron_model::autoscaling::group::LABEL.to_owned(), group.to_owned())].into();
     let meta = DraftMeta { name, labels, ..DraftMeta::default() };
     let spec = GroupSpec { policy: GroupPolicy::AntiAffinity, over, preferred: true };

@@ -15,7 +15,7 @@ use novacron_model::{Error, Result, Seconds, Time};
 
 use super::check;
 use super::decide::{Situation, Stabilizer, decide, members_for};
-use super::evaluation::predicted_size;
+use super::evaluation::{Predictions, predicted_size};
 use super::signals::{self, Reading, Readings, Signal};
 
 const POINTS_MAX: usize = 500;
@@ -34,6 +34,7 @@ pub fn check_request(request: &ScalingSimulationRequest) -> Result<()> {
     check::policy(&request.policy, "policy")?;
     check::duration("step", request.step, 1..=86_400)?;
     check::duration("startup", request.startup, 0..=86_400)?;
+
     let values = &request.values;
     if values.len() > VALUES_MAX {
         let message = format!("the series has {} values; the limit is {VALUES_MAX}", values.len());
@@ -42,11 +43,12 @@ pub fn check_request(request: &ScalingSimulationRequest) -> Result<()> {
     if values.iter().all(Option::is_none) {
         return Err(Error::invalid("values", "the series has no values"));
     }
-    let is_invalid = |value: &Option<f64>| value.is_some_and(|it| !(0.0..1e15).contains(&it));
+    let is_invalid = |value: &Option<f64>| value.is_some_and(|load| !(0.0..1e15).contains(&load));
     if let Some(position) = values.iter().position(is_invalid) {
         let message = format!("value {} of the series is negative or too large", position + 1);
         return Err(Error::invalid(format!("values[{position}]"), message));
     }
+
     if signals::horizontal(&request.policy).len() > 1 {
         let message = "a simulation has one series, so the policy must use one metric";
         return Err(Error::invalid("policy.targets", message));
@@ -54,18 +56,23 @@ pub fn check_request(request: &ScalingSimulationRequest) -> Result<()> {
     capacity(request).map(drop)
 }
 
+/// Replays the request's policy, and compares it with HPA and with a group that always has the size
+/// that its load needs.
 pub fn simulate(
     request: &ScalingSimulationRequest,
     predict: Predict<'_>,
 ) -> Result<ScalingSimulation> {
     check_request(request)?;
+
     let replay = Replay { request, capacity: capacity(request)? };
     let (policy, serving) = replay.run_policy(predict);
     let (hpa_target, hpa) = replay.match_hpa(policy.vm_hours);
+
     let needed = request.values.iter().flatten().map(|load| members_for(*load, replay.capacity));
     let known = float(needed.clone().count() as u64);
     let above_max = float(needed.clone().filter(|size| *size > request.policy.max).count() as u64);
     let ideal: f64 = needed.map(|size| f64::from(request.policy.bounded(size))).sum();
+
     Ok(ScalingSimulation {
         policy,
         hpa,
@@ -76,10 +83,17 @@ pub fn simulate(
     })
 }
 
+/// The load that one member can carry: as requested, or the first target, or 100 % if the first
+/// step reads a percentage.
 fn capacity(request: &ScalingSimulationRequest) -> Result<f64> {
     let policy = &request.policy;
-    let of_steps = policy.steps.first().filter(|step| step.metric.is_percentage()).map(|_| 100.0);
-    let capacity = request.capacity.or(policy.targets.first().map(|it| it.value)).or(of_steps);
+    let from_target = policy.targets.first().map(|target| target.value);
+    let from_step = match policy.steps.first() {
+        Some(step) if step.metric.is_percentage() => Some(100.0),
+        _ => None,
+    };
+
+    let capacity = request.capacity.or(from_target).or(from_step);
     capacity.filter(|capacity| capacity.is_finite() && *capacity > 0.0).ok_or_else(|| {
         Error::invalid("capacity", "the load that one member can carry is not known")
             .hint("give the policy a target, or set a positive capacity")
@@ -129,46 +143,70 @@ impl Replay<'_> {
         mut rule: impl FnMut(usize, Option<f64>, &Members) -> u32,
     ) -> (ScalingOutcome, Vec<u32>) {
         let ScalingSimulationRequest { policy, values, step, startup, .. } = self.request;
-        let first = values.iter().flatten().next().map_or(0, |it| members_for(*it, self.capacity));
-        let mut members = Members { serving: policy.bounded(first), starting: VecDeque::new() };
-        let (mut outcome, mut serving) = (ScalingOutcome::default(), Vec::new());
-        let (mut known, mut short) = (0.0, 0.0);
+
+        // The group begins with the size that the first known load needs.
+        let first_load = values.iter().flatten().next();
+        let initial_size = first_load.map_or(0, |load| members_for(*load, self.capacity));
+        let mut members =
+            Members { serving: policy.bounded(initial_size), starting: VecDeque::new() };
+
+        let mut outcome = ScalingOutcome::default();
+        let mut serving = Vec::new();
+        let mut known_steps = 0.0;
+        let mut overloaded_steps = 0.0;
         for (position, load) in values.iter().enumerate() {
             members.advance(self.time(position));
             serving.push(members.serving);
+
+            // Starting members cost VM-hours but carry no load. Gaps in the series are not scored.
             let before = members.total();
             if let Some(load) = load {
                 outcome.vm_hours += f64::from(before) * float(step.0) / 3600.0;
-                known += 1.0;
-                short += f64::from(u8::from(members_for(*load, self.capacity) > members.serving));
+                known_steps += 1.0;
+                if members_for(*load, self.capacity) > members.serving {
+                    overloaded_steps += 1.0;
+                }
             }
+
+            // The rule sees a step's load only at the end of the step.
             let size = policy.bounded(rule(position, *load, &members));
             outcome.scale_outs += u32::from(size > before);
             outcome.scale_ins += u32::from(size < before);
             members.resize(size, self.time(position + 1).plus(*startup));
         }
-        outcome.under_provisioned = 100.0 * short / known;
+
+        outcome.under_provisioned = 100.0 * overloaded_steps / known_steps;
         (outcome, serving)
     }
 
+    /// Replays the request's policy through the autoscaler's own [`decide`].
     fn run_policy(&self, predict: Predict<'_>) -> (ScalingOutcome, Vec<u32>) {
         let policy: &ScalingPolicy = &self.request.policy;
+        // A replayed policy has at most one signal. One without any ignores the readings.
         let signal = signals::horizontal(policy).pop_first();
         let signal = signal.unwrap_or_else(|| Signal::new(ScalingMetric::Cpu, None));
-        let (mut situation, mut stabilizer) = (Situation::default(), Stabilizer::default());
+
+        let mut situation = Situation::default();
+        let mut stabilizer = Stabilizer::default();
         self.run(|position, load, members| {
-            let now = self.time(position + 1);
-            let reading = load.map(|total| {
+            let mut readings = Readings::new();
+            let mut predictions = Predictions::new();
+            if let Some(total) = load {
                 let average = total / f64::from(members.serving.max(1));
-                (signal.clone(), Reading { total, average, complete: true })
-            });
-            let forecast = load.filter(|_| policy.predictive == PredictiveMode::On);
-            let peak = forecast.and_then(|load| predict(self.time(position), load));
-            let predictions = peak.map(|peak| (signal.clone(), peak)).into_iter().collect();
-            situation.predicted = predicted_size(policy, &predictions, members.total());
-            (situation.now, situation.desired) = (now, members.total());
+                readings.insert(signal.clone(), Reading { total, average, complete: true });
+                if policy.predictive == PredictiveMode::On
+                    && let Some(peak) = predict(self.time(position), total)
+                {
+                    predictions.insert(signal.clone(), peak);
+                }
+            }
+
+            let now = self.time(position + 1);
+            situation.now = now;
+            situation.desired = members.total();
             situation.serving = members.serving;
-            let readings: Readings = reading.into_iter().collect();
+            situation.predicted = predicted_size(policy, &predictions, members.total());
+
             let size = decide(policy, &situation, &readings, &mut stabilizer).desired;
             if size > situation.desired {
                 situation.scaled_out = Some(now);
@@ -186,23 +224,30 @@ impl Replay<'_> {
             let current = members.total();
             let size = load.map_or(current, |load| {
                 // Members that are not ready are left out, except that they damp a scale-out.
-                let of_ready = load / (target * f64::from(members.serving.max(1)));
-                let of_all = load / (target * f64::from(current.max(1)));
-                let ratio = if of_ready > 1.0 { of_all.max(1.0) } else { of_ready };
+                let ready_ratio = load / (target * f64::from(members.serving.max(1)));
+                let overall_ratio = load / (target * f64::from(current.max(1)));
+                let ratio = if ready_ratio > 1.0 { overall_ratio.max(1.0) } else { ready_ratio };
                 let is_tolerated = (ratio - 1.0).abs() <= HPA_TOLERANCE && current > 0;
                 if is_tolerated { current } else { members_for(load, target) }
             });
+
             let now = self.time(position + 1);
-            let stable = stabilizer.stabilize(now, HPA_STABILIZATION, current, size);
-            if size < current { stable.min(current) } else { size }
+            let recent_peak = stabilizer.stabilize(now, HPA_STABILIZATION, current, size);
+            if size < current { recent_peak.min(current) } else { size }
         };
-        self.run(rule).0
+
+        let (outcome, _) = self.run(rule);
+        outcome
     }
 
     /// The target at which HPA uses the fewest VM-hours that are at least `vm_hours`.
     fn match_hpa(&self, vm_hours: f64) -> (f64, ScalingOutcome) {
-        let (mut low, mut high) = (self.capacity / 8.0, self.capacity * 8.0);
-        let mut best = (low, self.run_hpa(low));
+        let mut low = self.capacity / 8.0;
+        let mut high = self.capacity * 8.0;
+        let mut best_target = low;
+        let mut best = self.run_hpa(low);
+
+        // A bisection on a logarithmic scale: the higher the target, the fewer VM-hours.
         for _ in 0..SEARCH_ROUNDS {
             let target = (low * high).sqrt();
             let outcome = self.run_hpa(target);
@@ -210,27 +255,35 @@ impl Replay<'_> {
                 high = target;
                 continue;
             }
+
             low = target;
-            if outcome.vm_hours <= best.1.vm_hours {
-                best = (target, outcome);
+            if outcome.vm_hours <= best.vm_hours {
+                best_target = target;
+                best = outcome;
             }
         }
-        best
+
+        (best_target, best)
     }
 
+    /// Averages the needed and the serving members into at most [`POINTS_MAX`] points.
     fn points(&self, serving: &[u32]) -> Vec<ScalingSimulationPoint> {
         let values = &self.request.values;
         let width = values.len().div_ceil(POINTS_MAX);
-        let chunks = values.chunks(width).zip(serving.chunks(width)).enumerate();
-        let point = |(position, (loads, serving)): (usize, (&[Option<f64>], &[u32]))| {
+        let chunks = values.chunks(width).zip(serving.chunks(width));
+
+        let mut points = Vec::new();
+        for (position, (loads, serving)) in chunks.enumerate() {
             let known = loads.iter().flatten();
             let count = float(known.clone().count() as u64);
-            (count > 0.0).then(|| ScalingSimulationPoint {
-                time: self.time(position * width),
-                needed: known.sum::<f64>() / count / self.capacity,
-                serving: f64::from(serving.iter().sum::<u32>()) / float(serving.len() as u64),
-            })
-        };
-        chunks.filter_map(point).collect()
+            if count > 0.0 {
+                points.push(ScalingSimulationPoint {
+                    time: self.time(position * width),
+                    needed: known.sum::<f64>() / count / self.capacity,
+                    serving: f64::from(serving.iter().sum::<u32>()) / float(serving.len() as u64),
+                });
+            }
+        }
+        points
     }
 }
