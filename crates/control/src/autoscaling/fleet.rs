@@ -43,20 +43,30 @@ struct Context<'a> {
     wanted: TemplateRef,
     /// The status to store.
     fleet: ScalingFleet,
-    /// Events to record: level, kind and text.
-    events: Vec<(Level, &'static str, String)>,
+    events: Vec<PendingEvent>,
     wake: Option<Time>,
 }
 
+/// An event about the group, which is recorded with the plan's transaction.
+struct PendingEvent {
+    level: Level,
+    kind: &'static str,
+    text: String,
+}
+
+/// Updates the phases of a group's members, and takes the first action that admission accepts.
 pub(crate) fn plan(state: &Snapshot, group_key: &str, now: Time) -> Result<Plan> {
     let Some(group) = object::by_key::<ScalingGroup>(state, group_key)? else {
         return Ok(Plan::default());
     };
+
     let mut context = Context::read(state, &group, group_key, now)?;
     context.observe();
     if group.meta.deleting.is_some() && context.fleet.members.is_empty() {
         return context.remove_group().map(Plan::commit);
     }
+
+    // A refused action must not hold up the others. The status shows the first obstacle.
     let mut action = None;
     for candidate in context.choose() {
         match context.act(&candidate) {
@@ -70,35 +80,52 @@ pub(crate) fn plan(state: &Snapshot, group_key: &str, now: Time) -> Result<Plan>
             }
         }
     }
+
     context.into_plan(action)
 }
 
 impl<'a> Context<'a> {
+    /// Reads the group's members, the template version that it selects, and its load balancer.
     fn read(
         state: &'a Snapshot,
         group: &'a Object<ScalingGroup>,
         group_key: &'a str,
         now: Time,
     ) -> Result<Self> {
-        let ProjectRef { uid, name } = ProjectRef::of(state, group)?;
-        let project = object::expect::<Project>(state, None, name.as_str())?;
+        let project_ref = ProjectRef::of(state, group)?;
+        let scope = Some(project_ref.uid);
+        let project = object::expect::<Project>(state, None, project_ref.name.as_str())?;
+
+        // A VM that only has a former member's name is not the group's to change or delete.
         let mut vms = BTreeMap::new();
         for member in &group.status.fleet.members {
-            let vm = object::get::<Vm>(state, Some(uid), member.name.as_str())?;
-            vms.extend(vm.filter(|vm| vm.meta.uid == member.uid).map(|vm| (member.uid, vm)));
+            if let Some(vm) = object::get::<Vm>(state, scope, member.name.as_str())?
+                && vm.meta.uid == member.uid
+            {
+                vms.insert(member.uid, vm);
+            }
         }
+
         let name = group.spec.template.clone();
-        let template_key = key::object::<Template>(Some(uid), name.as_str());
+        let template_key = key::object::<Template>(scope, name.as_str());
         let template = object::get_spec::<Template>(state, &template_key)?;
         let template = template.ok_or_else(|| Error::not_found("template", name.as_str()))?;
         let version = group.spec.template_version.unwrap_or(template.meta.generation);
         let wanted = TemplateRef { name, version };
+
         let mut fleet = group.status.fleet.clone();
         fleet.wanted = Some(wanted.clone());
-        let balancer = balancer::find(state, uid, &group.spec);
-        fleet.blocked = balancer.as_ref().err().map(|error| error.message.clone());
-        let (balancer, events) = (balancer.ok().flatten(), Vec::new());
-        let wake = None;
+        fleet.blocked = None;
+
+        // A missing load balancer shows in the status, and the members are still managed.
+        let balancer = match balancer::find(state, project_ref.uid, &group.spec) {
+            Ok(balancer) => balancer,
+            Err(error) => {
+                fleet.blocked = Some(error.message.clone());
+                None
+            }
+        };
+
         Ok(Self {
             state,
             now,
@@ -109,8 +136,8 @@ impl<'a> Context<'a> {
             balancer,
             wanted,
             fleet,
-            events,
-            wake,
+            events: Vec::new(),
+            wake: None,
         })
     }
 
@@ -125,6 +152,10 @@ impl<'a> Context<'a> {
     /// The caller in the events of member VMs. No user or token can have this name.
     fn actor(&self) -> String {
         format!("scaling group {}", self.group.name())
+    }
+
+    fn add_event(&mut self, level: Level, kind: &'static str, text: String) {
+        self.events.push(PendingEvent { level, kind, text });
     }
 
     /// Asks for another reconciliation at a time in the future.
@@ -142,42 +173,61 @@ impl<'a> Context<'a> {
 
     fn set_phase(&mut self, position: usize, phase: MemberPhase) {
         let member = &mut self.fleet.members[position];
-        (member.phase, member.since) = (phase, self.now);
+        member.phase = phase;
+        member.since = self.now;
     }
 
+    /// Joins the action, the new status and the events in one transaction, if anything has changed.
     fn into_plan(mut self, action: Option<Txn>) -> Result<Plan> {
         let before = &self.group.status.fleet;
         if action.is_none() && self.fleet == *before {
             return Ok(Plan { txn: None, wake: self.wake });
         }
-        if let Some(reason) = self.fleet.blocked.clone().filter(|_| before.blocked.is_none()) {
-            self.events.push((Level::Warning, "scaling-group.blocked", reason));
+
+        if before.blocked.is_none()
+            && let Some(reason) = self.fleet.blocked.clone()
+        {
+            self.add_event(Level::Warning, "scaling-group.blocked", reason);
         }
+
         let mut txn = action.unwrap_or_default();
+        // A deletion must make progress even when the store is full.
         txn.frees |= self.group.meta.deleting.is_some();
+
+        // Without these, the plan of a deposed leader could add a second member.
         require_unchanged(&mut txn, Some(self.project.meta.uid), self.group);
         require_unchanged_record(&mut txn, self.state, &key::section(self.group_key, FLEET));
-        object::put_section(&mut txn, self.state, self.group_key, FLEET, &self.fleet, self.rows())?;
+
+        let rows = self.index_rows();
+        object::put_section(&mut txn, self.state, self.group_key, FLEET, &self.fleet, rows)?;
         self.record_events(&mut txn)?;
         Ok(Plan::commit(txn))
     }
 
     /// Wakes the group when a member changes, and keeps the templates that it may still need,
     /// with the images and networks of the versions from which it creates members.
-    fn rows(&self) -> Vec<Row> {
+    fn index_rows(&self) -> Vec<Row> {
         let project = Some(self.project.meta.uid);
-        let members = self.fleet.members.iter();
-        let vms = members.clone().map(|member| key::object::<Vm>(project, member.name.as_str()));
-        let templates = members.map(|member| &member.template).chain(&self.fleet.stable);
-        let templates = templates.map(|it| key::object::<Template>(project, it.name.as_str()));
-        let mut rows: Vec<Row> = vms.map(|vm_key| row(index::WAITS_ON, &vm_key)).collect();
-        rows.extend(templates.map(|template_key| row(TEMPLATE_INDEX, &template_key)));
+        let members = &self.fleet.members;
+        let mut rows = Vec::new();
+        for member in members {
+            rows.push(row(index::WAITS_ON, &key::object::<Vm>(project, member.name.as_str())));
+        }
+
+        for version in members.iter().map(|member| &member.template).chain(&self.fleet.stable) {
+            let template_key = key::object::<Template>(project, version.name.as_str());
+            rows.push(row(TEMPLATE_INDEX, &template_key));
+        }
+
         if let Ok(project) = ProjectRef::of(self.state, self.group) {
             for version in std::iter::once(&self.wanted).chain(&self.fleet.stable) {
+                // A missing or unreadable version yields no members, so it needs no rows. An error
+                // would also stop the removal of members, and the group's deletion.
                 let needed = template::dependency_rows(self.state, &project, version);
                 rows.extend(needed.unwrap_or_default());
             }
         }
+
         rows.sort();
         rows.dedup();
         rows
@@ -185,7 +235,7 @@ impl<'a> Context<'a> {
 
     fn record_events(&self, txn: &mut Txn) -> Result<()> {
         let actor = self.actor();
-        for (level, kind, text) in &self.events {
+        for PendingEvent { level, kind, text } in &self.events {
             let text = format!("scaling group \"{}\": {text}", self.group.name());
             let object = Some(self.group.reference());
             let event = EventDraft { actor: &actor, level: *level, kind, object, text };
@@ -196,10 +246,13 @@ impl<'a> Context<'a> {
 
     /// Removes the group, and its placement group unless another VM uses that.
     fn remove_group(mut self) -> Result<Txn> {
-        let (state, project) = (self.state, Some(self.project.meta.uid));
+        let state = self.state;
+        let project = Some(self.project.meta.uid);
         let mut txn = Txn::new().freeing();
         require_unchanged_record(&mut txn, state, &key::section(self.group_key, FLEET));
         object::remove(&mut txn, state, project, self.group);
+
+        // Without the label, a placement group of this name is the user's own.
         if let Some(spread) = object::get::<Group>(state, project, &spread_name(self.group.name()))?
             && spread.meta.labels.contains_key(LABEL)
             && state.indexed(index::GROUP, &spread.meta.uid.to_string(), "").is_empty()
@@ -208,7 +261,8 @@ impl<'a> Context<'a> {
             txn.preconditions.push(Precondition::NoIndex(name, value));
             object::remove(&mut txn, state, project, &spread);
         }
-        self.events.push((Level::Info, "scaling-group.deleted", "it was deleted".to_owned()));
+
+        self.add_event(Level::Info, "scaling-group.deleted", "it was deleted".to_owned());
         self.record_events(&mut txn)?;
         Ok(txn)
     }

@@ -45,15 +45,12 @@ impl Context<'_> {
         }
     }
 
+    /// Creates a member from a template version, for the warm pool if `reserve` is set.
     fn create(&mut self, version: &TemplateRef, reserve: bool) -> Result<Txn> {
         let project = self.project.meta.uid;
         let definition = template::definition(self.state, project, version)?;
-        let name_of = |number: u64| format!("{}{number}", member_prefix(&self.group.meta));
-        let mut sequence = self.fleet.sequence + 1;
-        while self.state.get(&key::object::<Vm>(Some(project), &name_of(sequence))).is_some() {
-            sequence += 1;
-        }
-        let name = Name::new(name_of(sequence))?;
+        let (name, sequence) = self.next_member_name()?;
+
         let mut labels = definition.labels;
         labels.insert(LABEL.to_owned(), self.group.name().to_owned());
         self.apply_selector(&mut labels, !reserve);
@@ -61,11 +58,15 @@ impl Context<'_> {
         let draft = Draft { meta, spec: self.member_spec(definition.vm.clone())? };
         let txn =
             self.admit(|request| vm::create_with_secrets(request, draft, Some(&definition.vm)))?;
+
+        // Admission chooses the VM's UID, so it is read from the result.
         let after = self.state.after(&txn).map_err(|error| commit_error(&error))?;
         let uid = object::expect::<Vm>(&after, Some(project), name.as_str())?.meta.uid;
+
         let role = if reserve { " for the warm pool" } else { "" };
         let text = format!("member \"{name}\" is created from {version}{role}");
-        self.events.push((Level::Info, "scaling-group.member_added", text));
+        self.add_event(Level::Info, "scaling-group.member_added", text);
+
         self.fleet.sequence = sequence;
         self.fleet.members.push(ScalingMember {
             name,
@@ -79,6 +80,18 @@ impl Context<'_> {
         Ok(txn)
     }
 
+    /// The next member name that no VM has, and the number in it.
+    fn next_member_name(&self) -> Result<(Name, u64)> {
+        let project = Some(self.project.meta.uid);
+        let name_of = |number: u64| format!("{}{number}", member_prefix(&self.group.meta));
+
+        let mut sequence = self.fleet.sequence + 1;
+        while self.state.get(&key::object::<Vm>(project, &name_of(sequence))).is_some() {
+            sequence += 1;
+        }
+        Ok((Name::new(name_of(sequence))?, sequence))
+    }
+
     /// Adds the group's placement rule, and the hot-plug limits that vertical scaling needs.
     fn member_spec(&self, mut spec: VmSpec) -> Result<VmSpec> {
         let spread = Name::new(spread_name(self.group.name()))?;
@@ -89,33 +102,42 @@ impl Context<'_> {
         {
             spec.groups.push(spread);
         }
+
         if let Some(bounds) = &self.group.spec.policy.vertical {
-            spec.max_cpus = spec.max_cpus.max(bounds.max_cpus.map(|max| max.max(spec.cpus)));
-            spec.max_memory =
-                spec.max_memory.max(bounds.max_memory.map(|max| max.max(spec.memory)));
+            let max_cpus = bounds.max_cpus.map(|bound| bound.max(spec.cpus));
+            let max_memory = bounds.max_memory.map(|bound| bound.max(spec.memory));
+            spec.max_cpus = spec.max_cpus.max(max_cpus);
+            spec.max_memory = spec.max_memory.max(max_memory);
         }
         Ok(spec)
     }
 
+    /// Puts a member of the warm pool into service.
     fn activate(&mut self, position: usize) -> Result<Txn> {
         let txn = self.update(position, |vm| {
             vm.spec.run = Run::Running;
-            self.apply_selector(&mut vm.meta.labels, true);
+            let in_service = true;
+            self.apply_selector(&mut vm.meta.labels, in_service);
         })?;
+
         let member = &mut self.fleet.members[position];
         member.reserve = false;
+        let was_paused = member.phase == MemberPhase::Warm;
         let text = format!("member \"{}\" is taken from the warm pool", member.name);
-        self.events.push((Level::Info, "scaling-group.member_added", text));
-        if member.phase == MemberPhase::Warm {
+        self.add_event(Level::Info, "scaling-group.member_added", text);
+
+        if was_paused {
             self.set_phase(position, MemberPhase::Starting);
         }
         Ok(txn)
     }
 
-    /// Stops a running member; its node first waits until the load balancers have drained it.
+    /// Begins to remove a member. One that may have connections is stopped, for which its node
+    /// first waits until the load balancers have drained it. Any other is deleted at once.
     fn remove(&mut self, position: usize, reason: &str, level: Level) -> Result<Txn> {
         let member = self.fleet.members[position].clone();
         let vm = self.existing_vm(position)?;
+
         // A guest that is still booting would ignore the request to shut down.
         let has_served = !member.reserve && member.ready.is_some();
         let needs_drain =
@@ -128,14 +150,15 @@ impl Context<'_> {
         } else {
             self.delete(position)?
         };
+
         let text = format!("member \"{}\" is removed: {reason}", member.name);
-        self.events.push((level, "scaling-group.member_removed", text));
+        self.add_event(level, "scaling-group.member_removed", text);
         Ok(txn)
     }
 
     fn delete(&mut self, position: usize) -> Result<Txn> {
-        let (vm, options) =
-            (self.existing_vm(position)?, DeleteOptions { force: true, unprotect: false });
+        let vm = self.existing_vm(position)?;
+        let options = DeleteOptions { force: true, unprotect: false };
         let txn = self.admit(|request| Vm::delete(request, vm, options))?;
         self.set_phase(position, MemberPhase::Deleting);
         Ok(txn)
@@ -163,11 +186,15 @@ impl Context<'_> {
         }
     }
 
+    /// Removes the labels of the load balancer's previous and current selectors, and gives the
+    /// current ones to a member that is in service.
     fn apply_selector(&self, labels: &mut BTreeMap<String, String>, in_service: bool) {
         let selector = self.selector();
         labels.retain(|name, value| {
-            [&self.fleet.selector, &selector].iter().all(|it| it.get(name) != Some(&*value))
+            self.fleet.selector.get(name) != Some(&*value) && selector.get(name) != Some(&*value)
         });
+
+        // If the load balancer selects by the group's label, a warm member must not have it.
         if !selector.contains_key(LABEL) {
             labels.insert(LABEL.to_owned(), self.group.name().to_owned());
         }
@@ -180,52 +207,73 @@ impl Context<'_> {
     pub(super) fn wanted_vm(&self, position: usize) -> Option<Object<Vm>> {
         let member = &self.fleet.members[position];
         let is_leaving = matches!(member.phase, MemberPhase::Draining | MemberPhase::Deleting);
-        let old = self.vm(member).filter(|vm| !is_leaving && vm.status.migration.is_none())?;
+        let old = self.vm(member)?;
+        if is_leaving || old.status.migration.is_some() {
+            return None;
+        }
+
         let mut labels = old.meta.labels.clone();
         self.apply_selector(&mut labels, !member.reserve);
-        let (mut cpus, mut memory) = (old.spec.cpus, old.spec.memory);
-        let decided = self.group.status.autoscaler.as_ref();
-        if let Some(decided) = decided.filter(|it| it.cpus.is_some() || it.memory.is_some())
+
+        let mut cpus = old.spec.cpus;
+        let mut memory = old.spec.memory;
+        if let Some(decided) = &self.group.status.autoscaler
+            && (decided.cpus.is_some() || decided.memory.is_some())
             && member.phase == MemberPhase::Serving
             && self.group.spec.policy.vertical.is_some()
         {
             let project = self.project.meta.uid;
             let base = template::definition(self.state, project, &member.template).ok()?.vm;
+
             // Beyond its hot-plug limits, a member would need a restart.
-            let (max_cpus, max_memory) = (old.spec.max_cpus?, old.spec.max_memory?);
-            cpus = decided.cpus.map_or(cpus, |it| it.max(base.cpus).min(max_cpus));
-            memory = decided.memory.map_or(memory, |it| it.max(base.memory).min(max_memory));
+            let max_cpus = old.spec.max_cpus?;
+            let max_memory = old.spec.max_memory?;
+            if let Some(wanted) = decided.cpus {
+                cpus = wanted.max(base.cpus).min(max_cpus);
+            }
+            if let Some(wanted) = decided.memory {
+                memory = wanted.max(base.memory).min(max_memory);
+            }
         }
-        if labels == old.meta.labels && (cpus, memory) == (old.spec.cpus, old.spec.memory) {
+
+        if labels == old.meta.labels && cpus == old.spec.cpus && memory == old.spec.memory {
             return None;
         }
+
         let mut new = old.clone();
-        (new.meta.labels, new.spec.cpus, new.spec.memory) = (labels, cpus, memory);
+        new.meta.labels = labels;
+        new.spec.cpus = cpus;
+        new.spec.memory = memory;
         Some(new)
     }
 
     /// Runs an admission for the group's owner, and checks the result against the quotas.
     fn admit(&self, admit: impl FnOnce(&mut Request<'_>) -> Result<Admitted>) -> Result<Txn> {
-        let (actor, mut count) = (self.actor(), 0);
+        let actor = self.actor();
+        let mut count = 0;
         let mut fresh_uid = || {
             count += 1;
-            self.uid(count)
+            self.derive_uid(count)
         };
         let mut request =
             Request::for_controller(&actor, self.state, self.now, &self.project, &mut fresh_uid);
         request.owner = &self.group.meta.owner;
         let txn = admit(&mut request)?.txn;
+
+        // Charging a copy only checks the quotas. The whole plan is charged later.
         quota::charge(self.state, &mut txn.clone(), self.now)?;
         Ok(txn)
     }
 
     /// Derives a uid that is unique to this plan, because planners may not use randomness.
-    fn uid(&self, count: u64) -> Uuid {
+    fn derive_uid(&self, count: u64) -> Uuid {
         let (high, low) = self.group.meta.uid.as_u64_pair();
         let first = splitmix64(splitmix64(splitmix64(high ^ low) ^ self.state.revision()) ^ count);
+
         let mut tail = [0; 10];
         tail[..2].copy_from_slice(&splitmix64(first).to_be_bytes()[..2]);
         tail[2..].copy_from_slice(&first.to_be_bytes());
+
         let millis = u64::try_from(self.now.0).unwrap_or(0);
         uuid::Builder::from_unix_timestamp_millis(millis, &tail).into_uuid()
     }

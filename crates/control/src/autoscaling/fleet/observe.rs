@@ -16,6 +16,8 @@ const PROVEN: Seconds = Seconds(600);
 /// The delay after the first failure. It doubles with each further one.
 const BACKOFF_MIN: u64 = 5;
 const BACKOFF_MAX: u64 = 1800;
+/// The delay after a failure of the stable version while a rollout is halted.
+const BACKOFF_WHILE_HALTED: Seconds = Seconds(60);
 
 /// The result of a member's health check.
 pub(super) enum Health {
@@ -28,7 +30,9 @@ pub(super) enum Health {
 }
 
 impl Context<'_> {
+    /// Brings the list of members, their phases and the state of the rollout up to date.
     pub(super) fn observe(&mut self) {
+        // The protected members of a deleted group become ordinary VMs.
         let is_deleting = self.group.meta.deleting.is_some();
         let members = std::mem::take(&mut self.fleet.members);
         let is_kept = |member: &ScalingMember| {
@@ -36,18 +40,24 @@ impl Context<'_> {
         };
         let members: Vec<_> = members.into_iter().filter(is_kept).collect();
         self.fleet.members = members;
+
         for position in 0..self.fleet.members.len() {
             self.observe_member(position);
         }
+
         self.update_stable();
         self.forget_failure();
     }
 
+    /// Moves a member to the phase that its VM and its health call for.
     fn observe_member(&mut self, position: usize) {
         let member = self.fleet.members[position].clone();
         let Some(vm) = self.vm(&member) else { return };
-        let (is_deleting, is_placed) = (vm.meta.deleting.is_some(), vm::node(vm).is_some());
-        let (reason, health) = (vm.status.reason.clone(), self.health(&member));
+        let is_deleting = vm.meta.deleting.is_some();
+        let is_placed = vm::node(vm).is_some();
+        let pending_reason = vm.status.reason.clone();
+        let health = self.health(&member);
+
         match (member.phase, health) {
             (MemberPhase::Deleting, _) => {}
             _ if is_deleting => self.set_phase(position, MemberPhase::Deleting),
@@ -55,15 +65,20 @@ impl Context<'_> {
                 self.set_phase(position, MemberPhase::Starting);
             }
             (MemberPhase::Pending, _) => {
-                let waits = |reason| format!("member \"{}\" has no node: {reason}", member.name);
-                self.fleet.blocked = self.fleet.blocked.take().or(reason.map(waits));
+                if self.fleet.blocked.is_none()
+                    && let Some(reason) = pending_reason
+                {
+                    let text = format!("member \"{}\" has no node: {reason}", member.name);
+                    self.fleet.blocked = Some(text);
+                }
             }
+            // A member of the warm pool ends its start-up with `Action::Pause` instead.
             (MemberPhase::Starting, _) if !member.reserve && self.is_ready(&member) => {
                 self.mark_ready(position, MemberPhase::Serving);
             }
             (MemberPhase::Serving, Health::Failing(reason) | Health::Down(reason)) => {
                 let text = format!("member \"{}\" is unhealthy: {reason}", member.name);
-                self.events.push((Level::Warning, "scaling-group.unhealthy", text));
+                self.add_event(Level::Warning, "scaling-group.unhealthy", text);
                 self.set_phase(position, MemberPhase::Unhealthy);
             }
             (MemberPhase::Unhealthy, Health::Passing) => {
@@ -73,26 +88,33 @@ impl Context<'_> {
         }
     }
 
+    /// Judges a member by its node, then by the state of its VM, then by the group's health check.
     pub(super) fn health(&self, member: &ScalingMember) -> Health {
         let Some(vm) = self.vm(member) else { return Health::Down("it is gone".to_owned()) };
         if self.is_on_lost_node(vm) {
             return Health::Down("its node is lost".to_owned());
         }
+
         let status = &vm.status;
-        let described = || match &status.reason {
+        let describe_state = || match &status.reason {
             Some(reason) => format!("it is {}: {reason}", status.state),
             None => format!("it is {}", status.state),
         };
         match status.state {
             VmState::Running => {}
-            VmState::Failed => return Health::Down(described()),
-            VmState::Stopped if vm.spec.run == Run::Stopped => return Health::Down(described()),
-            VmState::Stopped if self.awaits_its_turn(vm) => return Health::Unknown,
+            VmState::Failed => return Health::Down(describe_state()),
+            VmState::Stopped if vm.spec.run == Run::Stopped => {
+                return Health::Down(describe_state());
+            }
+            // A guest that waits to be started, or that is migrating, has not failed.
+            VmState::Stopped if self.waits_for_start_order(vm) => return Health::Unknown,
             _ if status.migration.is_some() => return Health::Unknown,
-            _ => return Health::Failing(described()),
+            _ => return Health::Failing(describe_state()),
         }
+
         let has_agent = status.runtime.as_ref().is_some_and(|runtime| runtime.agent.is_some());
-        let balancer = self.balancer.as_ref().filter(|_| !member.reserve);
+        // A member of the warm pool is not a target of the load balancer.
+        let balancer = if member.reserve { None } else { self.balancer.as_ref() };
         match (self.group.spec.health.check, balancer) {
             (MemberCheck::Auto, Some(balancer)) => match balancer.health(vm.name()) {
                 TargetHealth::Healthy => Health::Passing,
@@ -108,32 +130,45 @@ impl Context<'_> {
         }
     }
 
+    fn node_of(&self, vm: &Object<Vm>) -> Option<Object<Node>> {
+        let name = vm::node(vm)?;
+        object::get::<Node>(self.state, None, name.as_str()).ok()?
+    }
+
     pub(super) fn is_on_lost_node(&self, vm: &Object<Vm>) -> bool {
-        let node = vm::node(vm).map(|name| object::get::<Node>(self.state, None, name.as_str()));
-        matches!(node, Some(Ok(Some(node))) if node.status.is_lost())
+        self.node_of(vm).is_some_and(|node| node.status.is_lost())
     }
 
     /// Whether the VM waits for others that start before it, after its host has booted.
-    fn awaits_its_turn(&self, vm: &Object<Vm>) -> bool {
-        let node = vm::node(vm).map(|name| object::get::<Node>(self.state, None, name.as_str()));
-        vm.status.runtime.as_ref().is_some_and(|runtime| runtime.held)
-            && matches!(node, Some(Ok(Some(node))) if node.status.held().is_none())
+    fn waits_for_start_order(&self, vm: &Object<Vm>) -> bool {
+        let is_held = vm.status.runtime.as_ref().is_some_and(|runtime| runtime.held);
+        is_held && self.node_of(vm).is_some_and(|node| node.status.held().is_none())
     }
 
     /// Whether a starting member has booted and passes its health check.
     pub(super) fn is_ready(&mut self, member: &ScalingMember) -> bool {
         let runtime = self.vm(member).and_then(|vm| vm.status.runtime.as_ref());
-        let (Some(runtime), Health::Passing) = (runtime, self.health(member)) else { return false };
+        let Some(runtime) = runtime else { return false };
+        if !matches!(self.health(member), Health::Passing) {
+            return false;
+        }
+
+        // A member from the warm pool has warmed up before it was paused.
         if member.ready.is_some() {
             return true;
         }
+
+        // Without an agent or a load balancer, the check `auto` cannot tell when the guest has
+        // booted. It then waits for a fixed time, which ends well before the start-up timeout.
         let settings = self.group.spec.health;
         let is_checked = settings.check != MemberCheck::Auto
             || runtime.agent.is_some()
             || (self.balancer.is_some() && !member.reserve);
-        let unchecked = Seconds(BOOT_WITHOUT_AGENT.0.min(settings.startup_timeout.0 / 2));
-        let delay = if is_checked { settings.warm_up } else { settings.warm_up.max(unchecked) };
-        let started = runtime.started.unwrap_or(member.since).min(member.since.max(runtime.since));
+        let boot_time = Seconds(BOOT_WITHOUT_AGENT.0.min(settings.startup_timeout.0 / 2));
+        let delay = if is_checked { settings.warm_up } else { settings.warm_up.max(boot_time) };
+
+        let last_change = member.since.max(runtime.since);
+        let started = runtime.started.unwrap_or(member.since).min(last_change);
         self.has_elapsed(started, delay)
     }
 
@@ -143,34 +178,45 @@ impl Context<'_> {
         if member.ready.is_none() {
             member.ready = Some(self.now);
             let measured = self.now.since(member.since).div_ceil(1000);
+
             // Follow a slower start at once and a faster one gradually: being late costs more.
             let previous = self.fleet.startup.map_or(measured, |startup| startup.0);
-            self.fleet.startup = Some(Seconds(measured.max((3 * previous + measured) / 4)));
+            let smoothed = (3 * previous + measured) / 4;
+            self.fleet.startup = Some(Seconds(measured.max(smoothed)));
         }
+
         self.set_phase(position, phase);
     }
 
-    /// The wanted version is stable once it alone has served the group for the rollout's pause.
+    /// Marks the wanted version as stable once it alone serves the group, and has served for the
+    /// rollout's pause.
     fn update_stable(&mut self) {
         if self.fleet.stable.as_ref() == Some(&self.wanted) {
             return;
         }
+
+        // A protected member is never replaced, so its old version must not hold up the rollout.
         let is_relevant = |member: &&ScalingMember| {
             !member.reserve
                 && !matches!(member.phase, MemberPhase::Draining | MemberPhase::Deleting)
                 && (member.template == self.wanted || !self.is_protected(member))
         };
         let members: Vec<_> = self.fleet.members.iter().filter(is_relevant).collect();
-        let serving = members.iter().filter(|member| member.phase == MemberPhase::Serving);
-        let Some(since) = serving.map(|member| member.since).min() else { return };
-        if members.iter().any(|member| member.template != self.wanted)
-            || !self.has_elapsed(since, self.group.spec.rollout.pause)
-        {
+        if members.iter().any(|member| member.template != self.wanted) {
             return;
         }
-        if self.fleet.stable.replace(self.wanted.clone()).is_some() {
+
+        let serving = members.iter().filter(|member| member.phase == MemberPhase::Serving);
+        let Some(since) = serving.map(|member| member.since).min() else { return };
+        if !self.has_elapsed(since, self.group.spec.rollout.pause) {
+            return;
+        }
+
+        // A group's first version is not a rollout.
+        let previous = self.fleet.stable.replace(self.wanted.clone());
+        if previous.is_some() {
             let text = format!("{} was rolled out", self.wanted);
-            self.events.push((Level::Info, "scaling-group.updated", text));
+            self.add_event(Level::Info, "scaling-group.updated", text);
         }
         if let Some(failure) = &mut self.fleet.failure {
             failure.halted = false;
@@ -182,11 +228,12 @@ impl Context<'_> {
         let Some(failure) = self.fleet.failure.clone() else { return };
         let is_used = failure.template == self.wanted
             || self.fleet.stable.as_ref() == Some(&failure.template);
-        let is_quiet = !failure.halted
+        let has_recovered = !failure.halted
             && self.fleet.count(MemberPhase::Starting) == 0
             && self.fleet.count(MemberPhase::Unhealthy) == 0
             && self.has_elapsed(failure.retry_at, PROVEN);
-        if !is_used || is_quiet {
+
+        if !is_used || has_recovered {
             self.fleet.failure = None;
         }
     }
@@ -196,22 +243,31 @@ impl Context<'_> {
         let was_proven = member.ready.is_some_and(|ready| ready.plus(PROVEN) <= member.since);
         let is_stable = self.fleet.stable.as_ref() == Some(&member.template);
         let is_lost = self.vm(member).is_some_and(|vm| self.is_on_lost_node(vm));
-        if was_proven || is_lost || !(is_stable || member.template == self.wanted) {
+        let is_version_used = is_stable || member.template == self.wanted;
+        if was_proven || is_lost || !is_version_used {
             return;
         }
-        let earlier = self.fleet.failure.as_ref();
+
         // A halted rollout stays halted; failures of the stable version then only delay.
-        let halted_other = earlier.filter(|it| it.halted && it.template != member.template);
-        if let Some(halted) = halted_other.cloned() {
-            let retry_at = self.now.plus(Seconds(60));
-            self.fleet.failure = Some(MemberFailure { retry_at, ..halted });
+        if let Some(failure) = &mut self.fleet.failure
+            && failure.halted
+            && failure.template != member.template
+        {
+            failure.retry_at = self.now.plus(BACKOFF_WHILE_HALTED);
             return;
         }
-        let earlier = earlier.filter(|failure| failure.template == member.template);
+
+        let earlier =
+            self.fleet.failure.as_ref().filter(|failure| failure.template == member.template);
         let was_halted = earlier.is_some_and(|failure| failure.halted);
         let count = earlier.map_or(0, |failure| failure.count).saturating_add(1);
+
+        // The stable version never halts, because the group has no other to fall back to. A halt
+        // needs no delay, because it lets the stable version take over.
         let halted = !is_stable && count >= self.group.spec.rollout.max_failures;
-        let delay = if halted { 0 } else { (BACKOFF_MIN << (count - 1).min(16)).min(BACKOFF_MAX) };
+        let doublings = (count - 1).min(16);
+        let delay = if halted { 0 } else { (BACKOFF_MIN << doublings).min(BACKOFF_MAX) };
+
         let failure = MemberFailure {
             template: member.template.clone(),
             count,
@@ -220,7 +276,7 @@ impl Context<'_> {
             halted,
         };
         if halted && !was_halted {
-            self.events.push((Level::Error, "scaling-group.halted", failure.describe()));
+            self.add_event(Level::Error, "scaling-group.halted", failure.describe());
         }
         self.fleet.failure = Some(failure);
     }
