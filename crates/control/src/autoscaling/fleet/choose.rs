@@ -45,27 +45,41 @@ impl Action {
     }
 }
 
+/// The members among which a scale-in chooses.
+#[derive(Clone, Copy)]
+enum Candidates {
+    Serving,
+    NotServing,
+}
+
 impl Context<'_> {
     /// The actions to try in order. The first one that admission accepts is taken.
     pub(super) fn choose(&mut self) -> Vec<Action> {
         let all = 0..self.fleet.members.len();
-        let mut actions: Vec<_> = all.clone().filter_map(|it| self.next_step(it)).collect();
+        let mut actions: Vec<_> =
+            all.clone().filter_map(|position| self.next_step(position)).collect();
+
         if self.group.meta.deleting.is_some() {
-            let remaining = self.positions(|member| !is_leaving(member)).into_iter();
-            actions.extend(remaining.map(|it| Action::Remove(it, "the group is deleted".into())));
+            for position in self.positions(|member| !is_leaving(member)) {
+                actions.push(Action::Remove(position, "the group is deleted".into()));
+            }
             return actions;
         }
-        let (desired, active) = (self.group.status.desired as usize, self.active());
-        // Resuming a warm member is the only action with a deadline.
-        let growth = if active.len() < desired { self.grow() } else { Vec::new() };
-        let (first, rest): (Vec<_>, Vec<_>) =
-            growth.into_iter().partition(|action| matches!(action, Action::Activate(_)));
-        actions.splice(0..0, first);
-        actions.extend(rest);
+
+        let desired = self.group.status.desired as usize;
+        let active = self.active_members();
+        if active.len() < desired {
+            // Resuming a warm member is the only action with a deadline, so it goes first.
+            actions.splice(0..0, self.activation_actions());
+            actions.extend(self.creation_actions());
+        }
+
         actions.extend(self.roll_out_or_shrink(&active, desired));
         if active.len() >= desired {
             actions.extend(self.size_warm_pool());
         }
+
+        // The previous selector is kept until its labels are removed from the members.
         let outdated: Vec<_> = all.filter(|position| self.wanted_vm(*position).is_some()).collect();
         if outdated.is_empty() {
             self.fleet.selector = self.selector();
@@ -81,7 +95,7 @@ impl Context<'_> {
 
     /// The members that count towards the desired size. A protected member that has failed is not
     /// removed, but another one takes its place.
-    fn active(&self) -> Vec<usize> {
+    fn active_members(&self) -> Vec<usize> {
         let health = self.group.spec.health;
         self.positions(|member| {
             let limit = match member.phase {
@@ -90,24 +104,39 @@ impl Context<'_> {
                 _ => None,
             };
             let has_failed = limit.is_some_and(|limit| member.since.plus(limit) <= self.now);
-            !(member.reserve || is_leaving(member) || (has_failed && self.is_protected(member)))
+            let is_superseded = has_failed && self.is_protected(member);
+            !member.reserve && !is_leaving(member) && !is_superseded
         })
     }
 
     /// The action that one member needs, regardless of the size of the group.
     fn next_step(&mut self, position: usize) -> Option<Action> {
         let member = self.fleet.members[position].clone();
-        let (settings, health) = (self.group.spec.health, self.health(&member));
-        let failure = match (member.phase, health) {
-            (MemberPhase::Draining, health) => {
-                let is_done = matches!(health, Health::Down(_))
-                    || !self.vm(&member).is_some_and(vm::is_live)
-                    || self.has_elapsed(member.since, DRAIN_MAX);
-                return is_done.then_some(Action::Delete(position));
-            }
-            (MemberPhase::Starting, _) if member.reserve && self.is_ready(&member) => {
-                return Some(Action::Pause(position));
-            }
+        let health = self.health(&member);
+
+        if member.phase == MemberPhase::Draining {
+            let is_done = matches!(health, Health::Down(_))
+                || !self.vm(&member).is_some_and(vm::is_live)
+                || self.has_elapsed(member.since, DRAIN_MAX);
+            return is_done.then_some(Action::Delete(position));
+        }
+
+        if member.phase == MemberPhase::Starting && member.reserve && self.is_ready(&member) {
+            return Some(Action::Pause(position));
+        }
+
+        // A protected member's timeout must wake the group too, which then adds another member.
+        let reason = self.replacement_reason(&member, health)?;
+        if self.is_protected(&member) {
+            return None;
+        }
+        Some(Action::Replace(position, reason))
+    }
+
+    /// Why a member should be replaced now. `None` if it is healthy or still has time to recover.
+    fn replacement_reason(&mut self, member: &ScalingMember, health: Health) -> Option<String> {
+        let settings = self.group.spec.health;
+        match (member.phase, health) {
             (MemberPhase::Starting | MemberPhase::Warm, Health::Down(reason)) => Some(reason),
             (MemberPhase::Starting, health) => {
                 let reason = match health {
@@ -125,9 +154,7 @@ impl Context<'_> {
                 (is_due && self.may_replace_running_member()).then_some(reason)
             }
             _ => None,
-        };
-        let failure = failure.filter(|_| !self.is_protected(&member));
-        failure.map(|reason| Action::Replace(position, reason))
+        }
     }
 
     /// Running members are replaced one at a time, because a failure that they share, such as a
@@ -136,13 +163,17 @@ impl Context<'_> {
         let is_changing = |member: &ScalingMember| {
             !member.reserve && matches!(member.phase, MemberPhase::Starting | MemberPhase::Draining)
         };
+        if self.fleet.members.iter().any(is_changing) {
+            return false;
+        }
+
         let retry_at = self.fleet.failure.as_ref().map(|failure| failure.retry_at);
-        !self.fleet.members.iter().any(is_changing)
-            && retry_at.is_none_or(|time| self.has_elapsed(time, Seconds(0)))
+        retry_at.is_none_or(|time| self.has_elapsed(time, Seconds(0)))
     }
 
     /// Whether members may be created from a version now.
     fn may_create(&mut self, template: &TemplateRef) -> bool {
+        // While one member finds no node, another of the same version would only wait too.
         let is_waiting = |member: &ScalingMember| {
             member.phase == MemberPhase::Pending
                 && member.template == *template
@@ -151,6 +182,8 @@ impl Context<'_> {
         if self.fleet.members.iter().any(is_waiting) {
             return false;
         }
+
+        // During a halted rollout, `retry_at` is the back-off of the stable version.
         match self.fleet.failure.clone() {
             Some(failure) if failure.halted && failure.template == *template => false,
             Some(failure) if failure.halted || failure.template == *template => {
@@ -162,27 +195,42 @@ impl Context<'_> {
 
     /// The version for members that are needed now: the stable one while the wanted one fails.
     fn reliable_version(&self) -> TemplateRef {
-        let fails = self.fleet.failure.as_ref().is_some_and(|it| it.template == self.wanted);
-        self.fleet.stable.clone().filter(|_| fails).unwrap_or_else(|| self.wanted.clone())
+        let wanted_fails =
+            self.fleet.failure.as_ref().is_some_and(|failure| failure.template == self.wanted);
+        match &self.fleet.stable {
+            Some(stable) if wanted_fails => stable.clone(),
+            _ => self.wanted.clone(),
+        }
     }
 
-    fn grow(&mut self) -> Vec<Action> {
+    fn is_halted(&self) -> bool {
+        self.fleet.failure.as_ref().is_some_and(|failure| failure.halted)
+    }
+
+    /// The ways to grow from the warm pool, beginning with the member that would serve soonest.
+    fn activation_actions(&self) -> Vec<Action> {
         let preferred = self.reliable_version();
         let mut reserve = self.positions(|member| {
             member.reserve && !is_leaving(member) && !matches!(self.health(member), Health::Down(_))
         });
+
         reserve.sort_by_key(|position| {
             let member = &self.fleet.members[*position];
-            let phase = member.phase;
-            (
-                phase != MemberPhase::Warm,
-                phase == MemberPhase::Pending,
-                member.template != preferred,
-            )
+            let needs_boot = member.phase != MemberPhase::Warm;
+            let needs_node = member.phase == MemberPhase::Pending;
+            let is_outdated = member.template != preferred;
+            (needs_boot, needs_node, is_outdated)
         });
-        let mut actions: Vec<_> = reserve.into_iter().map(Action::Activate).collect();
+        reserve.into_iter().map(Action::Activate).collect()
+    }
+
+    /// The ways to grow by a new member, beginning with the preferred version.
+    fn creation_actions(&mut self) -> Vec<Action> {
+        let preferred = self.reliable_version();
         // The stable version also stands in while the image of the wanted one is being copied.
         let fallback = self.fleet.stable.clone().filter(|stable| *stable != preferred);
+
+        let mut actions = Vec::new();
         for template in std::iter::once(preferred).chain(fallback) {
             if self.may_create(&template) {
                 actions.push(Action::Create { template, reserve: false });
@@ -191,25 +239,36 @@ impl Context<'_> {
         actions
     }
 
+    /// The actions that remove surplus members and advance a rollout.
+    ///
     /// A rollout adds a batch of new members. The old ones that are then too many are removed as
     /// in a scale-in, so the number of serving members never falls below `desired`.
     fn roll_out_or_shrink(&mut self, active: &[usize], desired: usize) -> Vec<Action> {
-        let (rollout, wanted) = (self.group.spec.rollout, self.wanted.clone());
-        let members: Vec<_> = active.iter().map(|it| &self.fleet.members[*it]).collect();
-        let is_halted = self.fleet.failure.as_ref().is_some_and(|failure| failure.halted);
-        let outdated = members.iter().filter(|it| it.template != wanted && !self.is_protected(it));
-        let surge = if is_halted { 0 } else { outdated.count().min(rollout.batch as usize) };
+        let rollout = self.group.spec.rollout;
+        let wanted = self.wanted.clone();
+        let members: Vec<_> =
+            active.iter().map(|position| &self.fleet.members[*position]).collect();
+
+        // The surge is the number of members that a rollout may add beyond the desired size.
+        let outdated =
+            members.iter().filter(|member| member.template != wanted && !self.is_protected(member));
+        let surge = if self.is_halted() { 0 } else { outdated.count().min(rollout.batch as usize) };
+        let limit = desired + surge;
+
+        // Old members stay until their replacements have served for the rollout's pause.
         let serving = members.iter().filter(|member| member.phase == MemberPhase::Serving);
-        let newest = serving.clone().filter(|it| it.template == wanted).map(|it| it.since).max();
-        let (serving, limit) = (serving.count(), desired + surge);
+        let serving_count = serving.clone().count();
+        let replacements = serving.filter(|member| member.template == wanted);
+        let newest = replacements.map(|member| member.since).max();
         let is_proven =
             surge == 0 || newest.is_none_or(|since| self.has_elapsed(since, rollout.pause));
+
         let mut actions = Vec::new();
-        if serving > desired && is_proven {
-            actions.extend(self.removal(active, true));
+        if serving_count > desired && is_proven {
+            actions.extend(self.choose_removal(active, Candidates::Serving));
         }
         if active.len() > limit {
-            actions.extend(self.removal(active, false));
+            actions.extend(self.choose_removal(active, Candidates::NotServing));
         }
         if (desired..limit).contains(&active.len()) && self.may_create(&wanted) {
             actions.push(Action::Create { template: wanted, reserve: false });
@@ -217,26 +276,37 @@ impl Context<'_> {
         actions
     }
 
-    /// Removes an unprotected member that serves, or one that does not. It prefers an outdated one,
-    /// then one on the node with the most members, then the newest.
-    fn removal(&self, active: &[usize], serving: bool) -> Option<Action> {
-        let (kept, members) = (self.reliable_version(), &self.fleet.members);
-        let node = |position: usize| self.vm(&members[position]).and_then(vm::node);
-        let is_halted = self.fleet.failure.as_ref().is_some_and(|failure| failure.halted);
-        let kept = if is_halted { &kept } else { &self.wanted };
-        let candidates = active.iter().copied().filter(|position| {
+    /// Chooses a member to remove that is neither protected nor migrating. It prefers an outdated
+    /// one, then one that is not starting, then one on the node with the most members, then the
+    /// newest.
+    fn choose_removal(&self, active: &[usize], among: Candidates) -> Option<Action> {
+        let members = &self.fleet.members;
+        let removable = active.iter().copied().filter(|position| {
             let member = &members[*position];
-            (member.phase == MemberPhase::Serving) == serving
-                && self.vm(member).is_some_and(|vm| !vm.spec.protected)
-                && self.vm(member).is_some_and(|vm| vm.status.migration.is_none())
+            let is_candidate = match among {
+                Candidates::Serving => member.phase == MemberPhase::Serving,
+                Candidates::NotServing => member.phase != MemberPhase::Serving,
+            };
+            is_candidate
+                && self
+                    .vm(member)
+                    .is_some_and(|vm| !vm.spec.protected && vm.status.migration.is_none())
         });
-        let chosen = candidates.min_by_key(|position| {
-            let here = node(*position);
-            let neighbours = active.iter().filter(|other| node(**other) == here).count();
+
+        // After a rollout has halted, the members of the failing version are the outdated ones.
+        let reliable = self.reliable_version();
+        let kept = if self.is_halted() { &reliable } else { &self.wanted };
+
+        let node_of = |position: usize| self.vm(&members[position]).and_then(vm::node);
+        let chosen = removable.min_by_key(|position| {
             let member = &members[*position];
-            let is_useful = member.phase == MemberPhase::Starting;
-            (member.template == *kept, is_useful, Reverse(neighbours), Reverse(*position))
+            let is_up_to_date = member.template == *kept;
+            let is_starting = member.phase == MemberPhase::Starting;
+            let node = node_of(*position);
+            let neighbours = active.iter().filter(|other| node_of(**other) == node).count();
+            (is_up_to_date, is_starting, Reverse(neighbours), Reverse(*position))
         })?;
+
         let reason = if members[chosen].template == *kept {
             format!("the desired size is {}", self.group.status.desired)
         } else {
@@ -245,21 +315,29 @@ impl Context<'_> {
         Some(Action::Remove(chosen, reason))
     }
 
+    /// Removes an outdated or surplus member of the warm pool, or adds a missing one.
     fn size_warm_pool(&mut self) -> Option<Action> {
-        let (template, size) = (self.reliable_version(), self.group.spec.warm as usize);
+        let template = self.reliable_version();
+        let size = self.group.spec.warm as usize;
         let pool = self.positions(|member| member.reserve && !is_leaving(member));
         let is_removable = |position: &usize| !self.is_protected(&self.fleet.members[*position]);
         let mut removable = pool.iter().copied().filter(is_removable);
-        let outdated = removable.clone().find(|it| self.fleet.members[*it].template != template);
+
+        let outdated =
+            removable.clone().find(|position| self.fleet.members[*position].template != template);
         if let Some(position) = outdated {
             return Some(Action::Remove(position, format!("it does not use {template}")));
         }
+
         if pool.len() > size {
             let reason = format!("the warm pool has {}", count(size, "member"));
             return removable.next_back().map(|position| Action::Remove(position, reason));
         }
-        (pool.len() < size && self.may_create(&template))
-            .then_some(Action::Create { template, reserve: true })
+
+        if pool.len() < size && self.may_create(&template) {
+            return Some(Action::Create { template, reserve: true });
+        }
+        None
     }
 }
 
