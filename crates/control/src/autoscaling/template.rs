@@ -22,6 +22,7 @@ use novacron_store::{Key, Precondition, Snapshot, Txn, object};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
+use self::source::DiskCopy;
 use super::TEMPLATE_INDEX;
 use crate::admission::{Admitted, DeleteOptions, ProjectRef, Request, Resource, display_keys};
 use crate::compute::vm;
@@ -40,6 +41,7 @@ impl Resource for Template {
         if !draft["spec"]["from"].is_null() || !draft["spec"]["vm"].is_object() {
             return Ok(());
         }
+
         let mut member = json!({"meta": {}, "spec": draft["spec"]["vm"].take()});
         Vm::fill_draft(request, &mut member).map_err(within_template)?;
         draft["spec"]["vm"] = member["spec"].take();
@@ -51,21 +53,25 @@ impl Resource for Template {
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
         let mut template =
             Object::<Self> { meta, spec: draft.spec, status: TemplateStatus::default() };
+
         vm::hardware_version::fill_new(request.state, &mut template.spec.vm);
         vm::machine_type::resolve(request.state, None, &mut template.spec.vm)
             .map_err(within_template)?;
         vm::unattend::seal(request, None, &mut template.spec.vm).map_err(within_template)?;
+
         let (rows, task) = add_version(request, &mut txn, &mut template, 1, None)?;
         request.put_new(&mut txn, &template, rows)?;
         Ok(Admitted { txn, task })
     }
 
+    /// Adds a version if the spec has changed, and prunes old versions with their images.
     fn update(
         request: &mut Request<'_>,
         old: &Object<Self>,
         mut new: Object<Self>,
     ) -> Result<Admitted> {
-        let mut txn = Txn::new();
+        // What a client omits or cannot read back is filled in first, or it would count as a
+        // change.
         vm::hardware_version::keep_omitted(&old.spec.vm, &mut new.spec.vm);
         vm::machine_type::resolve(request.state, Some(&old.spec.vm), &mut new.spec.vm)
             .map_err(within_template)?;
@@ -76,18 +82,22 @@ impl Resource for Template {
         if let Some(password) = new.spec.vm.password_mut() {
             *password = request.secret(PASSWORD, password.take(), stored)?;
         }
+
+        let mut txn = Txn::new();
         if old.spec == new.spec {
             request.put_changed(&mut txn, old, &new, None)?;
             return Ok(Admitted::done(txn));
         }
+
         let version = old.meta.generation + 1;
         let (rows, task) = add_version(request, &mut txn, &mut new, version, Some(&old.spec))?;
         if old.spec == new.spec {
-            // The change was only in its spelling.
+            // Completing the spec has undone the change, so the new version is discarded.
             let mut txn = Txn::new();
             request.put_changed(&mut txn, old, &new, None)?;
             return Ok(Admitted::done(txn));
         }
+
         let pruned = prune_versions(request, &mut txn, old)?;
         delete_copies(request, &mut txn, old, &new.spec, &pruned)?;
         request.put_changed(&mut txn, old, &new, Some(rows))?;
@@ -108,6 +118,8 @@ impl Resource for Template {
             return Err(Error::conflict(message)
                 .hint("delete them, or wait until they have rolled out another template"));
         }
+
+        // A group may begin to use the template before this commits.
         let mut txn =
             Txn::new().require(Precondition::NoIndex(TEMPLATE_INDEX.to_owned(), template_key));
         for image in unused_images(request.state, &project, old) {
@@ -118,27 +130,30 @@ impl Resource for Template {
     }
 
     fn preview_delete(state: &Snapshot, template: &Object<Self>) -> DeletePreview {
-        let project = ProjectRef::of(state, template);
-        let images = project.map(|project| unused_images(state, &project, template));
-        let goes = images.unwrap_or_default().iter().map(Object::reference).collect();
+        let Ok(project) = ProjectRef::of(state, template) else { return DeletePreview::default() };
+        let goes = unused_images(state, &project, template).iter().map(Object::reference).collect();
         DeletePreview { goes, ..DeletePreview::default() }
     }
 
     fn complete(state: &Snapshot, template: &mut Object<Self>) {
-        let project = ProjectRef::of(state, template);
-        let image = project.and_then(|project| image_of(state, &project, &template.spec));
-        template.status.reason = image.ok().flatten().and_then(|image| {
-            let reason = match image.status.state {
-                ImageState::Ready => return None,
-                ImageState::Importing => "it is still being imported",
-                _ => image.status.reason.as_deref().unwrap_or("it is being deleted"),
-            };
-            Some(format!("image \"{}\" is not ready: {reason}", image.name()))
-        });
+        template.status.reason = not_ready_reason(state, template);
     }
 }
 
 const PASSWORD: &str = "spec.vm.cloud_init.password";
+
+/// Why the template's image cannot be used, if it has one that is not ready.
+fn not_ready_reason(state: &Snapshot, template: &Object<Template>) -> Option<String> {
+    let project = ProjectRef::of(state, template).ok()?;
+    let Ok(Some(image)) = image_of(state, &project, &template.spec) else { return None };
+
+    let reason = match image.status.state {
+        ImageState::Ready => return None,
+        ImageState::Importing => "it is still being imported",
+        _ => image.status.reason.as_deref().unwrap_or("it is being deleted"),
+    };
+    Some(format!("image \"{}\" is not ready: {reason}", image.name()))
+}
 
 /// The definition of a version, with today's names.
 pub(super) fn definition(
@@ -167,6 +182,7 @@ pub(super) fn dependency_rows(
     let spec = definition(state, project.uid, template)?;
     let mut rows = network_rows(state, project, &spec)?;
     rows.extend(image_of(state, project, &spec)?.map(|image| row(index::IMAGE, &image.meta.uid)));
+
     let named = reference::target_uids(state, KindId::Template, project.uid, &json!(spec));
     rows.extend(named.iter().map(|uid| row(index::VERSION_USES, uid)));
     Ok(rows)
@@ -182,35 +198,49 @@ fn add_version(
     old: Option<&TemplateSpec>,
 ) -> Result<(Vec<Row>, Option<Uuid>)> {
     let project = request.project_ref()?;
-    let (name, spec) = (template.meta.name.clone(), &mut template.spec);
+    let name = template.meta.name.clone();
+    let spec = &mut template.spec;
+
     let is_new_source = spec.from.is_some() && old.is_none_or(|old| old.from != spec.from);
     let mut copy = None;
     if is_new_source {
         copy = source::copy_vm(request, txn, &name, version, spec)?;
-    } else if let (None, Some(password)) = (old, spec.vm.password_mut()) {
+    } else if old.is_none()
+        && let Some(password) = spec.vm.password_mut()
+    {
         *password = request.secret(PASSWORD, password.take(), None)?;
     }
     spec.vm.run = Run::Running;
+
     let mut rows = network_rows(request.state, &project, spec)?;
     let mut recorded = RecordedTargets::of_spec(request.state, project.uid, &spec.vm)?;
-    if let Some((image, _)) = &copy {
+    if let Some(DiskCopy { image, .. }) = &copy {
+        // This transaction creates the image, so the state has none to look up or to check a member
+        // against.
         rows.push(row(index::IMAGE, &image.uid));
         recorded.targets.push(image.clone());
     } else {
-        check(request, spec)?;
+        check_spec(request, spec)?;
         if let Some(image) = image_of(request.state, &project, spec)? {
             crate::admission::require_unchanged(txn, Some(project.uid), &image);
             rows.push(row(index::IMAGE, &image.meta.uid));
         }
     }
+
     let template_key = key::object::<Template>(Some(project.uid), &name);
-    let (cpus, memory, image) = (spec.vm.cpus, spec.vm.memory, spec.vm.image.clone());
-    let summary = TemplateVersion { version, created: request.now, cpus, memory, image };
+    let summary = TemplateVersion {
+        version,
+        created: request.now,
+        cpus: spec.vm.cpus,
+        memory: spec.vm.memory,
+        image: spec.vm.image.clone(),
+    };
     let [summary_section, definition_section, targets_section] = sections(version);
     object::put_section(txn, request.state, &template_key, &summary_section, &summary, vec![])?;
     object::put_section(txn, request.state, &template_key, &definition_section, &*spec, vec![])?;
     recorded.write(txn, &template_key, &targets_section)?;
-    Ok((rows, copy.map(|(_, task)| task)))
+
+    Ok((rows, copy.map(|copy| copy.task)))
 }
 
 fn sections(version: u64) -> [String; 3] {
@@ -218,26 +248,31 @@ fn sections(version: u64) -> [String; 3] {
 }
 
 /// Rejects settings that must be unique to one VM, then admits a member without committing it.
-fn check(request: &mut Request<'_>, spec: &TemplateSpec) -> Result<()> {
+fn check_spec(request: &mut Request<'_>, spec: &TemplateSpec) -> Result<()> {
     check_labels(&spec.labels).map_err(|error| error.at("spec.labels"))?;
     if spec.labels.contains_key(LABEL) {
         return Err(Error::invalid("spec.labels", format!("the label {LABEL} is reserved")));
     }
+
     if spec.vm.driver.is_remote() {
         let message = format!("driver {} does not support scaling group templates", spec.vm.driver);
         return Err(Error::unsupported(message).at("spec.vm.driver"));
     }
+
     let has_image = spec.vm.image.is_some() || spec.vm.container.is_some();
     if !has_image && spec.vm.disks.is_empty() && spec.vm.cdroms.is_empty() {
         return Err(Error::invalid("spec.vm.image", "the template has nothing to boot from")
             .hint("copy a VM with --from, or name an image"));
     }
+
     if let Some(field) = source::unique_field(&spec.vm) {
         let message = format!("spec.vm.{field} has a setting that only one VM can have");
         return Err(Error::invalid(format!("spec.vm.{field}"), message).hint(
             "remove volumes, forwarded ports, addresses, the host name, the node and protection",
         ));
     }
+
+    // The random tail of a UID keeps the trial member's name apart from those of real VMs.
     let uid = (request.fresh_uid)().simple().to_string();
     let meta = DraftMeta { name: format!("member-{}", &uid[20..]), ..DraftMeta::default() };
     let draft = Draft { meta, spec: spec.vm.clone() };
@@ -266,6 +301,7 @@ fn network_rows(state: &Snapshot, project: &ProjectRef, spec: &TemplateSpec) -> 
         let network = object::get::<Network>(state, Some(project.uid), name.as_str())?;
         rows.extend(network.map(|network| row(index::NETWORK, &network.meta.uid)));
     }
+
     rows.sort();
     rows.dedup();
     Ok(rows)
@@ -277,26 +313,27 @@ fn unused_images(
     project: &ProjectRef,
     template: &Object<Template>,
 ) -> Vec<Object<Image>> {
-    let own = key::object::<Template>(Some(project.uid), template.name());
+    let template_key = key::object::<Template>(Some(project.uid), template.name());
     let mut images = object::list::<Image>(state, Some(project.uid));
     images.retain(|image| {
         let users = || state.indexed(index::IMAGE, &image.meta.uid.to_string(), "");
         source::is_copy_for(image, template)
             && image.meta.deleting.is_none()
-            && users().iter().all(|user| user.as_str() == own)
+            && users().iter().all(|user| user.as_str() == template_key)
     });
     images
 }
 
+/// Deletes a copied image, provided that at most the template uses it at the commit.
 fn delete_copy(
     request: &Request<'_>,
     txn: &mut Txn,
     template: &Object<Template>,
     image: &Object<Image>,
 ) -> Result<()> {
-    let own = key::object::<Template>(Some(request.project_ref()?.uid), template.name());
+    let template_key = key::object::<Template>(Some(request.project_ref()?.uid), template.name());
     let (name, value) = row(index::IMAGE, &image.meta.uid);
-    txn.preconditions.push(Precondition::NoIndexBeside(name, value, Key::from(own)));
+    txn.preconditions.push(Precondition::NoIndexBeside(name, value, Key::from(template_key)));
     storage_placement::mark_for_deletion(request, txn, image).map(drop)
 }
 
@@ -309,7 +346,8 @@ fn delete_copies(
     pruned: &[u64],
 ) -> Result<()> {
     let project = request.project_ref()?;
-    let mut kept = Vec::from_iter(new.vm.image.clone());
+    let mut kept = Vec::new();
+    kept.extend(new.vm.image.clone());
     for summary in old.status.versions.iter().filter(|summary| !pruned.contains(&summary.version)) {
         let version = TemplateRef { name: old.name().parse()?, version: summary.version };
         kept.extend(definition(request.state, project.uid, &version)?.vm.image);
@@ -335,14 +373,20 @@ fn prune_versions(
     let is_used = |version: u64| {
         groups.iter().any(|group| {
             let fleet = &group.status.fleet;
-            let mut used = fleet.members.iter().map(|it| &it.template).chain(&fleet.stable);
-            group.spec.template_version == Some(version)
-                || used.any(|it| it.name.as_str() == old.name() && it.version == version)
+            let mut references =
+                fleet.members.iter().map(|member| &member.template).chain(&fleet.stable);
+            let is_pinned = group.spec.template_version == Some(version);
+            is_pinned
+                || references
+                    .any(|used| used.name.as_str() == old.name() && used.version == version)
         })
     };
+
+    let new_version = old.meta.generation + 1;
     let mut pruned = Vec::new();
     for summary in &old.status.versions {
-        if summary.version + VERSIONS_KEPT <= old.meta.generation + 1 && !is_used(summary.version) {
+        let is_expired = summary.version + VERSIONS_KEPT <= new_version;
+        if is_expired && !is_used(summary.version) {
             let keys = sections(summary.version).map(|name| key::section(&template_key, &name));
             txn.deletes.extend(keys.map(Key::from));
             pruned.push(summary.version);

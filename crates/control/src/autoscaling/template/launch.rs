@@ -9,6 +9,7 @@ use super::definition;
 use crate::admission::{Admitted, Request, require_unchanged};
 use crate::compute::vm;
 
+/// Creates a VM from the requested version of a template, by default the latest.
 pub fn launch(
     request: &mut Request<'_>,
     template: &Object<Template>,
@@ -19,18 +20,22 @@ pub fn launch(
     let reference = TemplateRef { name: Name::new(template.name())?, version };
     let definition =
         definition(request.state, project.uid, &reference).map_err(|error| error.at("version"))?;
+
     let mut labels = definition.labels;
     labels.extend(body.labels.clone());
     let mut spec = definition.vm.clone();
     spec.run = body.run.unwrap_or(Run::Running);
     spec.initial_node.clone_from(&body.node);
     let meta = DraftMeta { name: body.name.to_string(), labels, ..DraftMeta::default() };
+
     let created = vm::create_with_secrets(request, Draft { meta, spec }, Some(&definition.vm));
+    // An error names the field of the launch request, not that of the VM.
     let mut admitted = created.map_err(|error| match error.field.as_deref() {
         Some("meta.name") => error.at("name"),
         Some("spec.initial_node") => error.at("node"),
         _ => error,
     })?;
+
     require_unchanged(&mut admitted.txn, Some(project.uid), template);
     Ok(admitted)
 }
