@@ -59,17 +59,42 @@ pub struct Outcome {
 }
 
 /// An alert that should exist.
-struct Wanted {
+struct WantedAlert {
     project: String,
     spec: AlertSpec,
     summary: String,
 }
 
-/// The project, whether the scope is the cluster, and the fingerprint.
-type Identity = (String, bool, String);
+/// What identifies an alert of a rule from one evaluation to the next.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Identity {
+    project: String,
+    has_cluster_scope: bool,
+    fingerprint: String,
+}
 
 fn identity(project: &str, spec: &AlertSpec) -> Identity {
-    (project.to_owned(), spec.scope == AlertScope::Cluster, spec.fingerprint.clone())
+    Identity {
+        project: project.to_owned(),
+        has_cluster_scope: spec.scope == AlertScope::Cluster,
+        fingerprint: spec.fingerprint.clone(),
+    }
+}
+
+/// The number of a rule's unresolved alerts in each scope.
+#[derive(Default)]
+struct UnresolvedCounts {
+    project: usize,
+    cluster: usize,
+}
+
+impl UnresolvedCounts {
+    fn in_scope(&mut self, scope: AlertScope) -> &mut usize {
+        match scope {
+            AlertScope::Project => &mut self.project,
+            AlertScope::Cluster => &mut self.cluster,
+        }
+    }
 }
 
 /// Applies the outcome of an evaluation to the rule's alerts.
@@ -80,21 +105,24 @@ pub fn apply(
     now: Time,
     fresh_uid: &mut dyn FnMut() -> Uuid,
 ) -> Result<Txn> {
-    let (mut txn, mut wanted) = (Txn::new(), wanted_alerts(rule, &outcome.findings));
-    let mut error = outcome.error.clone().or_else(|| merge_error(rule, outcome, &wanted));
+    let mut txn = Txn::new();
+    let mut wanted = wanted_alerts(rule, &outcome.findings);
+    let mut error = outcome.error.clone().or_else(|| merged_series_error(rule, outcome, &wanted));
+
+    // Stored alerts come first, so that new ones cannot displace them at the limits.
     let stored = object::indexed::<Alert>(state, RULE_INDEX, &rule.meta.uid.to_string());
-    // The number of unresolved alerts, in projects and for the cluster.
-    let mut counts = [0; 2];
+    let mut counts = UnresolvedCounts::default();
     for alert in stored.iter().filter(|alert| alert.status.state != AlertState::Resolved) {
         let project = alert.meta.project.as_ref().map_or("", ProjectName::as_str);
         match wanted.remove(&identity(project, &alert.spec)) {
-            Some(current) => advance(&mut txn, state, rule, alert, current.summary, now)?,
+            Some(current) => refresh_alert(&mut txn, state, rule, alert, current.summary, now)?,
+            // An incomplete result does not show that the condition has ended.
             None if outcome.partial => {}
             None if keeps_firing(rule, alert, now) => {
                 let old = &alert.status.evaluation;
                 if old.cleared.is_none() {
                     let evaluation = AlertEvaluation { cleared: Some(now), ..old.clone() };
-                    write(&mut txn, state, alert, &evaluation, now)?;
+                    write_evaluation(&mut txn, state, alert, &evaluation, now)?;
                 }
             }
             None => {
@@ -102,13 +130,15 @@ pub fn apply(
                 continue;
             }
         }
-        counts[usize::from(alert.spec.scope == AlertScope::Cluster)] += 1;
+        *counts.in_scope(alert.spec.scope) += 1;
     }
+
+    // What is left in `wanted` has no alert yet.
     let scope = Some(ProjectRef::of(state, rule)?.uid);
     let mut free = free_slots(state, rule, scope);
     let silences = if wanted.is_empty() { Vec::new() } else { object::list(state, None) };
     for alert in wanted.into_values() {
-        let count = &mut counts[usize::from(alert.spec.scope == AlertScope::Cluster)];
+        let count = counts.in_scope(alert.spec.scope);
         if *count >= ALERTS_MAX || free == 0 {
             error = Some(format!(
                 "some alerts were dropped: the limits are {ALERTS_MAX} per rule and \
@@ -116,13 +146,18 @@ pub fn apply(
             ));
             continue;
         }
-        (*count, free) = (*count + 1, free - 1);
-        raise(&mut txn, state, rule, alert, &silences, fresh_uid(), now)?;
+
+        *count += 1;
+        free -= 1;
+        raise_alert(&mut txn, state, rule, alert, &silences, fresh_uid(), now)?;
     }
+
     let rule_key = key::object::<AlertRule>(scope, rule.name());
-    if object::section::<Option<String>>(state, &rule_key, "error")?.flatten() != error {
+    let stored_error = object::section::<Option<String>>(state, &rule_key, "error")?.flatten();
+    if stored_error != error {
         object::put_section(&mut txn, state, &rule_key, "error", &error, Vec::new())?;
     }
+
     if !txn.is_empty() {
         require_unchanged(&mut txn, scope, rule);
         // Every change writes this record, so a deposed leader cannot raise an alert again.
@@ -133,15 +168,19 @@ pub fn apply(
 }
 
 /// The rule's error if several series of its query have become one alert.
-fn merge_error(
+fn merged_series_error(
     rule: &Object<AlertRule>,
     outcome: &Outcome,
-    wanted: &BTreeMap<Identity, Wanted>,
+    wanted: &BTreeMap<Identity, WantedAlert>,
 ) -> Option<String> {
     let alerts = wanted.values().filter(|alert| alert.spec.scope == rule.spec.scope).count();
+    if rule.spec.expr.is_empty() || alerts >= outcome.findings.len() {
+        return None;
+    }
+
     let message = "several series share one alert, because they differ only in their metric name \
                    or in a label that the rule sets; select one metric, or aggregate the query";
-    (!rule.spec.expr.is_empty() && alerts < outcome.findings.len()).then(|| message.to_owned())
+    Some(message.to_owned())
 }
 
 /// Whether a firing alert whose condition has ended is within the rule's `keep_firing_for`.
@@ -156,23 +195,35 @@ fn free_slots(state: &Snapshot, rule: &Object<AlertRule>, project: Option<Uuid>)
     if rule.spec.scope == AlertScope::Cluster {
         return usize::MAX;
     }
+
     let prefix = key::prefix::<Alert>(project);
     let specs = state.scan(&prefix, &prefix).filter(|record| record.key.section().is_none());
     PROJECT_ALERTS_MAX.saturating_sub(specs.count())
 }
 
-fn wanted_alerts(rule: &Object<AlertRule>, findings: &[Finding]) -> BTreeMap<Identity, Wanted> {
-    let own = rule.meta.project.as_ref().map_or(project::DEFAULT, ProjectName::as_str);
+/// The alerts that the findings call for. Of findings with equal labels, the first one counts.
+fn wanted_alerts(
+    rule: &Object<AlertRule>,
+    findings: &[Finding],
+) -> BTreeMap<Identity, WantedAlert> {
+    let rule_project = rule.meta.project.as_ref().map_or(project::DEFAULT, ProjectName::as_str);
     let mut wanted = BTreeMap::new();
     for finding in findings {
         let spec = spec_of(rule, finding);
         let mut add = |project: &str, scope, summary: &str| {
             let spec = AlertSpec { scope, ..spec.clone() };
-            let (project, summary) =
-                (project.to_owned(), truncate_line(summary, validate::TEXT_BYTES_MAX));
-            wanted.entry(identity(&project, &spec)).or_insert(Wanted { project, spec, summary });
+            let project = project.to_owned();
+            let summary = truncate_line(summary, validate::TEXT_BYTES_MAX);
+            wanted.entry(identity(&project, &spec)).or_insert(WantedAlert {
+                project,
+                spec,
+                summary,
+            });
         };
-        add(own, rule.spec.scope, &finding.summary);
+
+        add(rule_project, rule.spec.scope, &finding.summary);
+
+        // A tenant gets a separate alert, so that its silence hides nothing from the operators.
         if let Some(project) = &finding.project {
             let summary = finding.tenant_summary.as_ref().unwrap_or(&finding.summary);
             add(project, AlertScope::Project, summary);
@@ -181,22 +232,30 @@ fn wanted_alerts(rule: &Object<AlertRule>, findings: &[Finding]) -> BTreeMap<Ide
     wanted
 }
 
+/// The spec of the alert for a finding. The rule's labels override those of the finding.
 pub(super) fn spec_of(rule: &Object<AlertRule>, finding: &Finding) -> AlertSpec {
-    let own = finding.labels.iter().filter(|(name, _)| validate::is_label_name(name));
-    let own = own.take(LABELS_MAX).map(|(name, value)| (name, value.clone()));
-    let added = rule.spec.labels.iter();
-    let added = added.map(|(name, value)| (name, template::render_label(value, &finding.labels)));
-    let mut labels: BTreeMap<String, String> = own
-        .chain(added)
-        .map(|(name, value)| (name.clone(), truncate_line(&value, validate::LABEL_BYTES_MAX)))
-        .collect();
+    let mut labels = BTreeMap::new();
+    let valid = finding.labels.iter().filter(|(name, _)| validate::is_label_name(name));
+    for (name, value) in valid.take(LABELS_MAX) {
+        labels.insert(name.clone(), truncate_line(value, validate::LABEL_BYTES_MAX));
+    }
+    for (name, value) in &rule.spec.labels {
+        let rendered = template::render_label(value, &finding.labels);
+        labels.insert(name.clone(), truncate_line(&rendered, validate::LABEL_BYTES_MAX));
+    }
+
     // As in Prometheus, an empty label is no label.
     labels.retain(|_, value| !value.is_empty());
+
+    // These come last, so that a query cannot forge them.
     labels.insert(NAME_LABEL.to_owned(), rule.name().to_owned());
     labels.insert(SEVERITY_LABEL.to_owned(), rule.spec.severity.as_str().to_owned());
-    if let (AlertScope::Project, Some(project)) = (rule.spec.scope, &rule.meta.project) {
+    if rule.spec.scope == AlertScope::Project
+        && let Some(project) = &rule.meta.project
+    {
         labels.insert("project".to_owned(), project.to_string());
     }
+
     AlertSpec {
         scope: rule.spec.scope,
         rule: rule.name().to_owned(),
@@ -213,6 +272,7 @@ pub(super) fn fingerprint(labels: &BTreeMap<String, String>) -> String {
     for (name, value) in labels {
         hash.update(format!("{name}\0{value}\0"));
     }
+
     let digest = hash.finalize();
     format!("{:016x}", digest[..8].iter().fold(0, |id, byte| id << 8 | u64::from(*byte)))
 }
@@ -222,11 +282,12 @@ fn truncate_line(text: &str, limit: usize) -> String {
     text[..text.floor_char_boundary(limit)].replace(char::is_control, " ")
 }
 
-fn raise(
+/// Creates an alert, unless its project is gone. It fires at once if the rule has no `for`.
+fn raise_alert(
     txn: &mut Txn,
     state: &Snapshot,
     rule: &Object<AlertRule>,
-    wanted: Wanted,
+    wanted: WantedAlert,
     silences: &[Object<Silence>],
     uid: Uuid,
     now: Time,
@@ -235,9 +296,12 @@ fn raise(
         return Ok(());
     };
     require_unchanged(txn, None, &project);
+
+    // The rule's name is cut to leave space for the random tail of the UID.
     let stem = &rule.name()[..rule.name().len().min(50)];
     let name = format!("{stem}-{}", &uid.simple().to_string()[24..]);
     let meta = new_meta(name, ProjectName::new(wanted.project)?, uid, now);
+
     let evaluation = AlertEvaluation {
         summary: wanted.summary,
         updated: now,
@@ -246,13 +310,14 @@ fn raise(
         cleared: None,
         silenced_by: silence::matching(silences, meta.project.as_ref(), &wanted.spec, now),
     };
+
     let alert = Object::<Alert> { meta, spec: wanted.spec, status: AlertStatus::default() };
     object::create(txn, Some(project.meta.uid), &alert, vec![row(RULE_INDEX, &rule.meta.uid)])?;
-    write(txn, state, &alert, &evaluation, now)
+    write_evaluation(txn, state, &alert, &evaluation, now)
 }
 
 /// Updates an alert whose condition still holds.
-fn advance(
+fn refresh_alert(
     txn: &mut Txn,
     state: &Snapshot,
     rule: &Object<AlertRule>,
@@ -265,11 +330,12 @@ fn advance(
     let has_passed = |since: Time, duration| now < since || now >= since.plus(duration);
     let fires = old.fired.is_none() && has_passed(alert.meta.created, rule.spec.pending);
     let is_outdated = summary != old.summary && has_passed(old.updated, SUMMARY_INTERVAL);
+
     if fires || is_outdated || old.cleared.is_some() {
-        let since = old.fired.or(fires.then_some(now));
+        let since = if fires { Some(now) } else { old.fired };
         let evaluation =
             AlertEvaluation { summary, updated: now, fired: since, cleared: None, ..old.clone() };
-        write(txn, state, alert, &evaluation, now)?;
+        write_evaluation(txn, state, alert, &evaluation, now)?;
     }
     Ok(())
 }
@@ -277,19 +343,19 @@ fn advance(
 /// Resolves a firing alert, or deletes a pending one.
 fn clear_alert(txn: &mut Txn, state: &Snapshot, alert: &Object<Alert>, now: Time) -> Result<()> {
     if alert.status.state == AlertState::Pending {
-        return delete(txn, state, alert);
+        return delete_alert(txn, state, alert);
     }
     let evaluation = AlertEvaluation { resolved: Some(now), ..alert.status.evaluation.clone() };
-    write(txn, state, alert, &evaluation, now)
+    write_evaluation(txn, state, alert, &evaluation, now)
 }
 
-fn delete(txn: &mut Txn, state: &Snapshot, alert: &Object<Alert>) -> Result<()> {
+fn delete_alert(txn: &mut Txn, state: &Snapshot, alert: &Object<Alert>) -> Result<()> {
     object::remove(txn, state, Some(ProjectRef::of(state, alert)?.uid), alert);
     Ok(())
 }
 
 /// Stores an alert's evaluation, with an event if it fires or resolves.
-fn write(
+fn write_evaluation(
     txn: &mut Txn,
     state: &Snapshot,
     alert: &Object<Alert>,
@@ -299,6 +365,7 @@ fn write(
     let alert_key = key::object::<Alert>(Some(ProjectRef::of(state, alert)?.uid), alert.name());
     require_unchanged_record(txn, state, &key::section(&alert_key, SECTION));
     object::put_section(txn, state, &alert_key, SECTION, new, Vec::new())?;
+
     let old = &alert.status.evaluation;
     let (kind, verb, level) = match alert.spec.severity {
         _ if new.resolved != old.resolved => ("alert.resolved", "resolved", Level::Info),
@@ -307,8 +374,12 @@ fn write(
         Severity::Warning => ("alert.fired", "fired", Level::Warning),
         Severity::Critical => ("alert.fired", "fired", Level::Error),
     };
+
     // An event without a project is hidden from the tenants of the default project.
-    let project = alert.meta.project.clone().filter(|_| alert.spec.scope == AlertScope::Project);
+    let project = match alert.spec.scope {
+        AlertScope::Project => alert.meta.project.clone(),
+        AlertScope::Cluster => None,
+    };
     let object = Some(ObjectRef { project, ..alert.reference() });
     let text = format!("alert \"{}\" {verb}: {}", alert.spec.rule, new.summary);
     events::note(txn, now, EventDraft { actor: OWNER, level, kind, object, text })
@@ -316,43 +387,45 @@ fn write(
 
 /// Ends the alerts of deleted and disabled rules, applies silences, and deletes old alerts.
 pub fn maintain(state: &Snapshot, now: Time) -> Result<Txn> {
-    let (mut txn, mut alerts) = (Txn::new(), object::list::<Alert>(state, None));
+    let mut txn = Txn::new();
+    let mut alerts = object::list::<Alert>(state, None);
     if alerts.is_empty() {
         return Ok(txn);
     }
+
     let rules = object::list::<AlertRule>(state, None);
     let enabled: BTreeSet<Uuid> =
         rules.iter().filter(|rule| !rule.spec.disabled).map(|rule| rule.meta.uid).collect();
     let silences = object::list::<Silence>(state, None);
-    let mut kept = BTreeMap::<Uuid, usize>::new();
+
+    // The most recently resolved alerts come first, so that a rule with too many loses its oldest.
     alerts.sort_by_key(|alert| std::cmp::Reverse(alert.status.evaluation.resolved));
+    let mut resolved_per_rule = BTreeMap::<Uuid, usize>::new();
     for alert in &alerts {
         let old = &alert.status.evaluation;
         if let Some(resolved) = old.resolved {
-            let count = kept.entry(alert.spec.rule_uid).or_default();
+            let count = resolved_per_rule.entry(alert.spec.rule_uid).or_default();
             *count += 1;
+            // A rule may have `ALERTS_MAX` in each of the two scopes.
             if *count > 2 * ALERTS_MAX || now >= resolved.plus(RETENTION) {
-                delete(&mut txn, state, alert)?;
+                delete_alert(&mut txn, state, alert)?;
             }
         } else if enabled.contains(&alert.spec.rule_uid) {
             let project = alert.meta.project.as_ref();
             let silenced_by = silence::matching(&silences, project, &alert.spec, now);
             if silenced_by != old.silenced_by {
-                write(
-                    &mut txn,
-                    state,
-                    alert,
-                    &AlertEvaluation { silenced_by, ..old.clone() },
-                    now,
-                )?;
+                let evaluation = AlertEvaluation { silenced_by, ..old.clone() };
+                write_evaluation(&mut txn, state, alert, &evaluation, now)?;
             }
         } else {
             clear_alert(&mut txn, state, alert, now)?;
         }
+
         // The next pass continues, so that the transaction stays small.
         if txn.preconditions.len() >= 2 * ALERTS_MAX {
             break;
         }
     }
+
     Ok(txn)
 }

@@ -1,8 +1,6 @@
 //! The alert for a lost quorum. Nothing can be stored then, so each replica that notices the loss
 //! builds the notifications from its own replica.
 
-use std::collections::BTreeMap;
-
 use novacron_model::monitoring::alert::{
     AlertEvaluation, AlertScope, AlertState, AlertStatus, NAME_LABEL, Severity, labels_match,
 };
@@ -34,26 +32,33 @@ pub fn notifications(
     let Some(rule) = object::list::<AlertRule>(state, None).into_iter().find(is_due) else {
         return Vec::new();
     };
-    let summary = format!(
-        "node \"{node}\" cannot reach a quorum; unless the other voters have one, nothing can be \
-         changed and no other alert is raised"
-    );
+
     let spec = evaluate::spec_of(&rule, &Finding::default().label("node", node));
     let silences = object::list::<Silence>(state, None);
     if !silence::matching(&silences, rule.meta.project.as_ref(), &spec, now).is_empty() {
         return Vec::new();
     }
+
     let mut routes = object::list::<AlertRoute>(state, None);
     routes.retain(|route| {
         route.spec.scope == AlertScope::Cluster
             && spec.severity >= route.spec.min_severity
             && labels_match(&route.spec.matchers, &spec.labels)
     });
+
+    let summary = format!(
+        "node \"{node}\" cannot reach a quorum; unless the other voters have one, nothing can be \
+         changed and no other alert is raised"
+    );
     let evaluation =
         AlertEvaluation { summary, updated: now, fired: Some(since), ..AlertEvaluation::default() };
     let status = AlertStatus { state: AlertState::Firing, evaluation };
-    let group = spec.labels.iter().filter(|(name, _)| *name == NAME_LABEL || *name == "node");
-    let group: BTreeMap<String, String> = group.map(|(a, b)| (a.clone(), b.clone())).collect();
+
+    // Each node sends its own notification, so the routes' `group_by` does not apply.
+    let mut group = spec.labels.clone();
+    group.retain(|name, _| name == NAME_LABEL || name == "node");
+
+    // The alert is never stored, so it borrows the rule's metadata.
     let alerts = vec![Object::<Alert> { meta: rule.meta, spec, status }];
     let notification = Notification { group, alerts, test: None };
     routes.into_iter().map(|route| (route, notification.clone())).collect()
