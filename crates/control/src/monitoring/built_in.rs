@@ -104,13 +104,20 @@ pub(super) fn is_reserved(name: &str) -> bool {
 
 /// The definition of a stored rule, if it is built in.
 pub fn find(rule: &Object<AlertRule>) -> Option<&'static BuiltIn> {
+    if rule.spec.scope != AlertScope::Cluster {
+        return None;
+    }
+
     // A user's rule always has a query and another owner.
     let is_installed = rule.spec.expr.is_empty() || rule.meta.owner == OWNER;
-    let is_numbered = |known: &BuiltIn| is_installed && rule.name().starts_with(known.name);
-    let is_stored_as_rule = |known: &&BuiltIn| {
-        if is_reserved(known.name) { known.name == rule.name() } else { is_numbered(known) }
-    };
-    ALL.iter().filter(|_| rule.spec.scope == AlertScope::Cluster).find(is_stored_as_rule)
+    ALL.iter().find(|known| {
+        if is_reserved(known.name) {
+            known.name == rule.name()
+        } else {
+            // A user's rule may have this name, and the built-in one then has a number after it.
+            is_installed && rule.name().starts_with(known.name)
+        }
+    })
 }
 
 /// The name under which a rule is still to be stored. If a user's rule has it, a number is added.
@@ -119,13 +126,18 @@ fn missing_name(state: &Snapshot, scope: Option<Uuid>, rule: &BuiltIn) -> Option
     if is_reserved(rule.name) {
         return Some(rule.name.to_owned()).filter(is_free);
     }
-    if !OPTIONAL.iter().any(|(name, is_in_use)| *name == rule.name && is_in_use(state)) {
+
+    let is_needed = OPTIONAL.iter().any(|(name, is_in_use)| *name == rule.name && is_in_use(state));
+    if !is_needed {
         return None;
     }
+
     let stored = object::list::<AlertRule>(state, scope);
     if stored.iter().filter_map(find).any(|known| known.name == rule.name) {
         return None;
     }
+
+    // There is one more candidate than there are rules, so one is free.
     let numbered = (2..=stored.len() + 1).map(|number| format!("{}-{number}", rule.name));
     std::iter::once(rule.name.to_owned()).chain(numbered).find(is_free)
 }
@@ -136,9 +148,11 @@ pub fn install(state: &Snapshot, now: Time, fresh_uid: &mut dyn FnMut() -> Uuid)
     if require(state, version::ALERTS, "an alert rule").is_err() {
         return Ok(txn);
     }
+
     let scope = Some(object::expect::<Project>(state, None, project::DEFAULT)?.meta.uid);
     for rule in ALL {
         let Some(name) = missing_name(state, scope, rule) else { continue };
+
         let (expr, summary) = match rule.check {
             Check::Query { expr, summary } => (expr, summary),
             Check::State(_) | Check::Source => ("", rule.description),
@@ -151,11 +165,13 @@ pub fn install(state: &Snapshot, now: Time, fresh_uid: &mut dyn FnMut() -> Uuid)
             summary: summary.to_owned(),
             ..AlertRuleSpec::default()
         };
+
         let project = ProjectName::new(project::DEFAULT)?;
         let meta = new_meta(name, project, fresh_uid(), now);
         let rule = Object::<AlertRule> { meta, spec, status: AlertRuleStatus::default() };
         object::create(&mut txn, scope, &rule, Vec::new())?;
     }
+
     Ok(txn)
 }
 

@@ -57,13 +57,16 @@ fn full_pools(state: &Snapshot, _now: Time) -> Vec<Finding> {
     let mut findings = Vec::new();
     for pool in object::list::<Pool>(state, None) {
         for report in pool.status.nodes.iter().filter(|report| report.usage.error.is_none()) {
-            let (total, free) = (report.usage.total, report.usage.free);
-            let used = u128::from(total.0.saturating_sub(free.0)) * 100;
-            let percent = used.checked_div(u128::from(total.0)).unwrap_or(0);
+            let total = report.usage.total;
+            let free = report.usage.free;
+            let used = u128::from(total.0.saturating_sub(free.0));
+            let percent = (used * 100).checked_div(u128::from(total.0)).unwrap_or(0);
             if percent < POOL_PERCENT_MAX {
                 continue;
             }
-            let (name, node) = (pool.name(), &report.node);
+
+            let name = pool.name();
+            let node = &report.node;
             let usage = format!("is {percent} % full, with {free} free");
             // Every node reports a shared pool; equal labels make one alert of them.
             let finding = if pool.spec.shared {

@@ -16,15 +16,14 @@ const TITLE_BYTES_MAX: usize = 200;
 impl Resource for Dashboard {
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
         check(&draft.spec)?;
+
         let mut txn = Txn::new();
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
         validate::count::<Self>(request, DASHBOARDS_MAX)?;
+
         let status = DashboardStatus::default();
-        request.put_new(
-            &mut txn,
-            &Object::<Self> { meta, spec: draft.spec, status },
-            Vec::new(),
-        )?;
+        let dashboard = Object::<Self> { meta, spec: draft.spec, status };
+        request.put_new(&mut txn, &dashboard, Vec::new())?;
         Ok(Admitted::done(txn))
     }
 
@@ -42,6 +41,7 @@ fn check(spec: &DashboardSpec) -> Result<()> {
         let message = format!("a dashboard has at most {PANELS_MAX} panels");
         return Err(Error::invalid("spec.panels", message));
     }
+
     for (index, panel) in spec.panels.iter().enumerate() {
         validate::line(&format!("spec.panels[{index}].title"), &panel.title, TITLE_BYTES_MAX)?;
         validate::expression(&format!("spec.panels[{index}].expr"), &panel.expr)?;

@@ -83,9 +83,13 @@ pub(super) fn is_supported(state: &Snapshot) -> bool {
 fn lost_links(state: &Snapshot, _now: Time) -> Vec<Finding> {
     let mut findings = Vec::new();
     for node in object::list::<Node>(state, None) {
-        let report = node.status.report.as_ref().filter(|_| node.status.state == NodeState::Ready);
-        let nics = report.iter().flat_map(|report| &report.nics);
-        for nic in nics.filter(|nic| nic.has_lost_link()) {
+        // The report of a node that is not ready may be out of date.
+        if node.status.state != NodeState::Ready {
+            continue;
+        }
+        let Some(report) = &node.status.report else { continue };
+
+        for nic in report.nics.iter().filter(|nic| nic.has_lost_link()) {
             let summary = format!("NIC {} of node \"{}\" has no link", nic.name, node.name());
             findings.push(Finding::new(summary).label("node", node.name()).label("nic", &nic.name));
         }

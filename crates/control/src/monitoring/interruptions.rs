@@ -47,7 +47,11 @@ fn interrupted_vms(state: &Snapshot, now: Time) -> Vec<Finding> {
 }
 
 fn finding(state: &Snapshot, event: &Event) -> Option<Finding> {
-    let vm = event.object.as_ref().filter(|_| event.level == Level::Warning)?;
+    if event.level != Level::Warning {
+        return None;
+    }
+
+    let vm = event.object.as_ref()?;
     let action = match event.kind.as_str() {
         FROZEN | THAWED => "frozen",
         FAILED_OVER => "failed-over",
@@ -60,6 +64,7 @@ fn finding(state: &Snapshot, event: &Event) -> Option<Finding> {
     Some(Finding { project: Some(project.to_owned()), ..finding.label("project", project) })
 }
 
+/// Whether the VM last exited because its node lost the lease. `None` if that is not known.
 fn was_fenced(state: &Snapshot, vm: &ObjectRef) -> Option<bool> {
     let project = object::get::<Project>(state, None, vm.project.as_ref()?.as_str()).ok()??;
     let current = object::get::<Vm>(state, Some(project.meta.uid), &vm.name).ok()??;

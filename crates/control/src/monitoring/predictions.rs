@@ -22,7 +22,7 @@ pub const CAPACITY_RUNNING_OUT: BuiltIn = BuiltIn {
 /// The open anomalies that raise an alert. Tenants do not see causes in other projects.
 pub fn anomalies(state: &Snapshot, _now: Time) -> Vec<Finding> {
     let records = state.scan(PREFIX, PREFIX);
-    let all = records.filter_map(|it| serde_json::from_str::<Anomaly>(it.value.get()).ok());
+    let all = records.filter_map(|record| serde_json::from_str::<Anomaly>(record.value.get()).ok());
     all.filter(|anomaly| anomaly.alerts && anomaly.ended.is_none()).map(finding).collect()
 }
 
@@ -31,6 +31,7 @@ fn finding(anomaly: Anomaly) -> Finding {
     let finding = Finding::new(anomaly.summary.as_str())
         .label(&anomaly.subject.kind, &anomaly.subject.name)
         .label("metric", metric.as_str().unwrap_or_default());
+
     let Some(project) = anomaly.subject.project.as_ref().map(ToString::to_string) else {
         return finding;
     };

@@ -19,9 +19,11 @@ const WEEK_SECONDS: u64 = 7 * 86_400;
 impl Resource for AlertRoute {
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
         validate::scope(request, draft.spec.scope)?;
+
         let mut txn = Txn::new();
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
         validate::count::<Self>(request, ROUTES_MAX)?;
+
         let status = AlertRouteStatus::default();
         let mut route = Object::<Self> { meta, spec: draft.spec, status };
         admit(request, &mut txn, &mut route, None)?;
@@ -35,6 +37,7 @@ impl Resource for AlertRoute {
         mut new: Object<Self>,
     ) -> Result<Admitted> {
         check_immutable(old, &new)?;
+
         let mut txn = Txn::new();
         admit(request, &mut txn, &mut new, Some(old))?;
         request.put_changed(&mut txn, old, &new, None)?;
@@ -47,7 +50,11 @@ pub fn test(request: &mut Request<'_>, route: &Object<AlertRoute>) -> Result<Adm
     let scope = request.scope::<AlertRoute>();
     let mut txn = Txn::new();
     require_unchanged(&mut txn, scope, route);
-    let time = request.now.max(Time(route.status.test.map_or(0, |earlier| earlier.0 + 1)));
+
+    // A test is identified by its time, which must differ from the last one whatever the clock
+    // says.
+    let earliest = Time(route.status.test.map_or(0, |previous| previous.0 + 1));
+    let time = request.now.max(earliest);
     let route_key = key::object::<AlertRoute>(scope, route.name());
     object::put_section(&mut txn, request.state, &route_key, "test", &time, Vec::new())?;
     Ok(Admitted::done(txn))
@@ -63,6 +70,8 @@ fn admit(
     let route_key = key::object::<AlertRoute>(request.scope::<AlertRoute>(), route.name());
     let spec = &mut route.spec;
     check(spec)?;
+
+    // A URL that is not given in plain text is the stored one, so its endpoint stays.
     let old_endpoint = old.map_or("", |old| old.status.endpoint.as_str());
     let url = if let Secret::Plain(url) = &spec.url { url.as_str() } else { old_endpoint };
     let endpoint = endpoint(url, spec.receiver)?;
@@ -74,10 +83,13 @@ fn admit(
         }
         object::put_section(txn, request.state, &route_key, "endpoint", &endpoint, Vec::new())?;
     }
-    let url = request.secret("spec.url", Some(spec.url.clone()), old.map(|it| it.spec.url.clone()));
-    spec.url = url?.ok_or_else(|| Error::invalid("spec.url", "an alert route needs a URL"))?;
-    let kept = old.and_then(|old| old.spec.password.clone());
-    spec.password = request.secret("spec.password", spec.password.take(), kept)?;
+
+    let stored_url = old.map(|old| old.spec.url.clone());
+    let url = request.secret("spec.url", Some(spec.url.clone()), stored_url)?;
+    spec.url = url.ok_or_else(|| Error::invalid("spec.url", "an alert route needs a URL"))?;
+
+    let stored_password = old.and_then(|old| old.spec.password.clone());
+    spec.password = request.secret("spec.password", spec.password.take(), stored_password)?;
     Ok(())
 }
 
@@ -87,6 +99,7 @@ fn endpoint(url: &str, receiver: AlertReceiver) -> Result<String> {
         AlertReceiver::Email => &["smtp", "smtps", "smtp+plain"],
         _ => &["https", "http"],
     };
+
     let (scheme, rest) = url.split_once("://").unwrap_or_default();
     let scheme = scheme.to_ascii_lowercase();
     let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
@@ -94,8 +107,12 @@ fn endpoint(url: &str, receiver: AlertReceiver) -> Result<String> {
         return Err(Error::invalid("spec.url", "the URL must not contain a user or password")
             .hint("use the fields username and password"));
     }
-    let parts = authority.rsplit_once(':').filter(|_| !authority.ends_with(']'));
-    let (host, port) = parts.map_or((authority, None), |(host, port)| (host, Some(port)));
+
+    // A colon within the brackets of an IPv6 address does not begin a port.
+    let (host, port) = match authority.rsplit_once(':') {
+        Some((host, port)) if !authority.ends_with(']') => (host, Some(port)),
+        _ => (authority, None),
+    };
     let is_valid = schemes.contains(&scheme.as_str())
         && is_host(host)
         && port.is_none_or(|port| port.parse::<u16>().is_ok())
@@ -104,6 +121,7 @@ fn endpoint(url: &str, receiver: AlertReceiver) -> Result<String> {
         let hint = format!("write SCHEME://HOST[:PORT] with one of: {}", schemes.join(", "));
         return Err(Error::invalid("spec.url", "the receiver's URL is not valid").hint(hint));
     }
+
     Ok(format!("{scheme}://{authority}"))
 }
 
@@ -112,10 +130,12 @@ fn is_host(text: &str) -> bool {
     if let Some(address) = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
         return address.parse::<Ipv6Addr>().is_ok();
     }
+
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
     !text.is_empty() && text.bytes().all(is_allowed)
 }
 
+/// Validates the fields of a route other than its URL.
 fn check(spec: &AlertRouteSpec) -> Result<()> {
     validate::labels("spec.matchers", &spec.matchers)?;
     validate::label_names("spec.group_by", spec.group_by.iter())?;
@@ -124,12 +144,17 @@ fn check(spec: &AlertRouteSpec) -> Result<()> {
     validate::duration("spec.repeat_interval", spec.repeat_interval, 60..=WEEK_SECONDS)?;
     let username = spec.username.as_deref().unwrap_or_default();
     validate::line("spec.username", username, validate::LABEL_BYTES_MAX)?;
-    if spec.receiver != AlertReceiver::Email {
-        if spec.from.is_some() || !spec.to.is_empty() {
-            return Err(Error::invalid("spec.to", "only an e-mail route has `to` and `from`"));
-        }
-        return Ok(());
+
+    if spec.receiver == AlertReceiver::Email {
+        return check_email_fields(spec);
     }
+    if spec.from.is_some() || !spec.to.is_empty() {
+        return Err(Error::invalid("spec.to", "only an e-mail route has `to` and `from`"));
+    }
+    Ok(())
+}
+
+fn check_email_fields(spec: &AlertRouteSpec) -> Result<()> {
     if !(1..=RECIPIENTS_MAX).contains(&spec.to.len()) {
         let message = format!("an e-mail route needs 1 to {RECIPIENTS_MAX} recipients");
         return Err(Error::invalid("spec.to", message));
@@ -138,9 +163,15 @@ fn check(spec: &AlertRouteSpec) -> Result<()> {
         let message = "SMTP authentication needs both a user name and a password";
         return Err(Error::invalid("spec.username", message));
     }
-    spec.to.iter().try_for_each(|address| check_mailbox("spec.to", address))?;
-    let missing = || Error::invalid("spec.from", "an e-mail route needs a sender");
-    check_mailbox("spec.from", spec.from.as_deref().ok_or_else(missing)?)
+
+    for address in &spec.to {
+        check_mailbox("spec.to", address)?;
+    }
+
+    let Some(sender) = &spec.from else {
+        return Err(Error::invalid("spec.from", "an e-mail route needs a sender"));
+    };
+    check_mailbox("spec.from", sender)
 }
 
 fn check_mailbox(field: &str, address: &str) -> Result<()> {

@@ -19,6 +19,7 @@ impl Resource for AlertRule {
         validate::scope(request, draft.spec.scope)?;
         validate::expression("spec.expr", &draft.spec.expr)?;
         check(&draft.spec)?;
+
         let mut txn = Txn::new();
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
         if built_in::is_reserved(&meta.name) {
@@ -26,6 +27,7 @@ impl Resource for AlertRule {
             return Err(Error::conflict(message).at("meta.name").hint("choose another name"));
         }
         validate::count::<Self>(request, RULES_MAX)?;
+
         let rule = Object::<Self> { meta, spec: draft.spec, status: AlertRuleStatus::default() };
         request.put_new(&mut txn, &rule, Vec::new())?;
         Ok(Admitted::done(txn))
@@ -33,6 +35,8 @@ impl Resource for AlertRule {
 
     fn check_change(old: &Object<Self>, new: &Object<Self>) -> Result<()> {
         check_immutable(old, new)?;
+
+        // A built-in rule that is evaluated by code ignores its query and summary.
         match built_in::find(old).map(|rule| rule.check) {
             None | Some(Check::Query { .. }) => validate::expression("spec.expr", &new.spec.expr)?,
             Some(_) if new.spec.expr.is_empty() && new.spec.summary == old.spec.summary => {}
@@ -45,6 +49,7 @@ impl Resource for AlertRule {
                 return Err(Error::invalid("spec.expr", message).hint(hint));
             }
         }
+
         check(&new.spec)
     }
 
@@ -60,6 +65,7 @@ impl Resource for AlertRule {
             ))
             .hint(format!("disable it: `novacron alert-rule set {name} --disabled`")));
         }
+
         let mut txn = Txn::new();
         request.remove(&mut txn, old)?;
         Ok(Admitted::done(txn))
@@ -73,15 +79,20 @@ impl Resource for AlertRule {
 fn check(spec: &AlertRuleSpec) -> Result<()> {
     validate::duration("spec.for", spec.pending, 0..=PENDING_SECONDS_MAX)?;
     validate::duration("spec.keep_firing_for", spec.keep_firing_for, 0..=PENDING_SECONDS_MAX)?;
+
     validate::line("spec.summary", &spec.summary, validate::TEXT_BYTES_MAX)?;
     template::check("spec.summary", &spec.summary)?;
+
     validate::labels("spec.labels", &spec.labels)?;
-    spec.labels.iter().try_for_each(|(name, value)| template::check_label(name, value))?;
-    let reserved = [NAME_LABEL, SEVERITY_LABEL, "project"];
-    match reserved.into_iter().find(|name| spec.labels.contains_key(*name)) {
-        None => Ok(()),
-        Some(name) => {
-            Err(Error::invalid("spec.labels", format!("the label \"{name}\" is set by NovaCron")))
+    for (name, value) in &spec.labels {
+        template::check_label(name, value)?;
+    }
+
+    for name in [NAME_LABEL, SEVERITY_LABEL, "project"] {
+        if spec.labels.contains_key(name) {
+            let message = format!("the label \"{name}\" is set by NovaCron");
+            return Err(Error::invalid("spec.labels", message));
         }
     }
+    Ok(())
 }

@@ -18,9 +18,11 @@ impl Resource for Silence {
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
         validate::scope(request, draft.spec.scope)?;
         check(&draft.spec, request.now)?;
+
         let mut txn = Txn::new();
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
         validate::count::<Self>(request, SILENCES_MAX)?;
+
         let silence = Object::<Self> { meta, spec: draft.spec, status: SilenceStatus::default() };
         request.put_new(&mut txn, &silence, Vec::new())?;
         Ok(Admitted::done(txn))
@@ -33,6 +35,7 @@ impl Resource for Silence {
     ) -> Result<Admitted> {
         check_immutable(old, &new)?;
         check(&new.spec, request.now)?;
+
         let mut txn = Txn::new();
         request.put_changed(&mut txn, old, &new, None)?;
         Ok(Admitted::done(txn))
@@ -56,7 +59,9 @@ fn check(spec: &SilenceSpec, now: Time) -> Result<()> {
     }
     validate::labels("spec.matchers", &spec.matchers)?;
     validate::line("spec.comment", &spec.comment, validate::TEXT_BYTES_MAX)?;
-    if spec.ends <= now.max(spec.starts.unwrap_or(now)) || spec.ends > now.plus(DURATION_MAX) {
+
+    let effective_start = now.max(spec.starts.unwrap_or(now));
+    if spec.ends <= effective_start || spec.ends > now.plus(DURATION_MAX) {
         let message = "a silence must end after its start, in the future and within a year";
         return Err(Error::invalid("spec.ends", message));
     }
@@ -69,6 +74,7 @@ pub(crate) fn plan(state: &Snapshot, key: &str, now: Time) -> Result<Plan> {
     if now < silence.spec.ends {
         return Ok(Plan::wake(silence.spec.ends));
     }
+
     let mut txn = Txn::new();
     object::remove(&mut txn, state, Some(ProjectRef::of(state, &silence)?.uid), &silence);
     Ok(Plan::commit(txn))

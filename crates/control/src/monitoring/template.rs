@@ -15,13 +15,15 @@ enum Part<'a> {
 }
 
 fn parse(template: &str) -> Vec<Part<'_>> {
-    let (mut parts, mut rest) = (Vec::new(), template);
+    let mut parts = Vec::new();
+    let mut rest = template;
     while let Some((text, tail)) = rest.split_once("{{") {
         parts.push(Part::Text(text));
         let Some((inner, tail)) = tail.split_once("}}") else {
             parts.push(Part::Unknown(tail));
             return parts;
         };
+
         parts.push(match inner.trim().strip_prefix("$labels.") {
             Some(name) if is_label_name(name) => Part::Label(name),
             None if inner.trim() == "$value" => Part::Value,
@@ -29,6 +31,7 @@ fn parse(template: &str) -> Vec<Part<'_>> {
         });
         rest = tail;
     }
+
     parts.push(Part::Text(rest));
     parts
 }
@@ -49,6 +52,7 @@ pub(super) fn check_label(name: &str, template: &str) -> Result<()> {
     if parse(template).iter().all(|part| matches!(part, Part::Text(_) | Part::Label(_))) {
         return Ok(());
     }
+
     let message = format!("the label \"{name}\" has an unsupported placeholder");
     Err(Error::invalid("spec.labels", message)
         .hint("use {{ $labels.NAME }}; put {{ $value }} in the summary"))
@@ -66,6 +70,7 @@ pub(super) fn render(template: &str, labels: &BTreeMap<String, String>, value: f
         let subject = if pairs.is_empty() { "value".to_owned() } else { pairs.join(", ") };
         return format!("{subject}: {}", format_value(value));
     }
+
     let fill = |part| match part {
         Part::Text(text) | Part::Unknown(text) => text.to_owned(),
         Part::Label(name) => labels.get(name).cloned().unwrap_or_default(),

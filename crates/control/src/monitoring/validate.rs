@@ -22,7 +22,9 @@ pub(super) fn count<K: Kind>(request: &Request<'_>, limit: usize) -> Result<()> 
     if records.filter(|record| record.key.section().is_none()).count() < limit {
         return Ok(());
     }
-    let (project, kind) = (request.project_ref()?.name, K::DESCRIPTOR.display_name);
+
+    let project = request.project_ref()?.name;
+    let kind = K::DESCRIPTOR.display_name;
     let message = format!("project \"{project}\" has {limit} {kind}s, which is the limit");
     Err(Error::new(Code::Exhausted, message).hint("delete one first"))
 }
@@ -47,6 +49,7 @@ pub(super) fn label_names<'a>(
     if names.len() > LABELS_MAX {
         return Err(Error::invalid(field, format!("{field} has more than {LABELS_MAX} labels")));
     }
+
     match names.find(|name| !is_label_name(name)) {
         None => Ok(()),
         Some(name) => {
