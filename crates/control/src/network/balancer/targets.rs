@@ -5,6 +5,7 @@
 //! can stop without failing a request.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use novacron_model::compute::vm::{MigrationStep, Run, VmState};
 use novacron_model::network::balancer::target::{
@@ -35,72 +36,136 @@ fn section_name(balancer: &str) -> String {
     format!("{MEMBERSHIPS}/{balancer}")
 }
 
+/// A VM that has or may get a membership, and its part of the new selection.
+struct Candidate {
+    key: Key,
+    vm: Object<Vm>,
+    stored: Option<Membership>,
+    was_serving: bool,
+    /// The positions of its targets in the selection.
+    targets: Range<usize>,
+    /// The ports that its node must forward.
+    ports: Vec<GuestPort>,
+}
+
+/// Writes the load balancer's targets and the memberships of their VMs, where they have changed.
 pub(super) fn select(context: &Context<'_>, txn: &mut Txn) -> Result<()> {
-    let Context { state, key, balancer, .. } = *context;
+    let Context { state, balancer, .. } = *context;
     let previous = balancer.status.selection.clone().unwrap_or_default();
     let section = section_name(balancer.name());
+
     let mut targets = Vec::new();
-    let mut members = Vec::new();
-    for (vm_key, vm) in candidates(context) {
-        let stored = object::section::<Membership>(state, vm_key.as_str(), &section)?;
+    let mut candidates = Vec::new();
+    for (key, vm) in candidate_vms(context) {
+        let stored = object::section::<Membership>(state, key.as_str(), &section)?;
         let was_serving = stored.as_ref().is_some_and(|stored| stored.serving);
-        let (first, mut ports) = (targets.len(), Vec::new());
+
+        let first = targets.len();
+        let mut ports = Vec::new();
         for backend in &balancer.spec.backends {
-            let is_listed = |it: &Target| it.uid == vm.meta.uid && it.backend == backend.name;
-            let is_leaving = was_serving && previous.targets.iter().any(is_listed);
-            if (backend.selects(&vm.meta.labels) || is_leaving) && targets.len() < TARGETS_MAX {
-                targets.push(target(context, &vm_key, &vm, backend, &mut ports));
+            // A VM whose labels no longer match stays a target until it is drained.
+            let is_listed =
+                |target: &Target| target.uid == vm.meta.uid && target.backend == backend.name;
+            let may_have_traffic = was_serving && previous.targets.iter().any(is_listed);
+            let is_target = backend.selects(&vm.meta.labels) || may_have_traffic;
+            if is_target && targets.len() < TARGETS_MAX {
+                targets.push(build_target(context, &key, &vm, backend, &mut ports));
             }
         }
-        members.push((vm_key, vm, stored, first..targets.len(), ports));
+
+        let positions = first..targets.len();
+        candidates.push(Candidate { key, vm, stored, was_serving, targets: positions, ports });
     }
+
     let is_unchanged = balancer.status.selection.is_some() && targets == previous.targets;
-    let report = balancer.status.current_report();
-    let has_no_proxy = balancer.status.node().is_none()
-        || report.is_some_and(|it| it.error.is_some() && it.pid.is_none());
-    let report = report.filter(|it| is_unchanged && it.selection_version == previous.version);
-    let is_drained = |target: &Target| {
-        has_no_proxy
-            || report.is_some_and(|it| it.targets.iter().any(|it| it.id == target.id && it.drained))
-    };
-    for (vm_key, vm, stored, range, ports) in members {
-        let own = &targets[range];
-        let was_serving = stored.as_ref().is_some_and(|stored| stored.serving);
+    let stored_version = is_unchanged.then_some(previous.version);
+    for candidate in candidates {
+        let own = &targets[candidate.targets.clone()];
         let is_active = own.iter().any(|target| target.mode == TargetMode::Active);
-        let wanted = (!own.is_empty()).then(|| Membership {
+        let serving =
+            is_active || (candidate.was_serving && !are_drained(context, own, stored_version));
+        write_membership(context, txn, &section, candidate, serving)?;
+    }
+
+    let version = if is_unchanged { previous.version } else { previous.version + 1 };
+    write_selection(context, txn, &TargetSet { version, targets })
+}
+
+/// Whether no proxy needs these targets any longer. `stored_version` is the version of their
+/// selection, or `None` if that is not stored yet.
+fn are_drained(context: &Context<'_>, targets: &[Target], stored_version: Option<u64>) -> bool {
+    let status = &context.balancer.status;
+    let report = status.current_report();
+    let proxy_has_failed =
+        report.is_some_and(|report| report.error.is_some() && report.pid.is_none());
+    if status.node().is_none() || proxy_has_failed {
+        return true;
+    }
+
+    // A report on another selection may be from before the target was last put into service.
+    let Some(report) = report else { return false };
+    if Some(report.selection_version) != stored_version {
+        return false;
+    }
+
+    targets.iter().all(|target| {
+        report.targets.iter().any(|reported| reported.id == target.id && reported.drained)
+    })
+}
+
+/// Writes a VM's membership if it has changed, or deletes it if the VM has no target.
+fn write_membership(
+    context: &Context<'_>,
+    txn: &mut Txn,
+    section: &str,
+    candidate: Candidate,
+    serving: bool,
+) -> Result<()> {
+    let Context { state, key, balancer, .. } = *context;
+    let Candidate { key: vm_key, vm, stored, targets, ports, .. } = candidate;
+    let wanted = if targets.is_empty() {
+        None
+    } else {
+        Some(Membership {
             load_balancer: balancer.name().to_owned(),
             node: balancer.status.node().cloned(),
-            serving: is_active || was_serving && !own.iter().all(is_drained),
+            serving,
             drain_timeout: balancer.spec.drain_timeout,
             ports,
-        });
-        if wanted == stored {
-            continue;
-        }
-        // A concurrent stop must not be missed while the VM is put into service.
-        require_unchanged(txn, Some(context.project.uid), &vm);
-        if let Some(wanted) = wanted {
-            let rows = vec![row(MEMBER_OF, key)];
-            object::put_section(txn, state, vm_key.as_str(), &section, &wanted, rows)?;
-        } else {
-            txn.deletes.push(Key::from(key::section(vm_key.as_str(), &section)));
-        }
+        })
+    };
+    if wanted == stored {
+        return Ok(());
     }
-    let version = previous.version + u64::from(!is_unchanged);
-    write_selection(context, txn, &TargetSet { version, targets })
+
+    // A concurrent stop must not be missed while the VM is put into service.
+    require_unchanged(txn, Some(context.project.uid), &vm);
+
+    if let Some(wanted) = wanted {
+        let rows = vec![row(MEMBER_OF, key)];
+        object::put_section(txn, state, vm_key.as_str(), section, &wanted, rows)?;
+    } else {
+        txn.deletes.push(Key::from(key::section(vm_key.as_str(), section)));
+    }
+    Ok(())
 }
 
 /// Writes a changed selection, with the rows that connect the proxy's node to managed networks.
 fn write_selection(context: &Context<'_>, txn: &mut Txn, selection: &TargetSet) -> Result<()> {
     let Context { state, key, balancer, .. } = *context;
+
+    // An endpoint on a bridge has a MAC address, and a forwarded one has no network.
     let endpoints = selection.targets.iter().filter_map(|target| target.endpoint.as_ref());
-    let managed = endpoints.filter(|it| it.mac.is_none()).filter_map(|it| it.network.as_ref());
+    let managed = endpoints
+        .filter(|endpoint| endpoint.mac.is_none())
+        .filter_map(|endpoint| endpoint.network.as_ref());
     let access_row = |name: &Name| {
         let network = object::get::<Network>(state, Some(context.project.uid), name.as_str());
         Some(network::access_row(network.ok()??.meta.uid, balancer.status.node()?.as_str()))
     };
     let names: BTreeSet<&Name> = managed.collect();
     let rows: Vec<_> = names.into_iter().filter_map(access_row).collect();
+
     let section = key::section(key, SELECTION);
     let has_rows = state.get(&section).is_some_and(|record| {
         record.index.len() == rows.len() && rows.iter().all(|row| record.index.contains(row))
@@ -108,12 +173,13 @@ fn write_selection(context: &Context<'_>, txn: &mut Txn, selection: &TargetSet) 
     if has_rows && balancer.status.selection.as_ref() == Some(selection) {
         return Ok(());
     }
+
     require_unchanged_record(txn, state, &section);
     object::put_section(txn, state, key, SELECTION, selection, rows)
 }
 
 /// The project's VMs that have a backend's first label, or a membership.
-fn candidates(context: &Context<'_>) -> BTreeMap<Key, Object<Vm>> {
+fn candidate_vms(context: &Context<'_>) -> BTreeMap<Key, Object<Vm>> {
     let state = context.state;
     let mut keys: BTreeSet<Key> = state.indexed(MEMBER_OF, context.key, "").into_iter().collect();
     for backend in &context.balancer.spec.backends {
@@ -121,76 +187,68 @@ fn candidates(context: &Context<'_>) -> BTreeMap<Key, Object<Vm>> {
             keys.extend(state.indexed(&key::label_index(name), value, ""));
         }
     }
+
+    // The label index covers all projects, and another tenant's VM must never become a target.
     let prefix = key::prefix::<Vm>(Some(context.project.uid));
     let own = keys.iter().map(Key::object_key).filter(|key| key.starts_with(&prefix));
     own.filter_map(|key| Some((Key::new(key), object::by_key(state, key).ok()??))).collect()
 }
 
 /// Builds a target, and adds the ports that the VM's node must forward for it.
-fn target(
+fn build_target(
     context: &Context<'_>,
     vm_key: &Key,
     vm: &Object<Vm>,
     backend: &Backend,
     ports: &mut Vec<GuestPort>,
 ) -> Target {
-    let (mode, why) = if backend.selects(&vm.meta.labels) {
-        mode(context.state, vm)
+    let (mode, inactive_reason) = if backend.selects(&vm.meta.labels) {
+        target_mode(context.state, vm)
     } else {
         (TargetMode::Draining, Some("its labels no longer match"))
     };
-    let endpoint = endpoint(context, vm_key, vm, backend, ports);
-    let weight = vm.meta.labels.get(WEIGHT_LABEL).and_then(|weight| weight.parse::<u32>().ok());
+    let endpoint = find_endpoint(context, vm_key, vm, backend, ports);
+    let reason = match inactive_reason {
+        Some(reason) => Some(reason.to_owned()),
+        None => endpoint.as_ref().err().cloned(),
+    };
+
+    // The ID changes with every boot, so that the proxy checks the guest's health afresh.
     let runtime = vm.status.runtime.as_ref();
     let started = runtime.and_then(|runtime| runtime.started).unwrap_or_default();
     let resets = runtime.map_or(0, |runtime| runtime.done.reset);
+    let id = format!("{}/{}/{}.{resets}", vm.meta.uid, backend.name, started.0);
+
+    let weight = vm.meta.labels.get(WEIGHT_LABEL).and_then(|weight| weight.parse::<u32>().ok());
     Target {
-        id: format!("{}/{}/{}.{resets}", vm.meta.uid, backend.name, started.0),
+        id,
         vm: vm.name().to_owned(),
         uid: vm.meta.uid,
         backend: backend.name.clone(),
         weight: weight.unwrap_or(1).clamp(1, WEIGHT_MAX),
         mode,
-        reason: why.map(str::to_owned).or_else(|| endpoint.as_ref().err().cloned()),
+        reason,
         endpoint: endpoint.ok(),
     }
 }
 
 /// Whether a VM may receive traffic, and why not.
-fn mode(state: &Snapshot, vm: &Object<Vm>) -> (TargetMode, Option<&'static str>) {
-    let (status, orders) = (&vm.status, &vm.status.orders);
-    let placed = status.placement.as_ref().and_then(|placement| placement.node.as_ref());
-    let node = placed.and_then(|node| object::get::<Node>(state, None, node.as_str()).ok()?);
-    let draining = |reason| (TargetMode::Draining, Some(reason));
-    if vm.meta.deleting.is_some() {
-        return draining("the VM is being deleted");
+fn target_mode(state: &Snapshot, vm: &Object<Vm>) -> (TargetMode, Option<&'static str>) {
+    if let Some(reason) = drain_reason(state, vm) {
+        return (TargetMode::Draining, Some(reason));
     }
-    match (vm.spec.run, status.state) {
-        (Run::Paused, _) | (_, VmState::Paused) => return draining("the VM is paused"),
-        (Run::Stopped, _) => return draining("the VM is stopped"),
-        (_, VmState::Failed) => return draining("the VM has failed"),
-        // The VM keeps its last status, and a UDP backend may have no health check.
-        _ if placed.is_some() && node.is_none() => return draining("its node was removed"),
-        _ if node.is_some_and(|node| node.status.held().is_some()) => {
-            return draining("its node is stopping all guests");
-        }
-        _ => {}
-    }
+
+    let status = &vm.status;
     let Some(runtime) = &status.runtime else {
         return (TargetMode::Starting, Some("the VM is starting"));
     };
-    let done = &runtime.done;
-    if orders.restart > done.restart
-        || orders.reset > done.reset
-        || orders.restore > done.restore
-        || status.state == VmState::Stopping
-    {
-        return draining("the VM is restarting");
-    }
     if status.state != VmState::Running {
         return (TargetMode::Starting, Some("the VM is starting"));
     }
-    let has_arrived = status.placement.as_ref().is_some_and(|it| !runtime.is_stale(it));
+
+    // A guest has arrived once its runtime status is from its new node.
+    let has_arrived =
+        status.placement.as_ref().is_some_and(|placement| !runtime.is_stale(placement));
     match status.migration.as_ref().map(|migration| migration.step) {
         None | Some(MigrationStep::Prepare | MigrationStep::Snapshots) => {
             (TargetMode::Active, None)
@@ -201,61 +259,122 @@ fn mode(state: &Snapshot, vm: &Object<Vm>) -> (TargetMode, Option<&'static str>)
     }
 }
 
+/// Why a VM must be out of service. A request counts before its node has carried it out, because
+/// the node first waits for the drain.
+fn drain_reason(state: &Snapshot, vm: &Object<Vm>) -> Option<&'static str> {
+    let status = &vm.status;
+    if vm.meta.deleting.is_some() {
+        return Some("the VM is being deleted");
+    }
+    match (vm.spec.run, status.state) {
+        (Run::Paused, _) | (_, VmState::Paused) => return Some("the VM is paused"),
+        (Run::Stopped, _) => return Some("the VM is stopped"),
+        (_, VmState::Failed) => return Some("the VM has failed"),
+        _ => {}
+    }
+
+    if let Some(name) = status.placement.as_ref().and_then(|placement| placement.node.as_ref()) {
+        let Ok(Some(node)) = object::get::<Node>(state, None, name.as_str()) else {
+            // The VM keeps its last status, and a UDP backend may have no health check.
+            return Some("its node was removed");
+        };
+        if node.status.held().is_some() {
+            return Some("its node is stopping all guests");
+        }
+    }
+
+    let orders = &status.orders;
+    let done = &status.runtime.as_ref()?.done;
+    let has_pending_order =
+        orders.restart > done.restart || orders.reset > done.reset || orders.restore > done.restore;
+    if has_pending_order || status.state == VmState::Stopping {
+        return Some("the VM is restarting");
+    }
+    None
+}
+
 /// How the proxy reaches a guest, or why it cannot.
-fn endpoint(
+fn find_endpoint(
     context: &Context<'_>,
     vm_key: &Key,
     vm: &Object<Vm>,
     backend: &Backend,
     ports: &mut Vec<GuestPort>,
 ) -> Result<Endpoint, String> {
+    let (nic, name) = find_nic(vm, backend).ok_or("the VM has no NIC on the backend's network")?;
+    let network = object::expect::<Network>(context.state, Some(context.project.uid), name)
+        .map_err(|error| error.message)?;
+
+    let guest = backend.guest_ports().map(|(protocol, port)| GuestPort { nic, protocol, port });
+    match network.spec.kind {
+        NetworkKind::User => {
+            // The ports are requested even without an endpoint, which only their forwards provide.
+            for port in guest {
+                if !ports.contains(&port) {
+                    ports.push(port);
+                }
+            }
+            forwarded_endpoint(context, vm_key, vm, guest)
+        }
+        NetworkKind::Managed => managed_endpoint(context.state, vm, &network, guest),
+        NetworkKind::Bridge => bridge_endpoint(vm, network, guest),
+    }
+}
+
+/// The index and the network of the first NIC that a backend may use.
+fn find_nic<'a>(vm: &'a Object<Vm>, backend: &Backend) -> Option<(usize, &'a str)> {
+    // The spec may have changes that the running guest does not have yet.
     let runtime = vm.status.runtime.as_ref();
     let live = runtime.and_then(|runtime| runtime.hardware.as_ref()).map(|live| &live.nics[..]);
     let nics = live.or(vm.spec.nics.as_deref()).unwrap_or_default();
+
     let names = nics.iter().map(|nic| nic.network.as_ref().map_or(network::DEFAULT, Name::as_str));
     let wanted = backend.network.as_ref().map(Name::as_str);
-    let (nic, name) = names
-        .enumerate()
-        .find(|(_, name)| wanted.is_none_or(|wanted| wanted == *name))
-        .ok_or("the VM has no NIC on the backend's network")?;
-    let network = object::expect::<Network>(context.state, Some(context.project.uid), name)
-        .map_err(|error| error.message)?;
-    let guest = backend.guest_ports().map(|(protocol, port)| GuestPort { nic, protocol, port });
-    if network.spec.kind == NetworkKind::User {
-        for port in guest {
-            if !ports.contains(&port) {
-                ports.push(port);
-            }
-        }
-        return forwarded_endpoint(context, vm_key, vm, guest);
-    }
-    let (port, check_port, name) = (guest[0].port, guest[1].port, Name::new(name).ok());
-    if network.spec.kind == NetworkKind::Managed {
-        let ports = crate::network::port::of_vm(context.state, vm.meta.uid);
-        let own = ports.iter().find(|it| it.spec.network_uid == network.meta.uid);
-        let address = own.and_then(|it| it.spec.host_address).ok_or("its NIC has no address")?;
-        let addresses = vec![address.into()];
-        return Ok(Endpoint {
-            addresses,
-            port,
-            check_port,
-            network: name,
-            device: None,
-            mac: None,
-        });
-    }
+    names.enumerate().find(|(_, name)| wanted.is_none_or(|wanted| wanted == *name))
+}
+
+/// The host address of a guest's port on a managed network.
+fn managed_endpoint(
+    state: &Snapshot,
+    vm: &Object<Vm>,
+    network: &Object<Network>,
+    [traffic, check]: [GuestPort; 2],
+) -> Result<Endpoint, String> {
+    let ports = crate::network::port::of_vm(state, vm.meta.uid);
+    let port = ports.iter().find(|port| port.spec.network_uid == network.meta.uid);
+    let address = port.and_then(|port| port.spec.host_address).ok_or("its NIC has no address")?;
+
+    Ok(Endpoint {
+        addresses: vec![address.into()],
+        port: traffic.port,
+        check_port: check.port,
+        network: Name::new(network.name()).ok(),
+        device: None,
+        mac: None,
+    })
+}
+
+/// The addresses that the agent of a guest on a bridge network reports.
+fn bridge_endpoint(
+    vm: &Object<Vm>,
+    network: Object<Network>,
+    [traffic, check]: [GuestPort; 2],
+) -> Result<Endpoint, String> {
     if network.spec.uplink.is_some() {
         return Err("the nodes have no address on the network of an uplink".into());
     }
-    let runtime = runtime.ok_or("the VM is starting")?;
-    let mac = runtime.nics.get(nic).ok_or("the VM is starting")?.mac.clone();
+
+    // A guest can claim any address, so the proxy uses only one that resolves to the NIC's MAC.
+    let runtime = vm.status.runtime.as_ref().ok_or("the VM is starting")?;
+    let mac = runtime.nics.get(traffic.nic).ok_or("the VM is starting")?.mac.clone();
     let claimed = runtime.agent.iter().flat_map(|agent| &agent.addresses);
     let claimed = claimed.filter_map(|address| address.split('/').next()?.parse().ok());
+
     Ok(Endpoint {
         addresses: claimed.filter(std::net::IpAddr::is_ipv4).take(CLAIMED_ADDRESSES_MAX).collect(),
-        port,
-        check_port,
-        network: name,
+        port: traffic.port,
+        check_port: check.port,
+        network: Name::new(network.name()).ok(),
         device: network.spec.bridge,
         mac: Some(mac),
     })
@@ -266,26 +385,36 @@ fn forwarded_endpoint(
     context: &Context<'_>,
     vm_key: &Key,
     vm: &Object<Vm>,
-    guest: [GuestPort; 2],
+    [traffic, check]: [GuestPort; 2],
 ) -> Result<Endpoint, String> {
     let waiting = || "waiting for its node to forward the port".to_owned();
     let placement = vm.status.placement.as_ref().ok_or_else(waiting)?;
     let runtime = vm.status.runtime.as_ref().filter(|runtime| !runtime.is_stale(placement));
-    let process = runtime.map(|runtime| (runtime.epoch, runtime.pid));
+    let runtime = runtime.ok_or_else(waiting)?;
+
+    // Forwards end with their process, and the host ports may then lead to another guest.
     let reported = object::section::<TargetForwards>(context.state, vm_key.as_str(), FORWARDS);
-    let reported = reported.ok().flatten().filter(|reported| Some(reported.process) == process);
-    let reported = reported.ok_or_else(waiting)?;
+    let Ok(Some(reported)) = reported else { return Err(waiting()) };
+    if reported.process != (runtime.epoch, runtime.pid) {
+        return Err(waiting());
+    }
+
+    // A proxy on another node needs a forward on the cluster address, not on loopback.
     let remote = placement.node.as_ref() != context.balancer.status.node();
-    let host = |port: GuestPort| {
-        let found = reported.forwards.iter().find(|it| it.guest == port && it.remote == remote);
-        found.map(|it| it.host).ok_or_else(|| reported.error.clone().unwrap_or_else(waiting))
+    let host_address = |port: GuestPort| {
+        let mut forwards = reported.forwards.iter();
+        match forwards.find(|forward| forward.guest == port && forward.remote == remote) {
+            Some(forward) => Ok(forward.host),
+            None => Err(reported.error.clone().unwrap_or_else(waiting)),
+        }
     };
-    let (traffic, check) = (host(guest[0])?, host(guest[1])?);
-    let (port, check_port) = (traffic.port(), check.port());
+
+    let traffic_address = host_address(traffic)?;
+    let check_address = host_address(check)?;
     Ok(Endpoint {
-        addresses: vec![traffic.ip()],
-        port,
-        check_port,
+        addresses: vec![traffic_address.ip()],
+        port: traffic_address.port(),
+        check_port: check_address.port(),
         network: None,
         device: None,
         mac: None,
