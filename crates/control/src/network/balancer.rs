@@ -24,7 +24,9 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use uuid::Uuid;
 
-use crate::admission::{Admitted, DeleteOptions, Request, Resource, require_unchanged_record};
+use crate::admission::{
+    Admitted, DeleteOptions, ProjectRef, Request, Resource, require_unchanged_record,
+};
 use crate::cluster::member::version;
 use crate::cluster::worker::{References, Sections, WorkerRules, Write};
 use crate::compute::vm::ports;
@@ -55,14 +57,17 @@ impl Controlled for LoadBalancer {
     };
 }
 
+/// Adds the objects that a worker must see to run the load balancer's proxy.
 fn references(state: &Snapshot, key: &str, references: &mut References) {
     let Ok(Some(balancer)) = object::by_key::<LoadBalancer>(state, key) else { return };
     references.add_project(&balancer);
     if let Some(name) = &balancer.spec.floating_ip {
         references.add::<FloatingIp>(name.as_str());
     }
-    let targets = balancer.status.selection.iter().flat_map(|selection| &selection.targets);
-    for network in targets.filter_map(|target| target.endpoint.as_ref()?.network.as_ref()) {
+
+    let Some(selection) = &balancer.status.selection else { return };
+    let endpoints = selection.targets.iter().filter_map(|target| target.endpoint.as_ref());
+    for network in endpoints.filter_map(|endpoint| endpoint.network.as_ref()) {
         references.follow::<Network>(network.as_str());
     }
 }
@@ -89,6 +94,7 @@ impl Resource for LoadBalancer {
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
         let status = LoadBalancerStatus::default();
         let mut balancer = Object::<Self> { meta, spec: draft.spec, status };
+
         let rows = admit(request, &mut txn, &mut balancer, None)?;
         request.put_new(&mut txn, &balancer, rows)?;
         Ok(Admitted::done(txn))
@@ -110,11 +116,14 @@ impl Resource for LoadBalancer {
         old: &Object<Self>,
         _options: DeleteOptions,
     ) -> Result<Admitted> {
-        let (state, mut txn) = (request.state, Txn::new());
-        let own = key::object::<Self>(request.scope::<Self>(), old.name());
+        let state = request.state;
+        let mut txn = Txn::new();
+        let balancer_key = key::object::<Self>(request.scope::<Self>(), old.name());
+
         // The planner adds a membership only together with a new selection.
-        require_unchanged_record(&mut txn, state, &key::section(&own, SELECTION));
-        txn.deletes.extend(targets::membership_keys(state, &own, old.name()));
+        require_unchanged_record(&mut txn, state, &key::section(&balancer_key, SELECTION));
+        txn.deletes.extend(targets::membership_keys(state, &balancer_key, old.name()));
+
         release_address(&mut txn, state, request.project_ref()?.uid, old, None)?;
         request.remove(&mut txn, old)?;
         Ok(Admitted::done(txn))
@@ -128,16 +137,49 @@ fn admit(
     balancer: &mut Object<LoadBalancer>,
     old: Option<&Object<LoadBalancer>>,
 ) -> Result<Vec<Row>> {
-    let (state, project) = (request.state, request.project_ref()?);
+    let state = request.state;
+    let project = request.project_ref()?;
     let spec = &mut balancer.spec;
     spec.check()?;
     check_version(state, spec)?;
     check_routes(spec)?;
+
+    // Expired entries of the deny list are dropped with every change.
     spec.deny.retain(|denied| denied.until.is_none_or(|until| until > request.now));
-    certificate::admit(request, spec, old.map_or(&[][..], |old| &old.spec.certificates))?;
+
+    let stored_certificates = old.map_or(&[][..], |old| &old.spec.certificates);
+    certificate::admit(request, spec, stored_certificates)?;
     certificate::admit_authorities(spec)?;
+
+    check_new_references(state, txn, &project, spec, old.map(|old| &old.spec))?;
+
+    if let Some(old) = old {
+        release_address(txn, state, project.uid, old, balancer.spec.floating_ip.as_ref())?;
+    }
+    let node = old.and_then(|old| old.status.node());
+    let address = hold_address(txn, state, project.uid, balancer, node)?;
+
+    // The ports that this load balancer already has are no conflict.
+    let balancer_key = old.map(|old| key::object::<LoadBalancer>(Some(project.uid), old.name()));
+    let mut rows = Vec::new();
+    for (index, port) in claimed_ports(&balancer.spec, address).iter().enumerate() {
+        ports::claim_port(state, txn, &project, port, &mut rows, balancer_key.as_deref())
+            .map_err(|error| error.at(format!("spec.listeners[{index}].port")))?;
+    }
+    Ok(rows)
+}
+
+/// Checks the node and the networks that a spec names. Unchanged names are skipped, so that one
+/// whose object is gone does not block other changes.
+fn check_new_references(
+    state: &Snapshot,
+    txn: &mut Txn,
+    project: &ProjectRef,
+    spec: &LoadBalancerSpec,
+    old: Option<&LoadBalancerSpec>,
+) -> Result<()> {
     if let Some(node) = &spec.node
-        && old.is_none_or(|old| old.spec.node != spec.node)
+        && old.is_none_or(|old| old.node != spec.node)
     {
         reference::find::<Node>(state, txn, None, node.as_str(), "spec.node")?;
         if crate::storage::storage_placement::is_witness(state, node.as_str()) {
@@ -145,25 +187,16 @@ fn admit(
             return Err(Error::invalid("spec.node", message).hint("choose another node"));
         }
     }
+
     for (index, backend) in spec.backends.iter().enumerate() {
-        let before = old.and_then(|old| old.spec.backend(&backend.name)?.network.as_ref());
-        if let Some(network) = backend.network.as_ref().filter(|network| Some(*network) != before) {
+        let Some(network) = &backend.network else { continue };
+        let before = old.and_then(|old| old.backend(&backend.name)?.network.as_ref());
+        if before != Some(network) {
             let field = format!("spec.backends[{index}].network");
-            reference::network(state, txn, &project, network, &field)?;
+            reference::network(state, txn, project, network, &field)?;
         }
     }
-    let own = old.map(|old| key::object::<LoadBalancer>(Some(project.uid), old.name()));
-    if let Some(old) = old {
-        release_address(txn, state, project.uid, old, balancer.spec.floating_ip.as_ref())?;
-    }
-    let node = old.and_then(|old| old.status.node());
-    let address = hold_address(txn, state, project.uid, balancer, node)?;
-    let mut rows = Vec::new();
-    for (index, port) in claimed_ports(&balancer.spec, address).iter().enumerate() {
-        ports::claim_port(state, txn, &project, port, &mut rows, own.as_deref())
-            .map_err(|error| error.at(format!("spec.listeners[{index}].port")))?;
-    }
-    Ok(rows)
+    Ok(())
 }
 
 /// Each thread after the first counts as a CPU.
@@ -172,24 +205,34 @@ fn quota_usage(_owner: &str, spec: &RawValue) -> Option<Amounts> {
     struct Spec {
         threads: Option<u64>,
     }
+
     let Spec { threads } = serde_json::from_str(spec.get()).ok()?;
-    let cpus =
-        threads.filter(|threads| *threads > 1).map(|threads| (QuotaResource::Cpus, threads - 1));
-    Some(cpus.into_iter().chain([(QuotaResource::LoadBalancers, 1)]).collect())
+    let mut amounts = Amounts::from([(QuotaResource::LoadBalancers, 1)]);
+    if let Some(threads) = threads
+        && threads > 1
+    {
+        amounts.insert(QuotaResource::Cpus, threads - 1);
+    }
+    Some(amounts)
 }
 
+/// Rejects the settings that the cluster's version does not have yet.
 fn check_version(state: &Snapshot, spec: &LoadBalancerSpec) -> Result<()> {
-    let features = [
-        (spec.backends.iter().any(|backend| backend.tls.is_some()), "TLS to targets"),
-        (
-            spec.backends.iter().any(|backend| backend.health.host.is_some()),
-            "a health check's host",
-        ),
-        (!spec.xff_trusted_cidrs.is_empty(), "trusting X-Forwarded-For"),
-        (spec.threads.is_some(), "setting the threads of a load balancer"),
-    ];
-    let mut used = features.into_iter().filter(|(is_used, _)| *is_used);
-    used.try_for_each(|(_, feature)| version::require(state, BALANCER_TARGET_TLS, feature))
+    let require = |feature| version::require(state, BALANCER_TARGET_TLS, feature);
+
+    if spec.backends.iter().any(|backend| backend.tls.is_some()) {
+        require("TLS to targets")?;
+    }
+    if spec.backends.iter().any(|backend| backend.health.host.is_some()) {
+        require("a health check's host")?;
+    }
+    if !spec.xff_trusted_cidrs.is_empty() {
+        require("trusting X-Forwarded-For")?;
+    }
+    if spec.threads.is_some() {
+        require("setting the threads of a load balancer")?;
+    }
+    Ok(())
 }
 
 /// Rejects routes that are well-formed but cannot do what they appear to.
@@ -201,13 +244,13 @@ fn check_routes(spec: &LoadBalancerSpec) -> Result<()> {
             return Err(Error::invalid(format!("spec.routes[{index}].path"), message)
                 .hint("write a prefix: /api also matches /api/v1"));
         }
+
         let Some(redirect) = &route.redirect else { continue };
         let location = &redirect.location;
         // A client would read `example.com` as a path below the one that it requested.
-        if !(location.starts_with('/')
-            || location.starts_with("{path}")
-            || location.contains("://"))
-        {
+        let is_absolute =
+            location.starts_with('/') || location.starts_with("{path}") || location.contains("://");
+        if !is_absolute {
             let field = format!("spec.routes[{index}].redirect.location");
             return Err(Error::invalid(field, "a redirect needs a URL or an absolute path")
                 .hint("write https://example.com{path} or /login"));
@@ -231,9 +274,11 @@ fn hold_address(
         ports::check_outside_pools(state, address).map_err(|error| error.at("spec.address"))?;
         return Ok(address);
     };
+
     let mut ports: Vec<u16> = spec.listeners.iter().map(|listener| listener.port).collect();
     ports.sort_unstable();
     ports.dedup();
+
     let holder = Holder { object: balancer.reference(), node: node.cloned(), ports };
     floating_ip::hold(txn, state, project, name.as_str(), &holder).map(IpAddr::V4)
 }
@@ -246,10 +291,12 @@ fn release_address(
     balancer: &Object<LoadBalancer>,
     kept: Option<&Name>,
 ) -> Result<()> {
-    let released = balancer.spec.floating_ip.as_ref().filter(|name| Some(*name) != kept);
-    released.map_or(Ok(()), |name| {
-        floating_ip::release(txn, state, project, name.as_str(), balancer.meta.uid)
-    })
+    if let Some(name) = &balancer.spec.floating_ip
+        && kept != Some(name)
+    {
+        floating_ip::release(txn, state, project, name.as_str(), balancer.meta.uid)?;
+    }
+    Ok(())
 }
 
 /// The ports in the cluster-wide index that listeners share with the VMs' port forwards. A floating

@@ -10,13 +10,16 @@ use novacron_store::{Key, Txn, object};
 use super::plan::Context;
 use crate::admission::require_unchanged_record;
 
+/// Copies the project's key to a load balancer that uses ACME and has none. A project without a key
+/// first adopts the one that the node has proposed.
 pub(super) fn share(context: &Context<'_>, txn: &mut Txn) -> Result<()> {
     let Context { state, key, balancer, .. } = *context;
-    let proposal_key = key::section(key, PROPOSED_ACME_KEY);
     if balancer.spec.acme.is_none() || state.get(&key::section(key, ACME_KEY)).is_some() {
         return Ok(());
     }
+
     let project_key = key::object::<Project>(None, context.project.name.as_str());
+    let proposal_key = key::section(key, PROPOSED_ACME_KEY);
     let proposal = state.read::<AcmeKey>(&proposal_key)?;
     let shared = match (object::section::<AcmeKey>(state, &project_key, ACME_KEY)?, proposal) {
         (Some(shared), _) => shared,
@@ -26,12 +29,16 @@ pub(super) fn share(context: &Context<'_>, txn: &mut Txn) -> Result<()> {
         }
         (None, None) => return Ok(()),
     };
+
+    // Another load balancer may offer its proposal at the same time, and only one may be adopted.
     require_unchanged_record(txn, state, &project_key);
     require_unchanged_record(txn, state, &key::section(&project_key, ACME_KEY));
+
     // A node that has not seen the key yet must not leave a proposal behind.
     require_unchanged_record(txn, state, &proposal_key);
     if state.get(&proposal_key).is_some() {
         txn.deletes.push(Key::from(proposal_key));
     }
+
     object::put_section(txn, state, key, ACME_KEY, &shared, Vec::new())
 }

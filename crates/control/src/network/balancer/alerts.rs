@@ -34,7 +34,7 @@ pub(crate) const CERTIFICATE_EXPIRY: BuiltIn = BuiltIn {
     description: "A certificate of a load balancer expires within 14 days.",
     severity: Severity::Warning,
     pending: Seconds(0),
-    check: Check::State(expiring),
+    check: Check::State(expiring_certificates),
 };
 
 pub(crate) const ERROR_RATE: BuiltIn = BuiltIn {
@@ -70,14 +70,20 @@ fn finding(balancer: &Object<LoadBalancer>, problem: &str) -> Finding {
 fn in_state(state: &Snapshot, states: &[LoadBalancerState]) -> Vec<Finding> {
     let all = object::list::<LoadBalancer>(state, None);
     let affected = all.iter().filter(|balancer| states.contains(&balancer.status.state));
-    affected.map(|it| finding(it, it.status.reason.as_deref().unwrap_or_default())).collect()
+    affected
+        .map(|balancer| finding(balancer, balancer.status.reason.as_deref().unwrap_or_default()))
+        .collect()
 }
 
-fn expiring(state: &Snapshot, now: Time) -> Vec<Finding> {
-    let check = |balancer: &Object<LoadBalancer>| {
-        let expiry = balancer.status.current_report()?.certificate_expiry?;
-        let problem = format!("a certificate expires at {expiry}");
-        (expiry < now.plus(EXPIRY_WARNING)).then(|| finding(balancer, &problem))
-    };
-    object::list::<LoadBalancer>(state, None).iter().filter_map(check).collect()
+fn expiring_certificates(state: &Snapshot, now: Time) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for balancer in object::list::<LoadBalancer>(state, None) {
+        if let Some(report) = balancer.status.current_report()
+            && let Some(expiry) = report.certificate_expiry
+            && expiry < now.plus(EXPIRY_WARNING)
+        {
+            findings.push(finding(&balancer, &format!("a certificate expires at {expiry}")));
+        }
+    }
+    findings
 }

@@ -25,11 +25,13 @@ pub(super) fn admit(
     for (index, certificate) in spec.certificates.iter_mut().enumerate() {
         let field = format!("spec.certificates[{index}]");
         certificate.chain = separate_pem_blocks(&certificate.chain);
+
         certificate.key = if let Secret::Plain(key) = &certificate.key {
             let key = separate_pem_blocks(key);
             certificate.chain = ordered_chain(&field, &certificate.chain, &key)?;
             (request.seal)(&Secret::Plain(key))?
         } else {
+            // A stored key is known to match only the chain that it was stored with.
             let same = stored.iter().find(|stored| stored.chain == certificate.chain);
             let missing = || Error::invalid(format!("{field}.key"), "give the private key in PEM");
             same.ok_or_else(missing)?.key.clone()
@@ -55,20 +57,26 @@ fn parse(field: &str, pem: &str) -> Result<Vec<CertificateDer<'static>>> {
     if pem.len() > PEM_MAX {
         return Err(invalid("the certificates may have 12 KiB"));
     }
+
     // The text is returned to every reader.
     if pem.contains("PRIVATE KEY") {
         return Err(invalid("the certificate chain contains a private key")
             .hint("remove it from the chain, and give it as the key"));
     }
+
+    // The parser would skip such a block without an error.
     if pem.contains("BEGIN TRUSTED CERTIFICATE") {
         return Err(invalid("the chain has a certificate with OpenSSL's trust settings")
             .hint("convert it with `openssl x509 -in FILE`"));
     }
-    let certificates: Vec<_> = CertificateDer::pem_slice_iter(pem.as_bytes())
-        .collect::<Result<Vec<_>, _>>()
-        .ok()
-        .filter(|certificates| !certificates.is_empty())
-        .ok_or_else(|| invalid("the certificate is not in PEM format"))?;
+
+    let parsed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
+    let certificates = match parsed {
+        Ok(certificates) if !certificates.is_empty() => certificates,
+        _ => return Err(invalid("the certificate is not in PEM format")),
+    };
+
+    // The parser also skips an indented block, which would leave the chain incomplete.
     if pem.matches(END).count() != certificates.len() {
         return Err(invalid("a certificate of the chain cannot be read")
             .hint("each must start with the line -----BEGIN CERTIFICATE-----, not indented"));
@@ -79,10 +87,13 @@ fn parse(field: &str, pem: &str) -> Result<Vec<CertificateDer<'static>>> {
 /// Returns the chain as TLS sends it: first the certificate of `key`, then each one's issuer.
 fn ordered_chain(field: &str, chain: &str, key: &str) -> Result<String> {
     let certificates = parse(&format!("{field}.chain"), chain)?;
-    let order = issuer_order(&certificates, find_leaf(field, &certificates, key)?);
+    let leaf = find_leaf(field, &certificates, key)?;
+    let order = issuer_order(&certificates, leaf);
     if order.iter().copied().eq(0..certificates.len()) {
         return Ok(chain.to_owned());
     }
+
+    // `parse` has checked that there is one block for each certificate.
     let blocks: Vec<&str> = chain.split_inclusive(END).collect();
     Ok(order.iter().flat_map(|index| [blocks[*index].trim_start(), "\n"]).collect())
 }
@@ -93,12 +104,14 @@ fn find_leaf(field: &str, certificates: &[CertificateDer<'static>], key: &str) -
     if key.len() > PEM_MAX {
         return Err(invalid("key", "the key may have 12 KiB"));
     }
+
     let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|_| {
         invalid("key", "the private key is not in PEM format, or has a passphrase")
             .hint("convert it with `openssl pkey -in FILE`")
     })?;
     let key = rustls::crypto::aws_lc_rs::default_provider().key_provider.load_private_key(key);
     let key = key.map_err(|error| invalid("key", &format!("the key cannot be used: {error}")))?;
+
     let mut first_error = None;
     for (index, certificate) in certificates.iter().enumerate() {
         match CertifiedKey::new(vec![certificate.clone()], key.clone()).keys_match() {
@@ -106,6 +119,8 @@ fn find_leaf(field: &str, certificates: &[CertificateDer<'static>], key: &str) -
             Err(error) => first_error = first_error.or(Some(error)),
         }
     }
+
+    // A chain usually begins with its leaf, so the first error is the most useful one.
     Err(match first_error {
         None | Some(rustls::Error::InconsistentKeys(_)) => {
             invalid("key", "the private key does not belong to the certificate")
@@ -127,6 +142,7 @@ fn issuer_order(certificates: &[CertificateDer<'_>], leaf: usize) -> Vec<usize> 
     let is_repeated = |index: usize| certificates[..index].contains(&certificates[index]);
     let mut rest: Vec<usize> =
         (0..certificates.len()).filter(|index| *index != leaf && !is_repeated(*index)).collect();
+
     let mut order = vec![leaf];
     while let Some(last) = order.last().copied().and_then(parsed) {
         let is_issuer = |index: &usize| {
@@ -135,6 +151,7 @@ fn issuer_order(certificates: &[CertificateDer<'_>], leaf: usize) -> Vec<usize> 
         let Some(position) = rest.iter().position(is_issuer) else { break };
         order.push(rest.remove(position));
     }
+
     [order, rest].concat()
 }
 

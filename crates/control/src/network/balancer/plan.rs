@@ -34,6 +34,8 @@ pub(super) fn plan(state: &Snapshot, key: &str, now: Time) -> Result<Plan> {
     };
     let project = ProjectRef::of(state, &balancer)?;
     let context = Context { state, key, project, balancer: &balancer, now };
+
+    // Each step reads what the earlier ones have stored, so a plan ends with the first that writes.
     let mut txn = Txn::new();
     for step in [acme_key::share, place, accept_or_revert, targets::select] {
         step(&context, &mut txn)?;
@@ -46,18 +48,22 @@ pub(super) fn plan(state: &Snapshot, key: &str, now: Time) -> Result<Plan> {
     Ok(Plan::commit(txn))
 }
 
+/// Assigns the proxy and its floating IP to a node, or records why that is not possible.
 fn place(context: &Context<'_>, txn: &mut Txn) -> Result<()> {
     let Context { state, key, balancer, .. } = *context;
-    let (node, reason) = choose_node(state, balancer);
+    let NodeChoice { node, reason } = choose_node(state, balancer);
+
     let generation = balancer.meta.generation;
     let placement = match hold_address(txn, state, context.project.uid, balancer, node.as_ref()) {
         Ok(address) => {
+            // Clients reach a proxy that listens on all addresses at its node's cluster address.
             let host = match &node {
                 Some(node) if address.is_unspecified() => node_host(state, node),
                 _ => address.to_string(),
             };
             BalancerPlacement { node, generation, address: address.to_string(), host, reason }
         }
+        // The address may be someone else's, so the proxy gets no node.
         Err(error) => {
             let reason = Some(error.message);
             BalancerPlacement { generation, reason, ..BalancerPlacement::default() }
@@ -66,9 +72,11 @@ fn place(context: &Context<'_>, txn: &mut Txn) -> Result<()> {
     if balancer.status.placement.as_ref() == Some(&placement) {
         return Ok(());
     }
+
     let rows = placement.node.iter().map(|node| row(index::NODE, node)).collect();
     require_unchanged_record(txn, state, &key::section(key, PLACEMENT));
     object::put_section(txn, state, key, PLACEMENT, &placement, rows)?;
+
     match (balancer.status.node(), &placement.node) {
         (Some(from), Some(to)) if from != to => {
             let text = format!("moved from node \"{from}\" to node \"{to}\"");
@@ -78,39 +86,48 @@ fn place(context: &Context<'_>, txn: &mut Txn) -> Result<()> {
     }
 }
 
-/// The proxy's node, and what is wrong with it. A proxy on a node's own address stays there,
-/// because it may still be serving its clients.
-fn choose_node(
-    state: &Snapshot,
-    balancer: &Object<LoadBalancer>,
-) -> (Option<Name>, Option<String>) {
-    let node_state = |name: &Name| {
-        Some(object::get::<Node>(state, None, name.as_str()).ok().flatten()?.status.state)
+/// Where a proxy should run.
+struct NodeChoice {
+    node: Option<Name>,
+    /// What is wrong with the node, or why there is none.
+    reason: Option<String>,
+}
+
+/// Chooses the proxy's node: the pinned one, the current one, or else the least loaded one.
+fn choose_node(state: &Snapshot, balancer: &Object<LoadBalancer>) -> NodeChoice {
+    let spec = &balancer.spec;
+    let is_pinned = spec.node.is_some();
+    let Some(name) = spec.node.as_ref().or(balancer.status.node()) else {
+        return choose_new_node(state, spec);
     };
-    let wanted = balancer.spec.node.as_ref().or(balancer.status.node());
-    if let Some(name) = wanted {
-        let (spec, current) = (&balancer.spec, node_state(name));
-        if spec.floating_ip.is_some()
-            && spec.node.is_none()
-            && matches!(current, Some(NodeState::Lost | NodeState::Fenced | NodeState::Maintenance))
-            && let Some(other) = least_loaded_node(state, &balancer.spec)
-        {
-            return (Some(other), None);
+
+    let Ok(Some(node)) = object::get::<Node>(state, None, name.as_str()) else {
+        if is_pinned {
+            let reason = Some(format!("node \"{name}\" does not exist"));
+            return NodeChoice { node: None, reason };
         }
-        match current {
-            Some(NodeState::Lost | NodeState::Fenced) => {
-                return (Some(name.clone()), Some(format!("node \"{name}\" is lost")));
-            }
-            Some(_) => return (Some(name.clone()), None),
-            None if balancer.spec.node.is_some() => {
-                return (None, Some(format!("node \"{name}\" does not exist")));
-            }
-            None => {}
-        }
+        return choose_new_node(state, spec);
+    };
+
+    // A proxy on a node's own address stays there, because it may still be serving its clients.
+    let can_move = spec.floating_ip.is_some() && !is_pinned;
+    let is_lost = matches!(node.status.state, NodeState::Lost | NodeState::Fenced);
+    let should_move = is_lost || node.status.state == NodeState::Maintenance;
+    if can_move
+        && should_move
+        && let Some(other) = least_loaded_node(state, spec)
+    {
+        return NodeChoice { node: Some(other), reason: None };
     }
-    let node = least_loaded_node(state, &balancer.spec);
+
+    let reason = is_lost.then(|| format!("node \"{name}\" is lost"));
+    NodeChoice { node: Some(name.clone()), reason }
+}
+
+fn choose_new_node(state: &Snapshot, spec: &LoadBalancerSpec) -> NodeChoice {
+    let node = least_loaded_node(state, spec);
     let reason = node.is_none().then(|| "no node is ready".to_owned());
-    (node, reason)
+    NodeChoice { node, reason }
 }
 
 /// The ready node with the fewest load balancers. A node where a guest may hold one of the ports on
@@ -119,12 +136,15 @@ fn least_loaded_node(state: &Snapshot, spec: &LoadBalancerSpec) -> Option<Name> 
     let listeners = host_ports(spec, Ipv4Addr::UNSPECIFIED.into());
     let taken: Vec<Name> =
         listeners.iter().filter_map(|port| ports::wildcard_node(state, port)).collect();
+
     let prefix = key::prefix::<LoadBalancer>(None);
     let load = |node: &Object<Node>| {
         let assigned = state.indexed(index::NODE, node.name(), "");
         let count = assigned.iter().filter(|key| key.as_str().starts_with(&prefix)).count();
-        (taken.iter().any(|name| name.as_str() == node.name()), count)
+        let has_port_conflict = taken.iter().any(|name| name.as_str() == node.name());
+        (has_port_conflict, count)
     };
+
     let ready = object::list::<Node>(state, None)
         .into_iter()
         .filter(|node| node.status.remote.is_none())
@@ -143,10 +163,11 @@ fn node_host(state: &Snapshot, node: &Name) -> String {
 fn accept_or_revert(context: &Context<'_>, txn: &mut Txn) -> Result<()> {
     let Context { state, key, balancer, .. } = *context;
     let generation = balancer.meta.generation;
-    let report = balancer.status.current_report();
-    let Some(report) = report.filter(|report| report.observed_generation == generation) else {
+    let Some(report) = balancer.status.current_report() else { return Ok(()) };
+    if report.observed_generation != generation {
         return Ok(());
-    };
+    }
+
     let accepted = object::section::<AcceptedSpec>(state, key, ACCEPTED)?;
     let Some(error) = &report.error else {
         if accepted.is_none_or(|accepted| accepted.generation != generation) {
@@ -155,24 +176,44 @@ fn accept_or_revert(context: &Context<'_>, txn: &mut Txn) -> Result<()> {
         }
         return Ok(());
     };
-    let Some(accepted) = accepted.filter(|accepted| accepted.spec != balancer.spec) else {
-        return Ok(());
-    };
-    let (project, reverted) =
-        (context.project.uid, Object { spec: accepted.spec, ..balancer.clone() });
+
+    match accepted {
+        Some(accepted) if accepted.spec != balancer.spec => {
+            revert(context, txn, accepted.spec, &RefusedSpec { generation, error: error.clone() })
+        }
+        // There is no other spec to return to.
+        _ => Ok(()),
+    }
+}
+
+/// Restores an earlier spec with its address and ports, and records the node's refusal.
+fn revert(
+    context: &Context<'_>,
+    txn: &mut Txn,
+    spec: LoadBalancerSpec,
+    refused: &RefusedSpec,
+) -> Result<()> {
+    let Context { state, key, balancer, .. } = *context;
+    let project = context.project.uid;
+    let reverted = Object { spec, ..balancer.clone() };
+
+    // The earlier address may have another user by now. The refused spec then stays.
     let Ok(address) = hold_address(txn, state, project, &reverted, balancer.status.node()) else {
         return Ok(());
     };
     release_address(txn, state, project, balancer, reverted.spec.floating_ip.as_ref())?;
+
     let mut rows: Vec<_> =
         claimed_ports(&reverted.spec, address).iter().flat_map(ports::port_rows).collect();
     rows.sort();
     rows.dedup();
     rewrite(txn, state, Some(project), balancer, &reverted, Some(rows))?;
+
+    // The node may meanwhile report that it has applied the spec after all.
     require_unchanged_record(txn, state, &key::section(key, PROXY));
-    let refused = RefusedSpec { generation, error: error.clone() };
-    object::put_section(txn, state, key, REFUSED, &refused, Vec::new())?;
-    let text = format!("keeps its previous configuration: {}", error.message);
+    object::put_section(txn, state, key, REFUSED, refused, Vec::new())?;
+
+    let text = format!("keeps its previous configuration: {}", refused.error.message);
     record_event(context, txn, Level::Warning, "load-balancer.refused", &text)
 }
 

@@ -8,22 +8,29 @@ use crate::admission::ProjectRef;
 
 /// The load balancer with this key, if it is placed on `node`.
 fn on_node(state: &Snapshot, key: &str, node: &str) -> Option<Object<LoadBalancer>> {
-    KindId::of_key(key).filter(|kind| *kind == KindId::LoadBalancer)?;
+    if KindId::of_key(key) != Some(KindId::LoadBalancer) {
+        return None;
+    }
+
     let balancer = object::by_key::<LoadBalancer>(state, key).ok()??;
     (balancer.status.node()?.as_str() == node).then_some(balancer)
 }
 
 /// The private keys of the uploaded certificates.
 pub fn uploaded_keys(state: &Snapshot, key: &str, node: &str) -> Vec<Secret> {
-    let certificates = on_node(state, key, node).into_iter().flat_map(|it| it.spec.certificates);
-    certificates.map(|certificate| certificate.key).collect()
+    let Some(balancer) = on_node(state, key, node) else { return Vec::new() };
+    balancer.spec.certificates.into_iter().map(|certificate| certificate.key).collect()
 }
 
 /// Whether a plain text is one that the node seals for this load balancer, or for its project's
 /// ACME accounts.
 pub fn is_issued_key(state: &Snapshot, key: &str, node: &str, plain: &str) -> bool {
     let Some(balancer) = on_node(state, key, node) else { return false };
-    let project = ProjectRef::of(state, &balancer).ok().filter(|_| balancer.spec.acme.is_some());
-    plain.starts_with(&secret_prefix(balancer.meta.uid))
-        || project.is_some_and(|project| plain.starts_with(&acme_key_prefix(project.uid)))
+    if plain.starts_with(&secret_prefix(balancer.meta.uid)) {
+        return true;
+    }
+
+    // The account key is the whole project's, so only a node that needs it may read it.
+    let Ok(project) = ProjectRef::of(state, &balancer) else { return false };
+    balancer.spec.acme.is_some() && plain.starts_with(&acme_key_prefix(project.uid))
 }
