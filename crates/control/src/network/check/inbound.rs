@@ -17,52 +17,70 @@ use crate::network::port;
 impl Finder<'_> {
     pub fn inbound(&self, from: IpAddr, to: &Object<Vm>) -> Path {
         let ports = port::of_vm(self.state, to.meta.uid);
-        let found = ports.iter().find_map(|port| self.entering(from, port));
+        let found = ports.iter().find_map(|port| self.path_to_port(from, port));
         found.unwrap_or_else(|| {
             let name = to.name();
             Path::blocked(format!("no floating IP or forward leads this traffic to VM \"{name}\""))
         })
     }
 
-    fn entering(&self, from: IpAddr, port: &Object<Port>) -> Option<Path> {
+    /// The path from an address to one port of a VM; `None` if nothing leads there.
+    fn path_to_port(&self, from: IpAddr, port: &Object<Port>) -> Option<Path> {
         let target = &port.spec;
-        let routed = self.routed_networks(target).into_iter().map(|network| network.meta.uid);
-        let networks = [target.network_uid].into_iter().chain(routed);
-        let guests: Vec<PortSpec> = networks.flat_map(|uid| self.ports_on(uid)).collect();
-        let destination = || Peer::of(target, from.is_ipv4());
-        if let Some(source) = guests.iter().find(|guest| guest.addresses().contains(&from)) {
-            return Some(self.internal(source, target, destination()));
-        }
-        let has_virtually = |guest: &&PortSpec| {
-            guest.allows(from)
-                && guest.vm_uid != target.vm_uid
-                && self.network(&guest.network).is_some_and(|network| contains(&network, from))
-        };
-        if let Some(source) = guests.iter().find(has_virtually) {
-            let mut path = self.internal(source, target, destination());
-            if let Some(ingress) = path.crossings.last_mut() {
-                ingress.peer = Peer::at(from);
-            }
+        if let Some(path) = self.path_from_guest(from, target) {
             return Some(path);
         }
-        if target.host_address.is_none() || addressing::NODE_BLOCK.contains(from) {
+
+        // Anything may reach a port on a bridge directly, but only nodes may reach a managed one.
+        let is_managed = target.host_address.is_some();
+        if !is_managed || addressing::NODE_BLOCK.contains(from) {
             let reason = format!("it is on network \"{}\"", target.network);
             return Some(Path::through(vec![self.ingress(target, Peer::at(from))], reason));
         }
+
+        // Floating IPs and port forwards carry only IPv4.
         if from.is_ipv6() {
             return None;
         }
+
         let uid = target.network_uid.to_string();
         let attached = object::indexed::<FloatingIp>(self.state, ATTACHED_INDEX, &uid);
         let leads_here = |floating: &&Object<FloatingIp>| {
             self.receivers(floating).iter().any(|(port, _)| port == target)
         };
-        match attached.iter().find(leads_here) {
-            Some(floating) => Some(self.through_floating_ip(floating, &Peer::at(from))),
-            None => {
-                self.through_forward(port, |address| from.is_loopback() || !address.is_loopback())
-            }
+        if let Some(floating) = attached.iter().find(leads_here) {
+            return Some(self.through_floating_ip(floating, &Peer::at(from)));
         }
+
+        // A forward on a loopback address serves only clients on the node itself.
+        self.through_forward(port, |address| from.is_loopback() || !address.is_loopback())
+    }
+
+    /// The path from the guest that has the address, on the target's network or a routed one.
+    fn path_from_guest(&self, from: IpAddr, target: &PortSpec) -> Option<Path> {
+        let mut guests = self.ports_on(target.network_uid);
+        for network in self.routed_networks(target) {
+            guests.extend(self.ports_on(network.meta.uid));
+        }
+
+        let destination = Peer::of(target, from.is_ipv4());
+        if let Some(source) = guests.iter().find(|guest| guest.addresses().contains(&from)) {
+            return Some(self.between_ports(source, target, destination));
+        }
+
+        let has_virtual_address = |guest: &&PortSpec| {
+            guest.allows(from)
+                && guest.vm_uid != target.vm_uid
+                && self.network(&guest.network).is_some_and(|network| contains(&network, from))
+        };
+        let source = guests.iter().find(has_virtual_address)?;
+
+        // The target sees the virtual address, which belongs to no security group.
+        let mut path = self.between_ports(source, target, destination);
+        if let Some(ingress) = path.crossings.last_mut() {
+            ingress.peer = Peer::at(from);
+        }
+        Some(path)
     }
 
     /// The path through a port forward of a managed port whose host address is accepted.
@@ -75,12 +93,15 @@ impl Finder<'_> {
             self.traffic == Traffic::Port(forward.protocol, forward.host)
                 && accepts(forward.address)
         })?;
+
+        // The guest sees its node as the client.
         let node = port.status.binding.node.as_ref()?;
         let number = self.member(node).map_or(0, |member| member.spec.number);
         let crossing = Crossing {
             traffic: Traffic::Port(forward.protocol, forward.guest),
             ..self.ingress(&port.spec, Peer::at(addressing::node_address(number)))
         };
+
         let vm = &port.spec.vm;
         let reason = format!("port {} of its node is forwarded to VM \"{vm}\"", forward.host);
         Some(Path::through(vec![crossing], reason))
@@ -92,14 +113,17 @@ impl Finder<'_> {
         all.into_iter().find(|floating| floating.spec.address.is_some_and(|own| address == own))
     }
 
+    /// The path from a client to the holder of a floating IP, or to the VMs that it leads to.
     pub fn through_floating_ip(&self, floating: &Object<FloatingIp>, client: &Peer) -> Path {
         let subject = format!("floating IP \"{}\"", floating.name());
         if !client.is_ipv4() {
             return Path::blocked(format!("{subject} is an IPv4 address"));
         }
-        if !self.traffic.can_be_translated(true) {
+        if !self.traffic.can_be_translated(client.is_ipv4()) {
             return Path::blocked(ONLY_REQUESTS.to_owned());
         }
+
+        // A holder, such as a load balancer, listens on its node, so no security group applies.
         if let Some(holder) = &floating.status.holder {
             let reason = format!("{subject} belongs to {}", display_ref(&holder.object));
             return match self.traffic {
@@ -110,12 +134,16 @@ impl Finder<'_> {
                 _ => Path::blocked(format!("{reason}, which does not listen for this traffic")),
             };
         }
+
         let receivers = self.receivers(floating);
         let Some((first, _)) = receivers.first() else {
             return Path::blocked(format!("{subject} leads this traffic to no VM"));
         };
-        if let Some((later, _)) = receivers.iter().find(|(port, _)| port.nic != 0) {
-            return Path::blocked(replies_elsewhere(later));
+
+        // Replies must return through the gateway. They do so only by the first NIC's default
+        // route, and only to a client outside the subnets that the guest reaches directly.
+        if let Some((secondary, _)) = receivers.iter().find(|(port, _)| port.nic != 0) {
+            return Path::blocked(replies_elsewhere(secondary));
         }
         let own = self.network(&first.network);
         let mut inside = own.into_iter().chain(self.routed_networks(first));
@@ -127,12 +155,15 @@ impl Finder<'_> {
                 network.name()
             ));
         }
+
+        // Any of the receivers may have a virtual address, so each must accept the traffic.
         let enter = |(port, traffic): &(PortSpec, Traffic)| Crossing {
             traffic: *traffic,
             ..self.ingress(port, client.clone())
         };
-        let reason = if receivers.len() == 1 { "the VM" } else { "a virtual address" };
-        Path::through(receivers.iter().map(enter).collect(), format!("{subject} leads to {reason}"))
+        let crossings = receivers.iter().map(enter).collect();
+        let destination = if receivers.len() == 1 { "the VM" } else { "a virtual address" };
+        Path::through(crossings, format!("{subject} leads to {destination}"))
     }
 
     /// The ports that may receive the traffic from a floating IP, and the traffic as they see it.
@@ -140,11 +171,14 @@ impl Finder<'_> {
         let Some(binding) = &floating.status.binding else { return Vec::new() };
         let spec = &floating.spec;
         let mut ports = self.ports_on(binding.network_uid);
-        let mut forwards = spec.forwards.iter();
         let mut traffic = self.traffic;
-        if let Some(forward) =
-            forwards.find(|forward| traffic == Traffic::Port(forward.protocol, forward.port))
-        {
+
+        // A forward takes precedence over the virtual address and the attached VM.
+        let forward = spec
+            .forwards
+            .iter()
+            .find(|forward| traffic == Traffic::Port(forward.protocol, forward.port));
+        if let Some(forward) = forward {
             ports.retain(|port| is_target(binding, &forward.vm, port));
             traffic = Traffic::Port(forward.protocol, forward.guest_port);
         } else if let Some(target) = &spec.virtual_address {
@@ -152,6 +186,7 @@ impl Finder<'_> {
         } else {
             ports.retain(|port| spec.vm.as_ref().is_some_and(|vm| is_target(binding, vm, port)));
         }
+
         ports.into_iter().map(|port| (port, traffic)).collect()
     }
 }

@@ -15,17 +15,24 @@ use super::{Peer, Traffic};
 const DNS_PORT: u16 = 53;
 
 impl Finder<'_> {
+    /// The path from a VM to an address, in the order of its routes: the VM itself, the networks of
+    /// its NICs, the routed networks, and the gateway.
     pub fn outbound(&self, from: &Object<Vm>, to: IpAddr) -> Path {
         let ports = self.ports(from.meta.uid);
         if ports.iter().any(|port| port.addresses().contains(&to)) {
             return Path::through(Vec::new(), "it stays inside the VM".to_owned());
         }
+
         for source in &ports {
             let network = self.network(&source.network);
-            if let Some(path) = network.and_then(|network| self.within(source, &network, to)) {
+            if let Some(path) =
+                network.and_then(|network| self.within_network(source, &network, to))
+            {
                 return path;
             }
         }
+
+        // All other traffic follows the default route.
         let Some(source) = default_port(&ports) else {
             let reason = format!(
                 "the first NIC of VM \"{}\" is on no managed or filtered network",
@@ -33,46 +40,65 @@ impl Finder<'_> {
             );
             return Path::through(Vec::new(), reason);
         };
+
         let routed = self.routed_networks(source);
-        if let Some(path) = routed.iter().find_map(|network| self.within(source, network, to)) {
+        if let Some(path) =
+            routed.iter().find_map(|network| self.within_network(source, network, to))
+        {
             return path;
         }
+
+        // Only a managed network has a subnet and a gateway.
         let path = match self.network(&source.network).filter(|own| own.spec.subnet.is_some()) {
             Some(network) => self.through_gateway(source, &network, to),
-            None => leaving(source),
+            None => path_out_of_network(source),
         };
-        path.after(self.egress(source, Peer::at(to)))
+        path.preceded_by(self.egress(source, Peer::at(to)))
     }
 
     /// The path to an address of a network; `None` if the address is not one of its own.
-    fn within(&self, source: &PortSpec, network: &Object<Network>, to: IpAddr) -> Option<Path> {
+    fn within_network(
+        &self,
+        source: &PortSpec,
+        network: &Object<Network>,
+        to: IpAddr,
+    ) -> Option<Path> {
         let ports = self.ports_on(network.meta.uid);
         if let Some(target) = ports.iter().find(|port| port.addresses().contains(&to)) {
-            return Some(self.internal(source, target, Peer::of(target, to.is_ipv4())));
+            return Some(self.between_ports(source, target, Peer::of(target, to.is_ipv4())));
         }
         if !contains(network, to) {
             return None;
         }
+
         let name = network.name();
         let is_router = network.spec.subnet.is_some_and(|subnet| to == subnet.nth_v4(1))
             || network.spec.subnet6.is_some_and(|subnet| to == subnet.nth_v6(1));
         if is_router {
-            return Some(self.router(source, network, to));
+            return Some(self.path_to_router(source, network, to));
         }
+
         // Any of the guests that may use a virtual address can have it at the moment.
         let others = ports.iter().filter(|port| port.allows(to) && port.vm_uid != source.vm_uid);
-        let paths = others.map(|target| self.internal(source, target, Peer::at(to)));
-        let all = paths.reduce(|mut all, mut next| {
-            all.crossings.extend(next.crossings.pop());
-            if next.exists { all } else { next }
+        let paths = others.map(|target| self.between_ports(source, target, Peer::at(to)));
+        let combined = paths.reduce(|mut combined, mut next| {
+            if !next.exists {
+                return next;
+            }
+
+            // The paths differ only in their last crossing, which enters the target.
+            combined.crossings.extend(next.crossings.pop());
+            combined
         });
+
         let missing = || Path::blocked(format!("no VM on network \"{name}\" has address {to}"));
-        Some(all.unwrap_or_else(missing))
+        Some(combined.unwrap_or_else(missing))
     }
 
-    fn router(&self, source: &PortSpec, network: &Object<Network>, to: IpAddr) -> Path {
+    fn path_to_router(&self, source: &PortSpec, network: &Object<Network>, to: IpAddr) -> Path {
         let reason = format!("{to} is the router of network \"{}\"", network.name());
         match self.traffic {
+            // No security group applies to the network's own DNS.
             Traffic::Port(_, DNS_PORT) if network.meta.uid == source.network_uid => {
                 Path::through(Vec::new(), reason)
             }
@@ -81,7 +107,7 @@ impl Finder<'_> {
         }
     }
 
-    /// The path after the source's port.
+    /// The path out of a managed network through its gateway, without the source's own port.
     fn through_gateway(&self, source: &PortSpec, network: &Object<Network>, to: IpAddr) -> Path {
         if to.is_ipv6() && network.spec.subnet6.is_none() {
             return Path::blocked(format!("network \"{}\" has no IPv6 subnet", network.name()));
@@ -92,16 +118,22 @@ impl Finder<'_> {
         if !self.traffic.can_be_translated(to.is_ipv4()) {
             return Path::blocked(ONLY_REQUESTS.to_owned());
         }
+
         if let Some(floating) = self.floating_ip(to) {
-            return self.through_floating_ip(&floating, &self.client(source, network, &floating));
+            let client = self.translated_source(source, network, &floating);
+            return self.through_floating_ip(&floating, &client);
         }
+
         let forbidden = || Path::blocked(format!("guests may not connect to {to}"));
         let members = object::list::<Member>(self.state, None);
-        if members.iter().any(|member| advertised_address(member) == Some(to))
-            || addressing::RESERVED.iter().any(|block| block.contains(to))
-        {
+        let is_cluster_address =
+            members.iter().any(|member| advertised_address(member) == Some(to));
+        let is_reserved = addressing::RESERVED.iter().any(|block| block.contains(to));
+        if is_cluster_address || is_reserved {
             return forbidden();
         }
+
+        // On the gateway's other addresses, guests reach only port forwards.
         let has_address = |name: &&Name| {
             let node = object::get::<Node>(self.state, None, name.as_str()).ok().flatten();
             let report = node.and_then(|node| node.status.report);
@@ -109,7 +141,7 @@ impl Finder<'_> {
         };
         match gateway(network).filter(has_address) {
             Some(node) => self.through_gateway_forward(node, to).unwrap_or_else(forbidden),
-            None => leaving(source),
+            None => path_out_of_network(source),
         }
     }
 
@@ -124,7 +156,7 @@ impl Finder<'_> {
     }
 
     /// A guest as the target of a floating IP sees it.
-    fn client(
+    fn translated_source(
         &self,
         source: &PortSpec,
         network: &Object<Network>,
@@ -133,10 +165,14 @@ impl Finder<'_> {
         let uid = network.meta.uid.to_string();
         let attached = object::indexed::<FloatingIp>(self.state, ATTACHED_INDEX, &uid);
         let own = attached.iter().find(|own| own.spec.vm.as_ref() == Some(&source.vm));
+
         let binding = floating.status.binding.as_ref();
         let target = binding.and_then(|binding| self.network(&binding.network));
         let is_same_gateway = target.is_some_and(|target| gateway(&target) == gateway(network));
-        let address = if let Some(floating) = own.or(is_same_gateway.then_some(floating)) {
+
+        let address = if let Some(own) = own {
+            own.spec.address.map(IpAddr::V4)
+        } else if is_same_gateway {
             floating.spec.address.map(IpAddr::V4)
         } else {
             let member = gateway(network).and_then(|node| self.member(node));
@@ -150,7 +186,7 @@ impl Finder<'_> {
     }
 }
 
-fn leaving(source: &PortSpec) -> Path {
+fn path_out_of_network(source: &PortSpec) -> Path {
     Path::through(Vec::new(), format!("it leaves network \"{}\"", source.network))
 }
 

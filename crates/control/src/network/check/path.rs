@@ -29,7 +29,7 @@ impl Path {
     }
 
     /// The path with another port at its start.
-    pub fn after(mut self, first: Crossing) -> Self {
+    pub fn preceded_by(mut self, first: Crossing) -> Self {
         self.crossings.insert(0, first);
         self
     }
@@ -48,7 +48,7 @@ pub(super) fn find(
 ) -> Result<Path> {
     let finder = Finder { state, project, traffic };
     match (finder.endpoint(&request.from, "from")?, finder.endpoint(&request.to, "to")?) {
-        (Endpoint::Vm(from), Endpoint::Vm(to)) => Ok(finder.between(&from, &to)),
+        (Endpoint::Vm(from), Endpoint::Vm(to)) => Ok(finder.between_vms(&from, &to)),
         (Endpoint::Vm(from), Endpoint::Address(to)) => Ok(finder.outbound(&from, to)),
         (Endpoint::Address(from), Endpoint::Vm(to)) => Ok(finder.inbound(from, &to)),
         (Endpoint::Address(from), Endpoint::Address(to)) => {
@@ -70,6 +70,7 @@ impl Finder<'_> {
         if let Ok(address) = text.parse::<IpAddr>() {
             return Ok(Endpoint::Address(address.to_canonical()));
         }
+
         let invalid =
             || Error::invalid(field, format!("{field} must be a VM's name or an IP address"));
         let name = Name::new(text).map_err(|_| invalid())?;
@@ -91,8 +92,8 @@ impl Finder<'_> {
 
     /// The networks that are routed to that of the port.
     pub fn routed_networks(&self, port: &PortSpec) -> Vec<Object<Network>> {
-        let network = self.network(&port.network);
-        network.map_or_else(Vec::new, |own| router::siblings(self.state, self.project, &own))
+        let Some(network) = self.network(&port.network) else { return Vec::new() };
+        router::siblings(self.state, self.project, &network)
     }
 
     pub fn egress(&self, port: &PortSpec, peer: Peer) -> Crossing {
@@ -106,7 +107,7 @@ impl Finder<'_> {
 
     /// The path between two ports of one network or router. `destination` is the address of `to`
     /// that is used.
-    pub fn internal(&self, from: &PortSpec, to: &PortSpec, destination: Peer) -> Path {
+    pub fn between_ports(&self, from: &PortSpec, to: &PortSpec, destination: Peer) -> Path {
         let source = Peer::of(from, destination.is_ipv4());
         let reason = if from.network_uid == to.network_uid {
             format!("both VMs are on network \"{}\"", from.network)
@@ -115,54 +116,70 @@ impl Finder<'_> {
         } else {
             format!("network \"{}\" is routed to network \"{}\"", from.network, to.network)
         };
+
         Path::through(vec![self.egress(from, destination), self.ingress(to, source)], reason)
     }
 
+    /// Why a connection between two networks of one router fails, if it does.
     fn routing_obstacle(&self, from: &PortSpec, to: &PortSpec, source: &Peer) -> Option<String> {
         if source.address.is_none() {
             return Some(format!("network \"{}\" has no IPv6 subnet", from.network));
         }
+
+        // The target replies through its NIC on the source's network, or else through its first.
         let nics = self.ports(to.vm_uid);
         let is_on_link = nics.iter().any(|nic| nic.network_uid == from.network_uid);
         (is_on_link || to.nic != 0).then(|| replies_elsewhere(to))
     }
 
-    fn between(&self, from: &Object<Vm>, to: &Object<Vm>) -> Path {
+    /// The IPv4 path between two VMs: on a network that they share, or else through a router.
+    fn between_vms(&self, from: &Object<Vm>, to: &Object<Vm>) -> Path {
         if from.meta.uid == to.meta.uid {
             return Path::through(Vec::new(), "it stays inside the VM".to_owned());
         }
+
         let sources = self.ports(from.meta.uid);
         let targets = self.ports(to.meta.uid);
         for source in &sources {
             if let Some(target) = targets.iter().find(|nic| nic.network_uid == source.network_uid) {
-                return self.internal(source, target, Peer::of(target, true));
+                return self.between_ports(source, target, Peer::ipv4_of(target));
             }
         }
-        let names = |vm: &Object<Vm>| -> Vec<Name> {
-            vm.spec.nics.iter().flatten().filter_map(|nic| nic.network.clone()).collect()
-        };
-        let is_bridge = |name: &Name| {
-            self.network(name).is_some_and(|network| network.spec.kind == NetworkKind::Bridge)
-        };
-        if let Some(name) =
-            names(from).iter().find(|name| names(to).contains(*name) && is_bridge(name))
-        {
+
+        // NICs on an unfiltered bridge may have no ports, so the search above misses them.
+        if let Some(name) = self.shared_bridge(from, to) {
             let reason = format!("both VMs are on network \"{name}\", which is not filtered");
             return Path::through(Vec::new(), reason);
         }
+
+        // A guest reaches routed networks only by its default route.
         if let Some(source) = default_port(&sources) {
             let routed = self.routed_networks(source);
             let is_routed =
                 |nic: &&PortSpec| routed.iter().any(|network| network.meta.uid == nic.network_uid);
             if let Some(target) = targets.iter().find(is_routed) {
-                return self.internal(source, target, Peer::of(target, true));
+                return self.between_ports(source, target, Peer::ipv4_of(target));
             }
         }
+
         Path::blocked(format!(
             "VMs \"{}\" and \"{}\" share no managed or bridge network, and no router",
             from.name(),
             to.name()
         ))
+    }
+
+    /// The first bridge network on which both VMs have a NIC.
+    fn shared_bridge(&self, from: &Object<Vm>, to: &Object<Vm>) -> Option<Name> {
+        let networks_of = |vm: &Object<Vm>| -> Vec<Name> {
+            vm.spec.nics.iter().flatten().filter_map(|nic| nic.network.clone()).collect()
+        };
+        let is_bridge = |name: &Name| {
+            self.network(name).is_some_and(|network| network.spec.kind == NetworkKind::Bridge)
+        };
+
+        let target_networks = networks_of(to);
+        networks_of(from).into_iter().find(|name| target_networks.contains(name) && is_bridge(name))
     }
 }
 

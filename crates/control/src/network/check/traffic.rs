@@ -11,6 +11,12 @@ use novacron_model::{Error, Result};
 pub(super) const ONLY_REQUESTS: &str = "only ICMP requests, such as echo, can start a connection";
 const ECHO_REQUEST: u8 = 8;
 const ECHO_REQUEST_6: u8 = 128;
+const ROUTER_ADVERTISEMENT: u8 = 134;
+const REDIRECT: u8 = 137;
+/// The ICMP requests: echo, timestamp, information and address mask.
+const REQUESTS: [u8; 4] = [ECHO_REQUEST, 13, 15, 17];
+/// The ICMPv6 requests: echo and node information.
+const REQUESTS_6: [u8; 2] = [ECHO_REQUEST_6, 139];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Traffic {
@@ -23,7 +29,8 @@ pub(super) enum Traffic {
 }
 
 impl Traffic {
-    pub fn of(request: &NetworkCheckRequest) -> Result<Self> {
+    /// Validates the traffic that a request describes. Its other fields imply an omitted protocol.
+    pub fn from_request(request: &NetworkCheckRequest) -> Result<Self> {
         let NetworkCheckRequest { port, protocol_number, icmp_type, .. } = *request;
         let protocol = request.protocol.unwrap_or(match (port, protocol_number) {
             (Some(_), _) => IpProtocol::Tcp,
@@ -33,17 +40,20 @@ impl Traffic {
         if matches!(protocol, IpProtocol::Any | IpProtocol::Icmpv4 | IpProtocol::Icmpv6) {
             return Err(Error::invalid("protocol", "the protocol must be tcp, udp, icmp or ip"));
         }
+
         if port == Some(0) || protocol.has_ports() != port.is_some() {
             let message = "tcp and udp need a port from 1 to 65535; other protocols have none";
             return Err(Error::invalid("port", message));
         }
-        if (protocol == IpProtocol::Ip) != protocol_number.is_some() {
+        let needs_number = protocol == IpProtocol::Ip;
+        if needs_number != protocol_number.is_some() {
             let message = "protocol ip needs a number; other protocols have none";
             return Err(Error::invalid("protocol_number", message));
         }
         if icmp_type.is_some() && protocol != IpProtocol::Icmp {
             return Err(Error::invalid("icmp_type", "only icmp has types"));
         }
+
         Ok(match (port, protocol_number) {
             (Some(port), _) if protocol == IpProtocol::Udp => Self::Port(Protocol::Udp, port),
             (Some(port), _) => Self::Port(Protocol::Tcp, port),
@@ -78,7 +88,10 @@ impl Traffic {
     pub fn fixed_verdict(self, is_ipv4: bool) -> Option<(bool, &'static str)> {
         match self {
             _ if is_ipv4 => None,
-            Self::Icmp(Some(134 | 137)) => Some((false, "guests may not pose as IPv6 routers")),
+            Self::Icmp(Some(ROUTER_ADVERTISEMENT | REDIRECT)) => {
+                Some((false, "guests may not pose as IPv6 routers"))
+            }
+            // The other messages of neighbour discovery, and those of multicast listener discovery.
             Self::Icmp(Some(130..=136 | 143)) => Some((true, "neighbour discovery always passes")),
             _ => None,
         }
@@ -87,8 +100,8 @@ impl Traffic {
     /// Whether it starts a connection that can be translated. Of ICMP, only requests do.
     pub fn can_be_translated(self, is_ipv4: bool) -> bool {
         match self {
-            Self::Icmp(Some(kind)) if is_ipv4 => [ECHO_REQUEST, 13, 15, 17].contains(&kind),
-            Self::Icmp(Some(kind)) => [ECHO_REQUEST_6, 139].contains(&kind),
+            Self::Icmp(Some(kind)) if is_ipv4 => REQUESTS.contains(&kind),
+            Self::Icmp(Some(kind)) => REQUESTS_6.contains(&kind),
             _ => true,
         }
     }
