@@ -15,15 +15,14 @@ impl Resource for AddressPool {
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
         let mut txn = Txn::new();
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
+
         check_ranges(request.state, &meta.name, &draft.spec)?;
         check_node_addresses(request.state, &draft.spec, &AddressPoolSpec::default())?;
         check_forwards(request.state, &draft.spec, &AddressPoolSpec::default())?;
+
         let status = AddressPoolStatus::default();
-        request.put_new(
-            &mut txn,
-            &Object::<Self> { meta, spec: draft.spec, status },
-            Vec::new(),
-        )?;
+        let pool = Object::<Self> { meta, spec: draft.spec, status };
+        request.put_new(&mut txn, &pool, Vec::new())?;
         Ok(Admitted::done(txn))
     }
 
@@ -35,11 +34,13 @@ impl Resource for AddressPool {
         check_ranges(request.state, old.name(), &new.spec)?;
         check_node_addresses(request.state, &new.spec, &old.spec)?;
         check_forwards(request.state, &new.spec, &old.spec)?;
+
         let used = used_addresses(request.state, old);
         if let Some(address) = used.into_iter().find(|address| !new.spec.contains(*address)) {
             let message = format!("{address} is a floating IP and must stay in its pool");
             return Err(Error::conflict(message).at("spec.ranges"));
         }
+
         let mut txn = Txn::new();
         request.put_changed(&mut txn, old, &new, None)?;
         Ok(Admitted::done(txn))
@@ -55,6 +56,7 @@ impl Resource for AddressPool {
                 format!("address pool \"{}\" still has floating IP {address}", old.name());
             return Err(Error::conflict(message).hint("delete its floating IPs first"));
         }
+
         let unused = Precondition::NoIndex(ADDRESS_POOL.to_owned(), old.meta.uid.to_string());
         let mut txn = Txn::new().require(unused);
         request.remove(&mut txn, old)?;
@@ -75,11 +77,16 @@ fn used_addresses(state: &Snapshot, pool: &Object<AddressPool>) -> Vec<Ipv4Addr>
 /// Rejects ranges that overlap another pool.
 fn check_ranges(state: &Snapshot, name: &str, spec: &AddressPoolSpec) -> Result<()> {
     spec.check()?;
-    for other in object::list::<AddressPool>(state, None).iter().filter(|it| it.name() != name) {
-        let theirs = &other.spec.ranges;
-        if let Some(range) =
-            spec.ranges.iter().find(|ours| theirs.iter().any(|it| it.overlaps(**ours)))
-        {
+
+    for other in object::list::<AddressPool>(state, None) {
+        if other.name() == name {
+            continue;
+        }
+
+        let taken = &other.spec.ranges;
+        let overlapping =
+            spec.ranges.iter().find(|ours| taken.iter().any(|theirs| theirs.overlaps(**ours)));
+        if let Some(range) = overlapping {
             let message = format!("range {range} overlaps address pool \"{}\"", other.name());
             return Err(Error::conflict(message).at("spec.ranges"));
         }
@@ -96,11 +103,15 @@ fn check_node_addresses(
 ) -> Result<()> {
     let mut addresses = floating_ip::node_addresses(state);
     addresses.retain(|address, _| !before.contains(*address));
+
     for member in object::list::<Member>(state, None) {
-        let host = member.spec.address.rsplit_once(':').map(|(host, _)| host);
-        let address = host.and_then(|host| host.parse::<Ipv4Addr>().ok());
-        addresses.extend(address.map(|address| (address, member.name().to_owned())));
+        if let Some((host, _port)) = member.spec.address.rsplit_once(':')
+            && let Ok(address) = host.parse::<Ipv4Addr>()
+        {
+            addresses.insert(address, member.name().to_owned());
+        }
     }
+
     match addresses.into_iter().find(|(address, _)| spec.contains(*address)) {
         Some((address, node)) => {
             Err(Error::conflict(format!("{address} is the address of node \"{node}\""))
@@ -122,6 +133,7 @@ fn check_forwards(
         IpAddr::V4(address) => spec.contains(address) && !before.contains(address),
         IpAddr::V6(_) => false,
     };
+
     for vm in object::list::<Vm>(state, None) {
         let forwards = vm.spec.nics.iter().flatten().flat_map(|nic| &nic.ports);
         if let Some(address) = forwards.map(|forward| forward.address).find(is_added) {

@@ -11,8 +11,10 @@ use crate::index::Row;
 pub(super) fn candidates(uid: Uuid, count: u32) -> impl Iterator<Item = u32> {
     let hash = uid.as_u64_pair().1.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let size = u64::from(count).next_power_of_two();
+    let start = (hash >> 40) % size;
+
     // An odd stride visits every number below a power of two once.
-    let (start, stride) = ((hash >> 40) % size, ((hash >> 16) % size) | 1);
+    let stride = ((hash >> 16) % size) | 1;
     let all = (0..size).filter_map(move |step| u32::try_from((start + step * stride) % size).ok());
     all.filter(move |number| *number < count)
 }

@@ -29,9 +29,12 @@ use crate::reference;
 impl Resource for FloatingIp {
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
         draft.spec.check()?;
-        let (mut txn, mut spec) = (Txn::new(), draft.spec);
+
+        let mut txn = Txn::new();
+        let mut spec = draft.spec;
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
         let rows = claim_address(request.state, &mut txn, meta.uid, &mut spec)?;
+
         let floating = Object::<Self> { meta, spec, status: FloatingIpStatus::default() };
         request.put_new(&mut txn, &floating, rows)?;
         bind(request, &mut txn, &floating, &FloatingIpSpec::default())?;
@@ -44,9 +47,12 @@ impl Resource for FloatingIp {
         mut new: Object<Self>,
     ) -> Result<Admitted> {
         new.spec.check()?;
+
+        // Admission has chosen these, so a client may omit them.
         new.spec.address = new.spec.address.or(old.spec.address);
         new.spec.pool = new.spec.pool.take().or_else(|| old.spec.pool.clone());
         check_immutable(old, &new)?;
+
         let mut txn = Txn::new();
         if new.spec != old.spec {
             require_not_held(request, &mut txn, old)?;
@@ -70,12 +76,13 @@ impl Resource for FloatingIp {
 
     fn complete(state: &Snapshot, floating: &mut Object<Self>) {
         let report = serving_node(state, floating).and_then(|node| node.status.report);
-        let own = report.map(|report| report.addresses).unwrap_or_default();
-        let refused = floating.spec.address.filter(|address| own.contains(address));
-        let reason = refused.map(|address| {
-            format!("{address} is an address of a node, so the floating IP is not in effect")
-        });
-        floating.status.reason = reason.or_else(|| virtual_address::problem(state, floating));
+        floating.status.reason = if let Some(address) = floating.spec.address
+            && report.is_some_and(|report| report.addresses.contains(&address))
+        {
+            Some(format!("{address} is an address of a node, so the floating IP is not in effect"))
+        } else {
+            virtual_address::problem(state, floating)
+        };
     }
 }
 
@@ -96,9 +103,12 @@ pub(crate) fn plan(state: &Snapshot, floating_key: &str) -> Result<Plan> {
     let Some(floating) = object::by_key::<FloatingIp>(state, floating_key)? else {
         return Ok(Plan::default());
     };
-    let (project, mut txn) = (ProjectRef::of(state, &floating)?.uid, Txn::new());
+
+    let project = ProjectRef::of(state, &floating)?.uid;
+    let mut txn = Txn::new();
     require_unchanged(&mut txn, Some(project), &floating);
-    let binding = resolve(state, project, &floating.spec);
+
+    let binding = resolve_binding(state, project, &floating.spec);
     write_binding(&mut txn, state, project, &floating, binding.as_ref())?;
     Ok(Plan::commit(txn))
 }
@@ -113,9 +123,11 @@ pub fn hold(
 ) -> Result<Ipv4Addr> {
     let floating: Object<FloatingIp> =
         reference::find(state, txn, Some(project), name, "spec.floating_ip")?;
+
+    // A holder has the address to itself.
     let current = floating.status.holder.as_ref();
     if let Some(other) = current.filter(|other| other.object.uid != holder.object.uid) {
-        return Err(held(&floating, other));
+        return Err(held_error(&floating, other));
     }
     if let Some(vm) = floating.spec.vms().next() {
         return Err(Error::conflict(format!("floating IP \"{name}\" is attached to VM \"{vm}\""))
@@ -125,14 +137,20 @@ pub fn hold(
         return Err(Error::conflict(format!("floating IP \"{name}\" leads to {target}"))
             .hint(format!("run `novacron floating-ip set {name} --no-virtual-address` first")));
     }
+
+    // Planners call this on every pass. For an existing holder, the floating IP's status reports a
+    // conflict with a node's address instead.
     if current.is_none() {
         reject_node_address(state, floating.spec.address)?;
     }
+
     if current != Some(holder) {
+        // The precondition keeps two objects from taking it at the same time.
         let floating_key = key::object::<FloatingIp>(Some(project), name);
         require_unchanged_record(txn, state, &key::section(&floating_key, HOLDER));
         object::put_section(txn, state, &floating_key, HOLDER, holder, Vec::new())?;
     }
+
     let missing = || Error::internal(format!("floating IP \"{name}\" has no address"));
     floating.spec.address.ok_or_else(missing)
 }
@@ -155,7 +173,7 @@ pub fn release(
     Ok(())
 }
 
-fn held(floating: &Object<FloatingIp>, holder: &Holder) -> Error {
+fn held_error(floating: &Object<FloatingIp>, holder: &Holder) -> Error {
     let holder = display_ref(&holder.object);
     Error::conflict(format!("floating IP \"{}\" is used by {holder}", floating.name()))
         .hint(format!("remove it from {holder} first"))
@@ -169,7 +187,7 @@ fn require_not_held(
     let floating_key = key::object::<FloatingIp>(request.scope::<FloatingIp>(), floating.name());
     require_unchanged_record(txn, request.state, &key::section(&floating_key, HOLDER));
     match object::section::<Holder>(request.state, &floating_key, HOLDER)? {
-        Some(holder) => Err(held(floating, &holder)),
+        Some(holder) => Err(held_error(floating, &holder)),
         None => Ok(()),
     }
 }
@@ -190,22 +208,9 @@ fn claim_address(
             "an administrator creates one with `novacron address-pool create NAME --range RANGE`",
         ));
     }
-    let requested = spec.address;
-    let of_nodes = node_addresses(state);
-    let is_free = |address: &Ipv4Addr| {
-        !of_nodes.contains_key(address) && allocate::is_free(state, &row(ADDRESS, address))
-    };
-    let found = pools.iter().find_map(|pool| {
-        let address = match requested {
-            Some(address) => Some(address).filter(|it| pool.spec.contains(*it) && is_free(it)),
-            None => allocate::candidates(uid, pool.spec.size())
-                .filter_map(|position| pool.spec.nth(position))
-                .find(is_free),
-        };
-        Some((pool, address?))
-    });
-    let Some((pool, address)) = found else {
-        return Err(match requested {
+
+    let Some((pool, address)) = find_free_address(state, &pools, spec.address, uid) else {
+        return Err(match spec.address {
             Some(address) => Error::conflict(format!("{address} is not a free address of a pool"))
                 .at("spec.address")
                 .hint("see `novacron address-pool list`, or leave the address out"),
@@ -213,10 +218,39 @@ fn claim_address(
                 .hint("delete unused floating IPs, or ask for more addresses"),
         });
     };
+
+    // Before this commits, the pool may shrink, or another request may take the address.
     require_unchanged(txn, None, pool);
     txn.preconditions.push(Precondition::NoIndex(ADDRESS.to_owned(), address.to_string()));
-    (spec.pool, spec.address) = (Some(Name::new(pool.name())?), Some(address));
+
+    spec.pool = Some(Name::new(pool.name())?);
+    spec.address = Some(address);
     Ok(vec![row(ADDRESS, &address), row(ADDRESS_POOL, &pool.meta.uid)])
+}
+
+/// The first pool in which the requested address, or any address if none is requested, is free.
+fn find_free_address<'a>(
+    state: &Snapshot,
+    pools: &'a [Object<AddressPool>],
+    requested: Option<Ipv4Addr>,
+    uid: Uuid,
+) -> Option<(&'a Object<AddressPool>, Ipv4Addr)> {
+    // A node may have gained an address of a pool since the pool was created.
+    let used_by_nodes = node_addresses(state);
+    let is_free = |address: &Ipv4Addr| {
+        !used_by_nodes.contains_key(address) && allocate::is_free(state, &row(ADDRESS, address))
+    };
+
+    if let Some(address) = requested {
+        let pool = pools.iter().find(|pool| pool.spec.contains(address))?;
+        return is_free(&address).then_some((pool, address));
+    }
+
+    pools.iter().find_map(|pool| {
+        let positions = allocate::candidates(uid, pool.spec.size());
+        let address = positions.filter_map(|position| pool.spec.nth(position)).find(is_free)?;
+        Some((pool, address))
+    })
 }
 
 /// The addresses that nodes have reported as their own, each with the name of a node that has it.
@@ -248,19 +282,28 @@ fn bind(
     floating: &Object<FloatingIp>,
     before: &FloatingIpSpec,
 ) -> Result<()> {
-    let (state, project) = (request.state, request.project_ref()?.uid);
+    let state = request.state;
+    let project = request.project_ref()?.uid;
+
     let target = floating.spec.virtual_address.as_ref();
-    let is_moved = target.is_some() && target != before.virtual_address.as_ref();
-    if let Some(target) = target.filter(|_| is_moved) {
+    let new_target = target.filter(|target| before.virtual_address.as_ref() != Some(*target));
+    if let Some(target) = new_target {
         reject_node_address(state, floating.spec.address)?;
         virtual_address::admit(state, txn, project, target)?;
     }
-    let binding = resolve(state, project, &floating.spec);
-    // The VMs of its forwards must follow it to the network of a new virtual address.
-    for vm in floating.spec.vms().filter(|vm| is_moved || before.vms().all(|old| old != *vm)) {
+
+    let binding = resolve_binding(state, project, &floating.spec);
+    for vm in floating.spec.vms() {
+        // The VMs of its forwards must follow it to the network of a new virtual address.
+        let needs_check = new_target.is_some() || before.vms().all(|old| old != vm);
+        if !needs_check {
+            continue;
+        }
+
         let field = if floating.spec.vm.as_ref() == Some(vm) { "spec.vm" } else { "spec.forwards" };
         reject_node_address(state, floating.spec.address)?;
         reference::find::<Vm>(state, txn, Some(project), vm.as_str(), field)?;
+
         let message = match &binding {
             Some(binding) if binding.target(vm).is_some() => continue,
             Some(binding) => format!("VM \"{vm}\" has no NIC on network \"{}\"", binding.network),
@@ -270,18 +313,26 @@ fn bind(
             .at(field)
             .hint("all VMs of a floating IP must be on one managed network"));
     }
+
     write_binding(txn, state, project, floating, binding.as_ref())
 }
 
 /// Finds the ports of the VMs on the network of the virtual address, or else on the first managed
 /// network of the first VM that has one.
-fn resolve(state: &Snapshot, project: Uuid, spec: &FloatingIpSpec) -> Option<FloatingIpBinding> {
+fn resolve_binding(
+    state: &Snapshot,
+    project: Uuid,
+    spec: &FloatingIpSpec,
+) -> Option<FloatingIpBinding> {
     let target = spec.virtual_address.as_ref();
     let mut binding = target.and_then(|target| virtual_address::binding(state, project, target));
+
     for name in spec.vms() {
         let vm_key = key::object::<Vm>(Some(project), name.as_str());
         let Ok(Some(vm)) = object::get_spec::<Vm>(state, &vm_key) else { continue };
+
         for port in port::of_vm(state, vm.meta.uid) {
+            // Only a port on a managed network has one.
             let Some(host_address) = port.spec.host_address else { continue };
             let bound = binding.get_or_insert_with(|| FloatingIpBinding {
                 network: port.spec.network.clone(),
@@ -294,6 +345,7 @@ fn resolve(state: &Snapshot, project: Uuid, spec: &FloatingIpSpec) -> Option<Flo
             }
         }
     }
+
     binding
 }
 
@@ -307,11 +359,13 @@ fn write_binding(
     if binding == floating.status.binding.as_ref() {
         return Ok(());
     }
+
     let floating_key = key::object::<FloatingIp>(Some(project), floating.name());
     let Some(binding) = binding else {
         txn.deletes.push(Key::from(key::section(&floating_key, BINDING)));
         return Ok(());
     };
+
     let rows = vec![row(ATTACHED_INDEX, &binding.network_uid)];
     object::put_section(txn, state, &floating_key, BINDING, binding, rows)
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
-use novacron_model::compute::vm::{MacAddress, Nic};
+use novacron_model::compute::vm::Nic;
 use novacron_model::network::port::{BINDING, PortBinding, PortSpec, PortStatus};
 use novacron_model::network::{ATTACHED_INDEX, Cidr, PORT_VM_INDEX, addressing};
 use novacron_model::request::Draft;
@@ -39,14 +39,20 @@ pub(crate) fn of_vm(state: &Snapshot, vm: Uuid) -> Vec<Object<Port>> {
 
 /// The transaction that updates a VM's ports, if they are outdated.
 pub(crate) fn plan(state: &Snapshot, vm: &Object<Vm>) -> Result<Option<Txn>> {
-    let (project, mut txn) = (ProjectRef::of(state, vm)?, Txn::new());
+    let project = ProjectRef::of(state, vm)?;
+    let mut txn = Txn::new();
+
     // The VM's other steps go on; its node refuses to start a guest that lacks a port.
     if let Err(error) = sync(state, &mut txn, &project, vm) {
         tracing::warn!(%error, vm = vm.name(), "cannot update the VM's ports");
         return Ok(None);
     }
+    if txn.is_empty() {
+        return Ok(None);
+    }
+
     require_unchanged(&mut txn, Some(project.uid), vm);
-    Ok(Some(txn).filter(|txn| !txn.is_empty()))
+    Ok(Some(txn))
 }
 
 /// Creates, updates and removes ports so that they match the VM's spec and its running guest.
@@ -60,10 +66,13 @@ pub(crate) fn sync(
     let (existing, obsolete): (Vec<_>, Vec<_>) = of_vm(state, vm.meta.uid)
         .into_iter()
         .partition(|port| attachments.iter().any(|attachment| attachment.uid == port.meta.uid));
+
     for port in &obsolete {
         object::remove(txn, state, Some(project.uid), port);
     }
-    let mut writer = Writer { state, txn, project, vm, obsolete: &obsolete, claimed: Vec::new() };
+
+    let mut writer =
+        PortWriter { state, txn, project, vm, obsolete: &obsolete, claimed: Vec::new() };
     for attachment in &attachments {
         let old = existing.iter().find(|port| port.meta.uid == attachment.uid);
         writer.write(attachment, old).map_err(|error| {
@@ -89,15 +98,21 @@ fn attachments<'a>(
     project: &ProjectRef,
     vm: &'a Object<Vm>,
 ) -> Result<Vec<Attachment<'a>>> {
-    let runtime = vm.status.runtime.as_ref().filter(|_| is_live(vm));
-    let live = runtime.and_then(|runtime| runtime.hardware.as_ref());
-    let wanted = (0_u32..).zip(vm.spec.nics.iter().flatten());
+    let configured = vm.spec.nics.as_deref().unwrap_or_default();
+    let hardware = vm.status.runtime.as_ref().and_then(|runtime| runtime.hardware.as_ref());
+    let live: &[Nic] = match hardware {
+        Some(hardware) if is_live(vm) => &hardware.nics,
+        _ => &[],
+    };
+
+    // The spec comes first, so that its settings win for a NIC that is in both.
     let mut all: Vec<Attachment<'a>> = Vec::new();
-    for (index, nic) in wanted.chain((0_u32..).zip(live.into_iter().flat_map(|live| &live.nics))) {
+    for (index, nic) in (0_u32..).zip(configured).chain((0_u32..).zip(live)) {
         let Some(name) = &nic.network else { continue };
         let network_key = key::object::<Network>(Some(project.uid), name.as_str());
         let network = object::get_spec::<Network>(state, &network_key)?;
         let Some(network) = network.filter(|network| network.spec.has_ports()) else { continue };
+
         let uid = port_uid(vm.meta.uid, network.meta.uid, index);
         if all.iter().all(|other| other.uid != uid) {
             all.push(Attachment { uid, index, nic, network });
@@ -113,7 +128,7 @@ fn port_uid(vm: Uuid, network: Uuid, nic: u32) -> Uuid {
     Uuid::from_u128(vm.as_u128() ^ u128::from(salt))
 }
 
-struct Writer<'a> {
+struct PortWriter<'a> {
     state: &'a Snapshot,
     txn: &'a mut Txn,
     project: &'a ProjectRef,
@@ -124,22 +139,25 @@ struct Writer<'a> {
     claimed: Vec<Row>,
 }
 
-impl Writer<'_> {
+impl PortWriter<'_> {
+    /// Creates or updates a NIC's port, and its binding to the VM's node.
     fn write(&mut self, attachment: &Attachment<'_>, old: Option<&Object<Port>>) -> Result<()> {
         let scope = Some(self.project.uid);
-        let ipv4 = self.address(attachment, old)?;
+        let ipv4 = self.assign_address(attachment, old)?;
         let spec = self.spec(attachment, ipv4)?;
         let name = format!("port-{:012x}", attachment.uid.as_u128() & 0xffff_ffff_ffff);
         let port_key = key::object::<Port>(scope, &name);
+
         match old {
             Some(old) if old.spec == spec => {}
             Some(old) => {
-                let rows = self.rows(&spec)?;
+                let rows = self.index_rows(&spec)?;
                 let new = Object { spec, ..old.clone() };
                 object::update(self.txn, self.state, scope, old, &new, rows)?;
             }
             None => {
-                let rows = self.rows(&spec)?;
+                let rows = self.index_rows(&spec)?;
+                // A port has the project and the owner of its VM.
                 let meta = Meta {
                     name,
                     uid: attachment.uid,
@@ -152,6 +170,7 @@ impl Writer<'_> {
                 object::create(self.txn, scope, &port, rows)?;
             }
         }
+
         let before = old.map(|old| old.status.binding.clone()).unwrap_or_default();
         let binding = binding(self.vm, &before);
         if binding == before {
@@ -160,10 +179,16 @@ impl Writer<'_> {
         object::put_section(self.txn, self.state, &port_key, BINDING, &binding, Vec::new())
     }
 
+    /// Derives a port's spec from its NIC, its network and its IPv4 address.
     fn spec(&self, attachment: &Attachment<'_>, ipv4: Option<Ipv4Addr>) -> Result<PortSpec> {
         let Attachment { index, nic, network, .. } = attachment;
-        let mac = addressing::mac(self.vm.meta.uid, usize::try_from(*index).unwrap_or_default());
-        let mac = nic.mac.map_or(mac, MacAddress::octets);
+        let mac = match nic.mac {
+            Some(mac) => mac.octets(),
+            None => addressing::mac(self.vm.meta.uid, usize::try_from(*index).unwrap_or_default()),
+        };
+
+        // Subnets of different networks may overlap, so nodes reach a managed port at the same
+        // offset in a block that is unique to its network.
         let network_key = key::object::<Network>(Some(self.project.uid), network.name());
         let host_address = match (super::number(self.state, &network_key)?, network.spec.subnet) {
             (Some(number), Some(subnet)) => {
@@ -171,6 +196,7 @@ impl Writer<'_> {
             }
             _ => None,
         };
+
         Ok(PortSpec {
             network: Name::new(network.name())?,
             network_uid: network.meta.uid,
@@ -188,26 +214,29 @@ impl Writer<'_> {
         })
     }
 
-    fn rows(&mut self, spec: &PortSpec) -> Result<Vec<Row>> {
+    fn index_rows(&mut self, spec: &PortSpec) -> Result<Vec<Row>> {
         let mut rows =
             vec![row(PORT_VM_INDEX, &spec.vm_uid), row(ATTACHED_INDEX, &spec.network_uid)];
         rows.extend(spec.ipv4.map(|ip| address_row(spec.network_uid, ip)));
+
+        let scope = Some(self.project.uid);
         for name in &spec.security_groups {
-            let (scope, field) = (Some(self.project.uid), "security_groups");
             let group: Object<SecurityGroup> =
-                reference::find(self.state, self.txn, scope, name.as_str(), field)?;
+                reference::find(self.state, self.txn, scope, name.as_str(), "security_groups")?;
             rows.push(row(SECURITY_GROUP, &group.meta.uid));
         }
         Ok(rows)
     }
 
     /// The port's IPv4 address: the requested one, the one it has, or a free one.
-    fn address(
+    fn assign_address(
         &mut self,
         attachment: &Attachment<'_>,
         old: Option<&Object<Port>>,
     ) -> Result<Option<Ipv4Addr>> {
-        let (network, current) = (&attachment.network, old.and_then(|old| old.spec.ipv4));
+        let network = &attachment.network;
+        let current = old.and_then(|old| old.spec.ipv4);
+
         match (attachment.nic.ip, network.spec.subnet) {
             (Some(ip), _) if Some(ip) == current => Ok(current),
             (Some(_), Some(_)) if current.is_some() && is_live(self.vm) => {
@@ -222,6 +251,7 @@ impl Writer<'_> {
         }
     }
 
+    /// Takes a given address, unless it is outside the guests' range or another port has it.
     fn claim_requested(&mut self, network: &Object<Network>, ip: Ipv4Addr) -> Result<Ipv4Addr> {
         let network_name = network.name();
         if let Some(range) = network.spec.subnet.map(addressing::guest_range)
@@ -231,38 +261,52 @@ impl Writer<'_> {
             let hint = format!("use {} to {}", range.start(), range.end());
             return Err(Error::invalid("ip", message).hint(hint));
         }
-        let (name, value) = address_row(network.meta.uid, ip);
-        let holder = object::indexed::<Port>(self.state, &name, &value).into_iter().next();
+
         let in_use = |vm: &str| {
             let message = format!("{ip} on network \"{network_name}\" is used by VM \"{vm}\"");
             Error::conflict(message).at("ip").hint("choose another address, or leave it out")
         };
-        let claim = (name.clone(), value.clone());
+
+        // The snapshot does not show what this transaction gives to the VM's other NICs.
+        let claim = address_row(network.meta.uid, ip);
+        if self.claimed.contains(&claim) {
+            return Err(in_use(self.vm.name()));
+        }
+
+        let (index, value) = claim.clone();
+        let holder = object::indexed::<Port>(self.state, &index, &value).into_iter().next();
         match holder {
-            _ if self.claimed.contains(&claim) => return Err(in_use(self.vm.name())),
-            None => self.txn.preconditions.push(Precondition::NoIndex(name, value)),
+            // A concurrent request may choose the same address.
+            None => self.txn.preconditions.push(Precondition::NoIndex(index, value)),
+            // This transaction removes that port, so the address can pass to another NIC.
             Some(port) if self.obsolete.iter().any(|old| old.meta.uid == port.meta.uid) => {}
             Some(port) => return Err(in_use(port.spec.vm.as_str())),
         }
+
         self.claimed.push(claim);
         Ok(ip)
     }
 
+    /// Chooses and takes an unused address of the subnet.
     fn claim_free(&mut self, attachment: &Attachment<'_>, subnet: Cidr) -> Result<Ipv4Addr> {
         let network = &attachment.network;
-        // The last address is the broadcast address.
-        let count = subnet.size() - FIRST_OFFSET - 1;
+
+        // The index has neither the addresses that the VM's later NICs request, nor virtual ones.
         let requested: Vec<_> = self.vm.spec.nics.iter().flatten().map(|nic| nic.ip).collect();
         let reserved = self.virtual_addresses(network, subnet);
+        let is_free = |ip: &Ipv4Addr| {
+            let claim = address_row(network.meta.uid, *ip);
+            allocate::is_free(self.state, &claim)
+                && !self.claimed.contains(&claim)
+                && !requested.contains(&Some(*ip))
+                && !reserved.iter().any(|block| block.contains(*ip))
+        };
+
+        // The last address is the broadcast address.
+        let count = subnet.size() - FIRST_OFFSET - 1;
         let free = allocate::candidates(attachment.uid, count)
             .map(|offset| subnet.nth_v4(FIRST_OFFSET + offset))
-            .find(|ip| {
-                let claim = address_row(network.meta.uid, *ip);
-                allocate::is_free(self.state, &claim)
-                    && !self.claimed.contains(&claim)
-                    && !requested.contains(&Some(*ip))
-                    && !reserved.iter().any(|block| block.contains(*ip))
-            });
+            .find(is_free);
         let Some(ip) = free else {
             let message = format!(
                 "network \"{}\" has no free address: all {count} of subnet {subnet} are in use",
@@ -272,6 +316,7 @@ impl Writer<'_> {
                 .at("network")
                 .hint("delete VMs, or enlarge the subnet; see `novacron network set --help`"));
         };
+
         self.claim_requested(network, ip)
     }
 
@@ -281,14 +326,18 @@ impl Writer<'_> {
         let ports =
             object::indexed::<Port>(self.state, ATTACHED_INDEX, &network.meta.uid.to_string());
         let others = ports.iter().flat_map(|port| &port.spec.allowed_addresses);
+
+        // The VM's own ports may not be stored yet.
         let nics = self.vm.spec.nics.iter().flatten();
         let own = nics
             .filter(|nic| nic.network.as_ref().is_some_and(|name| name.as_str() == network.name()))
             .flat_map(|nic| &nic.allowed_addresses);
-        let is_part =
-            |block: &Cidr| subnet.contains(block.address()) && block.prefix() > subnet.prefix();
+
         let floating = virtual_address::on_network(self.state, network.meta.uid);
         let floating = floating.into_iter().map(Cidr::host);
+
+        let is_part =
+            |block: &Cidr| subnet.contains(block.address()) && block.prefix() > subnet.prefix();
         others.chain(own).copied().chain(floating).filter(is_part).collect()
     }
 }
@@ -297,6 +346,7 @@ pub(crate) fn address_row(network: Uuid, ip: Ipv4Addr) -> Row {
     row(ADDRESS, &format!("{network}/{ip}"))
 }
 
+/// The nodes that need a VM's ports: its own, and the target of a live migration.
 fn binding(vm: &Object<Vm>, before: &PortBinding) -> PortBinding {
     let placed = node(vm).cloned();
     let migration = vm.status.migration.as_ref().filter(|migration| !migration.still);
@@ -304,6 +354,7 @@ fn binding(vm: &Object<Vm>, before: &PortBinding) -> PortBinding {
     PortBinding {
         incoming: incoming.filter(|target| Some(target) != placed.as_ref()),
         node: placed,
+        // Until it stops, a migrated guest may have connections that its node has not seen.
         migrated: migration.is_some() || (before.migrated && is_live(vm)),
     }
 }

@@ -21,6 +21,7 @@ pub(super) fn admit(
     target: &VirtualAddress,
 ) -> Result<()> {
     version::require(state, VIRTUAL_ADDRESSES, "a floating IP for a virtual address")?;
+
     let VirtualAddress { network: name, address } = target;
     let field = "spec.virtual_address.network";
     let network: Object<Network> =
@@ -28,17 +29,21 @@ pub(super) fn admit(
     let Some(range) = network.spec.subnet.map(addressing::guest_range) else {
         return Err(Error::invalid(field, format!("network \"{name}\" is not managed")));
     };
+
     let field = "spec.virtual_address.address";
     if !range.contains(address) {
         let message = format!("{address} is not a guest address of network \"{name}\"");
         let hint = format!("use {} to {}", range.start(), range.end());
         return Err(Error::invalid(field, message).hint(hint));
     }
+
     let (index, value) = address_row(network.meta.uid, *address);
     if let Some(port) = object::indexed::<Port>(state, &index, &value).first() {
         let message = format!("{address} is the own address of VM \"{}\"", port.spec.vm);
         return Err(Error::conflict(message).at(field).hint("attach the floating IP to that VM"));
     }
+
+    // A port may be given the address before this commits.
     txn.preconditions.push(Precondition::NoIndex(index, value));
     Ok(())
 }
@@ -52,6 +57,7 @@ pub(super) fn binding(
     let network_key = key::object::<Network>(Some(project), target.network.as_str());
     let network = object::by_key::<Network>(state, &network_key).ok()??;
     let block = addressing::host_block(network.status.segment?.number, network.spec.subnet?);
+
     Some(FloatingIpBinding {
         network: target.network.clone(),
         network_uid: network.meta.uid,
@@ -67,9 +73,11 @@ pub(super) fn problem(state: &Snapshot, floating: &Object<FloatingIp>) -> Option
     let ports = object::indexed::<Port>(state, ATTACHED_INDEX, &binding.network_uid.to_string());
     let is_usable =
         ports.iter().any(|port| port.spec.allows(address) || port.spec.ipv4 == Some(address));
-    (!is_usable).then(|| {
-        format!("no NIC on network \"{}\" has {address} as an allowed address", binding.network)
-    })
+    if is_usable {
+        return None;
+    }
+
+    Some(format!("no NIC on network \"{}\" has {address} as an allowed address", binding.network))
 }
 
 /// The virtual addresses of a network's floating IPs.
