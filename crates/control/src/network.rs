@@ -54,6 +54,7 @@ impl Resource for Network {
 
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
         draft.spec.check()?;
+
         if draft.spec.has_ports() {
             let feature = "a managed, tagged or filtered network";
             version::require(request.state, MANAGED_NETWORKS, feature)?;
@@ -63,9 +64,11 @@ impl Resource for Network {
             let feature = "a network with a router or DNS settings";
             version::require(request.state, NETWORK_SETTINGS, feature)?;
         }
+
         let mut txn = Txn::new();
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
         uplink::admit_network(request.state, &mut txn, &draft.spec)?;
+
         let network =
             Object::<Self> { meta, spec: draft.spec, status: network::NetworkStatus::default() };
         let rows = spec_rows(request, &mut txn, &network)?;
@@ -91,12 +94,14 @@ impl Resource for Network {
         new: Object<Self>,
     ) -> Result<Admitted> {
         Self::check_change(old, &new)?;
+
         let mut txn = Txn::new();
         let mut rows = None;
         if old.spec != new.spec {
             version::require(request.state, NETWORK_SETTINGS, "changing a network")?;
             rows = Some(spec_rows(request, &mut txn, &new)?);
         }
+
         request.put_changed(&mut txn, old, &new, rows)?;
         Ok(Admitted::done(txn))
     }
@@ -110,12 +115,15 @@ impl Resource for Network {
         if name == network::DEFAULT {
             return Err(Error::conflict(format!("built-in network \"{name}\" cannot be deleted")));
         }
+
         let users = request.state.indexed(index::NETWORK, &old.meta.uid.to_string(), "");
         if !users.is_empty() {
             let list = display_keys(&users);
             return Err(Error::conflict(format!("network \"{name}\" is used by {list}"))
                 .hint("move their NICs to another network first"));
         }
+
+        // A NIC may be added before this commits.
         let (key, value) = row(index::NETWORK, &old.meta.uid);
         let mut txn = Txn::new().require(Precondition::NoIndex(key, value));
         request.remove(&mut txn, old)?;
@@ -127,8 +135,12 @@ impl Resource for Network {
 fn spec_rows(request: &Request<'_>, txn: &mut Txn, network: &Object<Network>) -> Result<Vec<Row>> {
     let project = request.project_ref()?;
     router::admit(request.state, txn, &project, network)?;
-    let routed = network.spec.router.as_ref().map(|name| network::router_row(project.uid, name));
-    Ok([project_row(&project)].into_iter().chain(routed).collect())
+
+    let mut rows = vec![project_row(&project)];
+    if let Some(router) = &network.spec.router {
+        rows.push(network::router_row(project.uid, router));
+    }
+    Ok(rows)
 }
 
 /// The keys of all managed networks.
@@ -139,10 +151,12 @@ pub(crate) fn managed_networks(state: &Snapshot) -> Vec<Key> {
 /// The network of NICs that name none: the project's default if it exists, otherwise `user`.
 pub(crate) fn default_of(state: &Snapshot, project: &ProjectRef) -> Result<Name> {
     let found = object::get::<Project>(state, None, project.name.as_str())?;
-    let chosen = found.and_then(|found| found.spec.default_network).filter(|name| {
-        state.get(&key::object::<Network>(Some(project.uid), name.as_str())).is_some()
-    });
-    chosen.map_or_else(|| Name::new(network::DEFAULT), Ok)
+    if let Some(name) = found.and_then(|found| found.spec.default_network)
+        && state.get(&key::object::<Network>(Some(project.uid), name.as_str())).is_some()
+    {
+        return Ok(name);
+    }
+    Name::new(network::DEFAULT)
 }
 
 /// Rejects quotas on network resources while an older member could not read them.
@@ -164,6 +178,7 @@ fn number(state: &Snapshot, network_key: &str) -> Result<Option<u16>> {
     Ok(object::section::<Segment>(state, network_key, SEGMENT)?.map(|segment| segment.number))
 }
 
+/// Gives a managed network a number that is unique in the cluster.
 fn assign_number(request: &Request<'_>, txn: &mut Txn, network: &Object<Network>) -> Result<()> {
     let free = allocate::candidates(network.meta.uid, addressing::NUMBER_MAX.into())
         .filter_map(|candidate| u16::try_from(candidate + 1).ok())
@@ -172,7 +187,10 @@ fn assign_number(request: &Request<'_>, txn: &mut Txn, network: &Object<Network>
         let message = format!("the cluster has {} managed networks", addressing::NUMBER_MAX);
         return Err(Error::new(Code::Exhausted, message).hint("delete unused networks"));
     };
+
+    // Two networks with one number would share their host addresses.
     txn.preconditions.push(Precondition::NoIndex(NUMBER.to_owned(), number.to_string()));
+
     let network_key = key::object::<Network>(request.scope::<Network>(), network.name());
     let rows = vec![row(NUMBER, &number), row(NUMBER, OPEN)];
     object::put_section(txn, request.state, &network_key, SEGMENT, &Segment { number }, rows)

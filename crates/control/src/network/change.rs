@@ -5,7 +5,10 @@ use novacron_model::{Error, Result};
 
 pub(super) fn check(old: &NetworkSpec, new: &NetworkSpec) -> Result<()> {
     new.check()?;
-    old.subnet.zip(new.subnet).map_or(Ok(()), |(old, new)| check_growth(old, new))
+    match (old.subnet, new.subnet) {
+        (Some(old), Some(new)) => check_growth(old, new),
+        _ => Ok(()),
+    }
 }
 
 /// The router's address and the ports' host addresses follow from the start of the subnet.
@@ -13,6 +16,7 @@ fn check_growth(old: Cidr, new: Cidr) -> Result<()> {
     if new.address() == old.address() && new.prefix() <= old.prefix() {
         return Ok(());
     }
+
     let message = format!("subnet {old} can only grow, and must still start at {}", old.address());
     Err(Error::invalid("spec.subnet", message).hint(CHANGE_HINT))
 }

@@ -23,14 +23,17 @@ pub fn create(
 ) -> Result<Txn> {
     let old: Object<Project> = object::expect(state, None, project::DEFAULT)?;
     let mut request = Request::for_controller(CONTROL, state, now, &old, fresh_uid);
+
     let spec =
         NetworkSpec { kind: NetworkKind::Managed, subnet: Some(subnet), ..NetworkSpec::default() };
     let meta =
         DraftMeta { name: NAME.to_owned(), labels: BTreeMap::new(), annotations: BTreeMap::new() };
     let mut txn = Network::create(&mut request, Draft { meta, spec })?.txn;
+
     let mut new = old.clone();
     new.spec.default_network = Some(Name::new(NAME)?);
     rewrite(&mut txn, state, None, &old, &new, None)?;
+
     admission::finalize(state, &mut txn, now)?;
     Ok(txn)
 }

@@ -23,6 +23,7 @@ const HINT: &str = "use a floating IP, or ask an administrator to change";
 pub(crate) fn check(state: &Snapshot, owner: &ProjectRef, port: &PortForward) -> Result<()> {
     let nodes = object::list::<Node>(state, None).into_iter();
     let policies: Vec<_> = nodes.filter_map(|node| policy_of(state, node)).collect();
+
     let is_reserved = |policy: &HostPortPolicy| match port.protocol {
         Protocol::Tcp => policy.reserved_tcp.contains(&port.host),
         Protocol::Udp => policy.reserved_udp.contains(&port.host),
@@ -30,11 +31,13 @@ pub(crate) fn check(state: &Snapshot, owner: &ProjectRef, port: &PortForward) ->
     let is_for_replication = port.protocol == Protocol::Tcp
         && replication::PORTS.contains(&port.host)
         && object::list::<Pool>(state, None).iter().any(|pool| pool.spec.replication.is_some());
-    if policies.iter().any(is_reserved) || is_for_replication || FORWARD_PORTS.contains(&port.host)
-    {
+    let is_for_targets = FORWARD_PORTS.contains(&port.host);
+    if policies.iter().any(is_reserved) || is_for_replication || is_for_targets {
         let message = format!("host port {} is reserved for NovaCron", port.host);
         return Err(Error::conflict(message).at("").hint("choose another host port"));
     }
+
+    // The default organization is the operator's own.
     if project::organization_of(owner.name.as_str()) == organization::DEFAULT {
         return Ok(());
     }
@@ -53,10 +56,13 @@ fn policy_of(state: &Snapshot, node: Object<Node>) -> Option<HostPortPolicy> {
 fn check_tenant_port(policies: &[HostPortPolicy], port: u16) -> Result<()> {
     let mut lists: Vec<_> =
         policies.iter().filter_map(|policy| policy.tenant_ports.as_deref()).collect();
-    let is_new = !policies.is_empty() && policies.iter().all(|policy| !policy.is_upgraded);
-    if lists.is_empty() && is_new {
+
+    // The default does not apply to an upgraded cluster, whose tenants could use every port.
+    let is_new_cluster = !policies.is_empty() && policies.iter().all(|policy| !policy.is_upgraded);
+    if lists.is_empty() && is_new_cluster {
         lists.push(&[DEFAULT_TENANT_PORTS]);
     }
+
     let Some(allowed) = lists.iter().find(|list| !list.iter().any(|range| range.contains(port)))
     else {
         return Ok(());
@@ -66,11 +72,14 @@ fn check_tenant_port(policies: &[HostPortPolicy], port: u16) -> Result<()> {
 }
 
 fn check_tenant_address(policies: &[HostPortPolicy], address: IpAddr) -> Result<()> {
-    let has = |list: &[Cidr], address: IpAddr| list.iter().any(|block| block.contains(address));
+    let contains =
+        |list: &[Cidr], address: IpAddr| list.iter().any(|block| block.contains(address));
     // A socket on `::` also has all IPv4 addresses.
     let allows = |list: &[Cidr]| {
-        has(list, address) && (!address.is_unspecified() || has(list, Ipv4Addr::UNSPECIFIED.into()))
+        contains(list, address)
+            && (!address.is_unspecified() || contains(list, Ipv4Addr::UNSPECIFIED.into()))
     };
+
     let mut lists = policies.iter().filter_map(|policy| policy.tenant_addresses.as_deref());
     let Some(allowed) = lists.find(|list| !allows(list)) else { return Ok(()) };
     let message =

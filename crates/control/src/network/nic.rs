@@ -11,10 +11,13 @@ const GROUPS_MAX: usize = 8;
 const ALLOWED_ADDRESSES_MAX: usize = 16;
 const BANDWIDTH_MAX: u32 = 100_000;
 
+/// Checks that a NIC's settings are within their limits, and that its network supports them.
 /// `field` is the NIC's path in the spec.
 pub(crate) fn check(network: &Object<Network>, nic: &Nic, field: &str) -> Result<()> {
     let invalid =
         |name: &str, message: String| Err(Error::invalid(format!("{field}.{name}"), message));
+
+    // Only a filtered network enforces these, and they must not be ignored silently.
     let settings = [
         ("ip", nic.ip.is_some()),
         ("security_groups", !nic.security_groups.is_empty()),
@@ -28,19 +31,24 @@ pub(crate) fn check(network: &Object<Network>, nic: &Nic, field: &str) -> Result
         return Err(Error::invalid(format!("{field}.{name}"), message)
             .hint("use a managed network, or a bridge network that was created with --filter"));
     }
+
     let distinct: BTreeSet<_> = nic.security_groups.iter().collect();
-    if distinct.len() > GROUPS_MAX || distinct.len() < nic.security_groups.len() {
+    let has_duplicates = distinct.len() < nic.security_groups.len();
+    if distinct.len() > GROUPS_MAX || has_duplicates {
         let message = format!("a NIC has at most {GROUPS_MAX} security groups, each named once");
         return invalid("security_groups", message);
     }
+
     if nic.allowed_addresses.len() > ALLOWED_ADDRESSES_MAX {
         let message = format!("a NIC has at most {ALLOWED_ADDRESSES_MAX} allowed addresses");
         return invalid("allowed_addresses", message);
     }
+
     if nic.bandwidth_mbps.is_some_and(|limit| !(1..=BANDWIDTH_MAX).contains(&limit)) {
         let message = format!("a bandwidth limit must be between 1 and {BANDWIDTH_MAX} Mbit/s");
         return invalid("bandwidth_mbps", message);
     }
+
     match network.spec.kind {
         NetworkKind::User => check_forward_addresses(nic, field),
         NetworkKind::Bridge => check_bridge_addresses(network, nic, field),
@@ -54,11 +62,14 @@ fn check_bridge_addresses(network: &Object<Network>, nic: &Nic, field: &str) -> 
     let is_offered = |block: Cidr| {
         offered.iter().any(|outer| outer.prefix() <= block.prefix() && outer.overlaps(block))
     };
+
     let own = nic.ip.map(|ip| ("ip", Cidr::host(ip)));
     let further = nic.allowed_addresses.iter().map(|block| ("allowed_addresses", *block));
-    let Some((name, block)) = own.into_iter().chain(further).find(|it| !is_offered(it.1)) else {
+    let mut claimed = own.into_iter().chain(further);
+    let Some((name, block)) = claimed.find(|(_, block)| !is_offered(*block)) else {
         return Ok(());
     };
+
     let offered: Vec<String> = offered.iter().map(Cidr::to_string).collect();
     let message = format!("guests on network \"{}\" cannot use {block}", network.name());
     Err(Error::invalid(format!("{field}.{name}"), message)
@@ -75,6 +86,7 @@ fn check_forward_addresses(nic: &Nic, field: &str) -> Result<()> {
 
 fn check_managed_forwards(nic: &Nic, field: &str) -> Result<()> {
     check_forward_addresses(nic, field)?;
+
     let field = format!("{field}.ports");
     // Such a forward holds no socket, so it would receive the traffic of whatever binds its port.
     if let Some(port) = nic.ports.iter().find(|port| FORWARD_PORTS.contains(&port.host)) {

@@ -37,25 +37,34 @@ pub(super) fn admit(
             format!("router \"{router}\" has {NETWORKS_MAX} networks, which is the limit");
         return Err(Error::conflict(message).at("spec.router"));
     }
-    others.iter().try_for_each(|other| check_disjoint(router, &network.spec, other))?;
+    for other in &others {
+        check_disjoint(router, &network.spec, other)?;
+    }
+
     // Rewriting the project makes one of two concurrent requests run again, and see the other.
     let project_key = key::object::<Project>(None, project.name.as_str());
     require_unchanged_record(txn, state, &project_key);
-    txn.puts.extend(state.get(&project_key).map(|record| Put {
-        key: record.key.clone(),
-        value: (*record.value).to_owned(),
-        index: record.index.to_vec(),
-    }));
+    if let Some(record) = state.get(&project_key) {
+        txn.puts.push(Put {
+            key: record.key.clone(),
+            value: (*record.value).to_owned(),
+            index: record.index.to_vec(),
+        });
+    }
     Ok(())
 }
 
 fn check_disjoint(router: &Name, spec: &NetworkSpec, other: &Object<Network>) -> Result<()> {
     let pairs = [
-        ("spec.subnet", spec.subnet.zip(other.spec.subnet)),
-        ("spec.subnet6", spec.subnet6.zip(other.spec.subnet6)),
+        ("spec.subnet", spec.subnet, other.spec.subnet),
+        ("spec.subnet6", spec.subnet6, other.spec.subnet6),
     ];
-    for (field, pair) in pairs {
-        if let Some((own, theirs)) = pair.filter(|(own, theirs)| own.overlaps(*theirs)) {
+
+    for (field, own, theirs) in pairs {
+        if let Some(own) = own
+            && let Some(theirs) = theirs
+            && own.overlaps(theirs)
+        {
             let message = format!(
                 "subnet {own} overlaps {theirs} of network \"{}\" on router \"{router}\"",
                 other.name()

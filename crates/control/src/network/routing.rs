@@ -14,13 +14,16 @@ use crate::index::row;
 use crate::plan::Plan;
 use crate::storage::storage_placement::is_witness;
 
+/// Updates a managed network's list of nodes, its MTU and its gateway, where they have changed.
 pub(crate) fn plan(state: &Snapshot, network_key: &str, now: Time) -> Result<Plan> {
     let network = object::by_key::<Network>(state, network_key)?;
-    let Some(network) = network.filter(|it| it.spec.kind == NetworkKind::Managed) else {
+    let Some(network) = network.filter(|network| network.spec.kind == NetworkKind::Managed) else {
         return Ok(Plan::default());
     };
+
     let mut txn = Txn::new();
     require_unchanged_record(&mut txn, state, network_key);
+
     let members = object::list::<Member>(state, None);
     let underlay: Vec<UnderlayNode> =
         members.iter().filter_map(|member| underlay_node(state, member)).collect();
@@ -28,6 +31,8 @@ pub(crate) fn plan(state: &Snapshot, network_key: &str, now: Time) -> Result<Pla
     if stored.unwrap_or_default() != underlay {
         object::put_section(&mut txn, state, network_key, UNDERLAY, &underlay, Vec::new())?;
     }
+
+    // Unless the spec sets one, the MTU follows the smallest that a node allows.
     let mtu = network.status.derived_mtu(&network.spec);
     if network.spec.mtu.is_none()
         && mtu != network.status.effective_mtu(&network.spec)
@@ -35,29 +40,54 @@ pub(crate) fn plan(state: &Snapshot, network_key: &str, now: Time) -> Result<Pla
     {
         object::put_section(&mut txn, state, network_key, MTU, &mtu, Vec::new())?;
     }
-    let is_used = !allocate::is_free(state, &row(ATTACHED_INDEX, &network.meta.uid));
-    let before = network.status.gateway.as_ref().and_then(|gateway| gateway.node.as_ref());
-    let node = if is_used { choose_gateway(state, &network, &members, before) } else { None };
-    if network.status.gateway.is_some() && node.as_ref() == before {
-        return Ok(Plan::commit(txn));
-    }
-    if let (Some(from), Some(to)) = (before, &node) {
-        let name = network.name();
-        let text = format!("the gateway of network \"{name}\" moved from \"{from}\" to \"{to}\"");
-        let (level, kind, object) = (Level::Info, "network.gateway", Some(network.reference()));
-        events::note(&mut txn, now, EventDraft { actor: CONTROL, level, kind, object, text })?;
-    }
-    let rows = vec![row(GATEWAY_INDEX, node.as_ref().map_or("", Name::as_str))];
-    require_unchanged_record(&mut txn, state, &novacron_model::key::section(network_key, GATEWAY));
-    object::put_section(&mut txn, state, network_key, GATEWAY, &NetworkGateway { node }, rows)?;
+
+    update_gateway(&mut txn, state, network_key, &network, &members, now)?;
     Ok(Plan::commit(txn))
 }
 
+/// Stores the network's gateway, with an event if it moves. An unused network has none.
+fn update_gateway(
+    txn: &mut Txn,
+    state: &Snapshot,
+    network_key: &str,
+    network: &Object<Network>,
+    members: &[Object<Member>],
+    now: Time,
+) -> Result<()> {
+    let is_used = !allocate::is_free(state, &row(ATTACHED_INDEX, &network.meta.uid));
+    let before = network.status.gateway.as_ref().and_then(|gateway| gateway.node.as_ref());
+    let node = if is_used { choose_gateway(state, network, members, before) } else { None };
+    if network.status.gateway.is_some() && node.as_ref() == before {
+        return Ok(());
+    }
+
+    if let (Some(from), Some(to)) = (before, &node) {
+        let name = network.name();
+        let text = format!("the gateway of network \"{name}\" moved from \"{from}\" to \"{to}\"");
+        let event = EventDraft {
+            actor: CONTROL,
+            level: Level::Info,
+            kind: "network.gateway",
+            object: Some(network.reference()),
+            text,
+        };
+        events::note(txn, now, event)?;
+    }
+
+    // The section is written even without a node: its row wakes the network when any node changes.
+    let rows = vec![row(GATEWAY_INDEX, node.as_ref().map_or("", Name::as_str))];
+    require_unchanged_record(txn, state, &novacron_model::key::section(network_key, GATEWAY));
+    object::put_section(txn, state, network_key, GATEWAY, &NetworkGateway { node }, rows)
+}
+
+/// Hides the problems that workers reported before they left the network.
+///
 /// A worker sees a network only while it uses it, and so cannot withdraw a problem afterwards.
 pub(super) fn hide_stale_problems(state: &Snapshot, network: &mut Object<Network>) {
     if network.status.state != NetworkState::Degraded {
         return;
     }
+
     let uid = network.meta.uid;
     let ports = object::indexed::<Port>(state, ATTACHED_INDEX, &uid.to_string());
     let has_left = |node: &Name| {
@@ -67,25 +97,32 @@ pub(super) fn hide_stale_problems(state: &Snapshot, network: &mut Object<Network
             && !ports.iter().any(|port| port.status.binding.nodes().any(|other| other == node))
             && state.indexed(&index, &value, "").is_empty()
     };
-    network
-        .status
-        .nodes
-        .retain(|report| !report.ready || report.reason.is_none() || !has_left(&report.node));
+
+    network.status.nodes.retain(|report| {
+        let is_degraded = report.ready && report.reason.is_some();
+        let is_stale = is_degraded && has_left(&report.node);
+        !is_stale
+    });
     Network::summarize(&network.meta, &network.spec, &mut network.status);
 }
 
 /// The networks to reconcile after a node has changed: those that it routes for, and those without
 /// a gateway. All managed networks, if the node's exclusion from the overlay has changed.
 pub(crate) fn networks_of_node(state: &Snapshot, node: &str) -> Vec<Key> {
+    // Every managed network lists the same nodes, so the first stands for all.
     let all = super::managed_networks(state);
     let listed = all.first().and_then(|network| {
         object::section::<Vec<UnderlayNode>>(state, network.as_str(), UNDERLAY).ok()?
     });
-    let entry = listed.into_iter().flatten().find(|entry| entry.node.as_str() == node);
+    let entry = listed.unwrap_or_default().into_iter().find(|entry| entry.node.as_str() == node);
     if entry.is_some_and(|entry| entry.is_excluded != is_excluded(state, node)) {
         return all;
     }
-    [node, ""].into_iter().flat_map(|node| state.indexed(GATEWAY_INDEX, node, "")).collect()
+
+    let mut networks = state.indexed(GATEWAY_INDEX, node, "");
+    let without_gateway = state.indexed(GATEWAY_INDEX, "", "");
+    networks.extend(without_gateway);
+    networks
 }
 
 fn is_excluded(state: &Snapshot, node: &str) -> bool {
@@ -94,22 +131,24 @@ fn is_excluded(state: &Snapshot, node: &str) -> bool {
 }
 
 fn underlay_node(state: &Snapshot, member: &Object<Member>) -> Option<UnderlayNode> {
-    let (node, address) = (Name::new(member.name()).ok()?, member.spec.address.clone());
+    let node = Name::new(member.name()).ok()?;
+    let address = member.spec.address.clone();
     let is_excluded = is_excluded(state, member.name());
     let wireguard_key = member.status.wireguard.clone().and_then(|status| status.public_key);
     Some(UnderlayNode { node, number: member.spec.number, address, is_excluded, wireguard_key })
 }
 
-/// Keeps the gateway while it works, because a move breaks translated connections. A new gateway is
-/// preferably a node with a replica: a worker sees the network only while it has one of its ports.
+/// Chooses the node through which a network's traffic leaves. A node with a replica is preferred,
+/// because a worker sees the network only while it has one of its ports.
 fn choose_gateway(
     state: &Snapshot,
     network: &Object<Network>,
     members: &[Object<Member>],
     current: Option<&Name>,
 ) -> Option<Name> {
-    let is_worker =
-        |node: &Name| members.iter().any(|it| it.name() == node.as_str() && !it.spec.replica);
+    let is_worker = |node: &Name| {
+        members.iter().any(|member| member.name() == node.as_str() && !member.spec.replica)
+    };
     let has_port = |node: &Name| {
         let ports = object::indexed::<Port>(state, ATTACHED_INDEX, &network.meta.uid.to_string());
         ports.iter().any(|port| port.status.binding.node.as_ref() == Some(node))
@@ -121,15 +160,22 @@ fn choose_gateway(
             && !is_witness(state, node.as_str())
             && (!is_worker(node) || has_port(node))
     };
+
+    // The gateway stays while it may work, because a move breaks translated connections.
     if current.is_some_and(|node| is_eligible(node, &[NodeState::Ready, NodeState::Suspect])) {
         return current.cloned();
     }
-    let mut candidates: Vec<&Name> = network.status.nodes.iter().map(|it| &it.node).collect();
+
+    let mut candidates: Vec<&Name> =
+        network.status.nodes.iter().map(|report| &report.node).collect();
     candidates.sort_by_cached_key(|node| {
-        let is_impaired = network.status.on(node.as_str()).is_some_and(|it| it.reason.is_some());
-        (is_impaired, is_worker(node), state.index_keys(GATEWAY_INDEX, node.as_str(), "").count())
+        let is_impaired =
+            network.status.on(node.as_str()).is_some_and(|report| report.reason.is_some());
+        let gateway_count = state.index_keys(GATEWAY_INDEX, node.as_str(), "").count();
+        (is_impaired, is_worker(node), gateway_count)
     });
     let chosen = candidates.into_iter().find(|node| is_eligible(node, &[NodeState::Ready]));
+
     // Without an alternative, a gateway in maintenance or with a stopped daemon still forwards.
     let fallback = current.filter(|node| network.status.on(node.as_str()).is_some());
     chosen.or(fallback).cloned()

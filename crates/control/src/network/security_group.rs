@@ -16,14 +16,12 @@ impl Resource for SecurityGroup {
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
         draft.spec.check()?;
         check_version(request.state, &draft.spec)?;
+
         let mut txn = Txn::new();
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
         let status = SecurityGroupStatus::default();
-        request.put_new(
-            &mut txn,
-            &Object::<Self> { meta, spec: draft.spec, status },
-            Vec::new(),
-        )?;
+        let group = Object::<Self> { meta, spec: draft.spec, status };
+        request.put_new(&mut txn, &group, Vec::new())?;
         Ok(Admitted::done(txn))
     }
 
@@ -38,6 +36,7 @@ impl Resource for SecurityGroup {
     ) -> Result<Admitted> {
         Self::check_change(old, &new)?;
         check_version(request.state, &new.spec)?;
+
         let mut txn = Txn::new();
         request.put_changed(&mut txn, old, &new, None)?;
         Ok(Admitted::done(txn))
@@ -50,10 +49,12 @@ impl Resource for SecurityGroup {
     ) -> Result<Admitted> {
         let uid = old.meta.uid.to_string();
         if let Some(port) = object::indexed::<Port>(request.state, SECURITY_GROUP, &uid).first() {
-            let (name, vm) = (old.name(), &port.spec.vm);
+            let name = old.name();
+            let vm = &port.spec.vm;
             let message = format!("security group \"{name}\" is used by VM \"{vm}\"");
             return Err(Error::conflict(message).hint("remove it from all NICs first"));
         }
+
         let mut txn = Txn::new().require(Precondition::NoIndex(SECURITY_GROUP.to_owned(), uid));
         request.remove(&mut txn, old)?;
         Ok(Admitted::done(txn))

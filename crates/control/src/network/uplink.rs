@@ -15,7 +15,7 @@ use crate::admission::{Admitted, Request, Resource, require_unchanged, require_u
 use crate::cluster::host_operation;
 use crate::cluster::member::version;
 use crate::cluster::worker::{Sections, WorkerRules, Write};
-use crate::index::{Row, row};
+use crate::index::row;
 use crate::kind::{Controlled, Hooks, QuotaUsage, Since};
 use crate::plan::Plan;
 use crate::reference;
@@ -57,14 +57,16 @@ impl Resource for Uplink {
         if all(request.state).len() >= UPLINKS_MAX {
             return Err(Error::conflict(format!("a cluster has at most {UPLINKS_MAX} uplinks")));
         }
-        let id: Row = row(LINK_ID_INDEX, &link_id(&meta.name));
-        if !request.state.indexed(&id.0, &id.1, "").is_empty() {
+
+        let (index, id) = row(LINK_ID_INDEX, &link_id(&meta.name));
+        if !request.state.indexed(&index, &id, "").is_empty() {
             let message = "its links would have the same names as those of another uplink";
             return Err(Error::conflict(message).at("meta.name").hint("choose another name"));
         }
-        txn.preconditions.push(Precondition::NoIndex(id.0.clone(), id.1.clone()));
+        txn.preconditions.push(Precondition::NoIndex(index.clone(), id.clone()));
+
         let uplink = Object::<Self> { meta, spec: draft.spec, status: UplinkStatus::default() };
-        request.put_new(&mut txn, &uplink, vec![id])?;
+        request.put_new(&mut txn, &uplink, vec![(index, id)])?;
         Ok(Admitted::done(txn))
     }
 
@@ -74,14 +76,16 @@ impl Resource for Uplink {
         new: Object<Self>,
     ) -> Result<Admitted> {
         check(request.state, old.name(), &new.spec, &old.spec)?;
+
         let mut txn = Txn::new();
         request.put_changed(&mut txn, old, &new, None)?;
         Ok(Admitted::done(txn))
     }
 
-    /// A node that is down cannot withdraw its report, and must not keep the uplink `changing`.
-    /// One that responds does so until its first report.
+    /// Corrects the uplink's state for nodes that do not respond, or have not reported yet.
     fn complete(state: &Snapshot, uplink: &mut Object<Self>) {
+        // A node that is down cannot withdraw its report, and must not keep the uplink `changing`.
+        // A rollback and a turn in progress stay visible, because they hold up the other nodes.
         let rollout = uplink.status.rollout.as_ref().map(|rollout| rollout.node.clone());
         uplink.status.nodes.retain(|report| {
             is_responding(state, report.node.as_str())
@@ -89,6 +93,7 @@ impl Resource for Uplink {
                 || rollout.as_ref() == Some(&report.node)
         });
         <Self as novacron_model::Kind>::summarize(&uplink.meta, &uplink.spec, &mut uplink.status);
+
         let status = &mut uplink.status;
         if let Some(node) = rollout.filter(|node| !is_responding(state, node.as_str())) {
             status.reason = Some(format!(
@@ -100,19 +105,21 @@ impl Resource for Uplink {
             }
         }
 
+        // A node that responds keeps the uplink `changing` until its first report.
         let is_awaited = |node: &Object<Node>| {
             host_operation::is_responding(node) && status.on(node.name()).is_none()
         };
-        if status.undone(uplink.meta.generation).is_none()
-            && host_operation::hosts(state).iter().any(is_awaited)
-        {
+        let is_rolled_back = status.undone(uplink.meta.generation).is_some();
+        if !is_rolled_back && host_operation::hosts(state).iter().any(is_awaited) {
             status.state = UplinkState::Changing;
         }
     }
 }
 
+/// Validates a spec: new overrides must name existing nodes, and no other uplink may have its NICs.
 fn check(state: &Snapshot, name: &str, spec: &UplinkSpec, old: &UplinkSpec) -> Result<()> {
     spec.check()?;
+
     let nodes = object::list::<Node>(state, None);
     for entry in spec.overrides.iter().filter(|entry| !old.overrides.contains(entry)) {
         if nodes.iter().all(|node| node.name() != entry.node.as_str()) {
@@ -120,6 +127,7 @@ fn check(state: &Snapshot, name: &str, spec: &UplinkSpec, old: &UplinkSpec) -> R
             return Err(Error::invalid("spec.overrides", message).hint("see `novacron node list`"));
         }
     }
+
     let others = object::list::<Uplink>(state, None);
     for other in others.iter().filter(|other| other.name() != name) {
         for node in nodes.iter().filter(|node| node.status.remote.is_none()).map(Object::name) {
@@ -139,8 +147,12 @@ pub(super) fn admit_network(state: &Snapshot, txn: &mut Txn, spec: &NetworkSpec)
     let Some(name) = &spec.uplink else { return Ok(()) };
     version::require(state, UPLINKS, "a network on an uplink")?;
     let uplink = reference::find::<Uplink>(state, txn, None, name.as_str(), "spec.uplink")?;
+    if !spec.filter {
+        return Ok(());
+    }
+
     let shared = uplink.status.nodes.iter().find(|node| node.mode == Some(UplinkMode::Macvtap));
-    let Some(shared) = shared.filter(|_| spec.filter) else { return Ok(()) };
+    let Some(shared) = shared else { return Ok(()) };
     let message = format!(
         "uplink \"{name}\" uses macvtap on node \"{}\", which bypasses filters and security groups",
         shared.node
@@ -157,6 +169,7 @@ pub fn retry(request: &mut Request<'_>, uplink: &Object<Uplink>) -> Result<Admit
         require_unchanged_record(&mut txn, request.state, &section);
         txn.deletes.push(Key::from(section));
     }
+
     // The node that failed goes first, before the change reaches any other.
     if let Some(undone) = uplink.status.undone(uplink.meta.generation) {
         if !require_no_rollout(&mut txn, request.state) {
@@ -164,8 +177,10 @@ pub fn retry(request: &mut Request<'_>, uplink: &Object<Uplink>) -> Result<Admit
                 Error::conflict("a node is changing an uplink").hint("try again in a minute")
             );
         }
+
         let turn = UplinkRollout { node: undone.node.clone(), generation: undone.generation };
         object::put_section(&mut txn, request.state, &uplink_key, ROLLOUT, &turn, Vec::new())?;
+
         let text = format!("uplink \"{}\" is retried on node \"{}\"", uplink.name(), turn.node);
         request.record_event(&mut txn, "uplink.retried", &uplink.reference(), text)?;
     }
@@ -196,7 +211,7 @@ fn is_responding(state: &Snapshot, node: &str) -> bool {
     matches!(node_state(state, node), Some(NodeState::Ready | NodeState::Maintenance))
 }
 
-/// A node keeps its turn while it does not respond, because the change may be the reason.
+/// Ends the turn of the node that is changing its links, or gives the next node its turn.
 fn plan(state: &Snapshot, uplink_key: &str) -> Result<Plan> {
     let Some(uplink) = object::by_key::<Uplink>(state, uplink_key)? else {
         return Ok(Plan::default());
@@ -205,11 +220,14 @@ fn plan(state: &Snapshot, uplink_key: &str) -> Result<Plan> {
     let generation = uplink.meta.generation;
     let rollout_key = key::section(uplink_key, ROLLOUT);
     let mut txn = Txn::new();
+
     if let Some(turn) = &status.rollout {
         let has_finished = status.on(turn.node.as_str()).is_some_and(|report| {
             report.generation > turn.generation
                 || (report.generation == turn.generation && !report.phase.is_unfinished())
         });
+
+        // A node keeps its turn while it does not respond, because the change may be the reason.
         let is_gone =
             matches!(node_state(state, turn.node.as_str()), None | Some(NodeState::Fenced));
         if has_finished || is_gone {
@@ -218,15 +236,24 @@ fn plan(state: &Snapshot, uplink_key: &str) -> Result<Plan> {
         }
         return Ok(Plan::commit(txn));
     }
-    if status.undone(generation).is_some() || !require_no_rollout(&mut txn, state) {
+
+    // A change that one node had to roll back must not reach the others.
+    if status.undone(generation).is_some() {
         return Ok(Plan::default());
     }
+
+    // All uplinks share one turn, so that a bad change cuts off at most one node.
+    if !require_no_rollout(&mut txn, state) {
+        return Ok(Plan::default());
+    }
+
     let next = status.nodes.iter().find(|report| {
         report.generation == generation
             && report.phase == UplinkPhase::Waiting
             && is_responding(state, report.node.as_str())
     });
     let Some(next) = next else { return Ok(Plan::default()) };
+
     require_unchanged(&mut txn, None, &uplink);
     let turn = UplinkRollout { node: next.node.clone(), generation };
     object::put_section(&mut txn, state, uplink_key, ROLLOUT, &turn, Vec::new())?;
