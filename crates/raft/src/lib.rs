@@ -22,6 +22,10 @@
 //! membership and changes it step by step.
 //!
 //! This crate does not interpret transactions, and does not decide who should be a member.
+//!
+//! Every member except a worker has a [`RaftStore`], so planners, agents and the API work in a
+//! cluster as they do on a single node. A commit is visible in the local snapshot before it
+//! returns.
 
 pub mod backup;
 pub mod backup_retention;
