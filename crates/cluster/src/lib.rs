@@ -18,6 +18,27 @@
 //!
 //! A single node does not open the cluster port. The port opens with the first join token, with
 //! `--cluster-listen`, or when the cluster has other members.
+//!
+//! # Joining
+//!
+//! A node presents a join token, persists the response, and then applies it (`joining`). It becomes
+//! a `Member` or a `Worker`.
+//!
+//! # Transport
+//!
+//! Members communicate over one port (`docs/decisions/0010-members-speak-http2.md`). It carries
+//! Raft's RPCs on a connection of their own (`docs/decisions/0015-dedicated-raft-connection.md`),
+//! and the API requests that only one node can serve (`crates/api/src/forward.rs`).
+//!
+//! # Workers
+//!
+//! A worker's agent uses a `RemoteStore`, which holds only the objects that concern its node. Any
+//! member with a replica can feed it (`replica_link`, `crates/store/src/view.rs`).
+//! `novacron_control::cluster::worker` defines what a worker may read and write, and the replica
+//! applies these rules to the node that the worker's certificate names.
+//!
+//! A worker's API relays requests with the caller's own credentials (`crates/api/src/relay.rs`).
+//! See `docs/decisions/0016-workers-receive-state-diffs.md`.
 
 mod address;
 mod ca_rotation;

@@ -4,6 +4,9 @@
 //! by its certificate before the route runs. [`crate::PeerDirectory::request`] calls a route.
 //! Nodes of older releases reject an unknown route with an error status, so gate calls to a new
 //! route on the cluster version.
+//!
+//! To add a route, implement [`Route`], which also declares whether workers may call it, and return
+//! it from its service's `routes`. The module `images` is an example.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

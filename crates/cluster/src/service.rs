@@ -1,4 +1,8 @@
 //! Supervised node services: named background tasks that start in order and stop in reverse order.
+//!
+//! A service implements [`NodeService`]. The supervisor logs its errors and panics, and then
+//! follows its [`OnFailure`] policy: it restarts the service, with a back-off from 1 s to 1 min, or
+//! stops the daemon. `crates/novacron/src/services.rs` lists the services and says how to add one.
 
 use std::sync::Arc;
 use std::time::Duration;
