@@ -16,6 +16,23 @@
 //!
 //! The `control` crate makes the decisions. Clocks and the transport to the leader are injected, so
 //! the daemon and simulated clusters run the same code.
+//!
+//! The plans of a deposed leader fail their preconditions. The desired membership is stored like
+//! any other object, and `membership` brings Raft's in line with it one step at a time.
+//!
+//! # The separate services
+//!
+//! * `alerts` drives `novacron_alerting`, which evaluates the rules and commits only the changes of
+//!   alerts.
+//! * `autoscaler` queries and forecasts a scaling group's metrics, and stores only its desired
+//!   size.
+//! * `models` calls `novacron_analytics` for anomaly detection, training tasks and automatic
+//!   rebalancing.
+//! * `tiering` evaluates each policy once per step: `novacron_analytics` reads the I/O history, and
+//!   `novacron_ml` predicts and plans. Only the resulting moves are stored.
+//! * `power` carries out stored power operations. It stores one for a lost node when
+//!   `crates/control/src/cluster/bmc/fencing.rs` says so. The node counts as fenced only once its
+//!   BMC reports `off`.
 
 mod alerts;
 mod autoscaler;
