@@ -6,6 +6,12 @@
 //! ```
 //!
 //! Services start between these steps; [`crate::services`] lists them.
+//!
+//! `role` has the steps that differ between a replica and a worker.
+//!
+//! The leader stops planning as soon as shutdown begins. Guests keep running. After a store failure
+//! the agents are killed instead of stopped, so that peers do not wait for this node. A promoted
+//! worker stops in the same order, and then re-executes itself.
 
 mod api;
 mod process;

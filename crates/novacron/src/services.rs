@@ -1,4 +1,22 @@
-//! The list of node services. To add one, write a module in `services/` and list it here.
+//! The list of node services, and the [`Stage`] of start-up at which each starts.
+//!
+//! * `StoreOpen`, once the daemon has locked the data directory, finished an interrupted restore or
+//!   join, and opened the store: `trace-export`. A replica adds `store-monitor` and `check-in`, and
+//!   a worker `view-sync` and `removal-monitor`.
+//! * `Synced`, once it has caught up with the cluster and registered as a member: on a replica,
+//!   `leader`, `autoscaler`, `removal-monitor` and `announce`.
+//! * `AgentsStarted`: `metrics`, `remote-write` and `alerts`. A replica adds `history-sync`,
+//!   `history-mirror`, `history-backfill`, `models`, `tiering`, `power`, `directory-sync`,
+//!   `host-operations`, `state-backup` and `hypervisors`.
+//!
+//! The daemon then serves the API and reports that it is ready.
+//!
+//! # Adding a service
+//!
+//! Put its work in `crates/leader` if only the leader does it, and otherwise in
+//! `crates/node-services`. Construct it in a module of `services/`, and list that here. A
+//! leader-only service starts on every replica and waits for leadership
+//! (`crates/leader/src/leadership.rs`).
 
 mod alerts;
 mod autoscaler;
