@@ -1,6 +1,13 @@
 //! The node's part of backups: the actors of repositories, backups and backup jobs, and restores.
 //!
 //! Keys and credentials are decrypted for one piece of work and dropped with it.
+//!
+//! A backup is made on its VM's node. The driver exports the disks as they were at one instant over
+//! NBD, with their dirty bitmaps, and `novacron_backup` stores them. Writing the manifest to the
+//! repository is the commit point.
+//!
+//! For an instant restore or an attached backup, a separate process serves the backup to the guest
+//! (`docs/decisions/0028-backups-are-served-by-a-process.md`).
 
 pub(crate) mod archive;
 mod bitmaps;

@@ -1,6 +1,17 @@
 //! Keeps this node's data path current, and reports which networks are usable on it. It runs when
 //! a network object or a bridge changes, and periodically to repair drift. A bridge change also
 //! wakes the guests' actors.
+//!
+//! `desired` computes the node's desired state from the networks and their ports, and the
+//! `NetworkDriver` applies it. A guest gets its tap only after its port's rules are in effect. The
+//! driver also tests whether the host's firewalls pass traffic, and the result goes into the
+//! network's status.
+//!
+//! When it is this node's turn to change an uplink, `uplink::trial` applies the change, and keeps
+//! it only if the node still reaches the cluster.
+//!
+//! On a load balancer's node, `balancer::runner` configures the proxy process, and reports health
+//! and draining (`docs/decisions/0026-one-proxy-per-load-balancer.md`).
 
 pub(crate) mod data_path;
 mod desired;
