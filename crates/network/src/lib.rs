@@ -10,6 +10,10 @@
 //!
 //! This crate changes no link and no table except its own and the unused NICs that an uplink names,
 //! and in a [`firewall`] of the host only the rules that it has added.
+//!
+//! The Linux driver keeps one namespace for each network, with a bridge, VXLAN, nftables and
+//! dnsmasq (`docs/decisions/0027-a-namespace-per-network.md`). To the code outside [`uplinks`], a
+//! network on an uplink is a bridge network whose bridge has a derived name.
 
 mod arp;
 pub mod driver;
