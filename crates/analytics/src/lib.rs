@@ -1,7 +1,12 @@
 //! Applies the models of `novacron-ml` to the cluster's metrics and objects.
 //!
-//! The API calls it for each request, and the leader for anomaly detection and training. It reads
-//! snapshots and returns results or transactions; it commits nothing.
+//! The API calls it for forecasts and recommendations. The leader calls it outside the control
+//! loop, for anomaly detection, training, automatic rebalancing and tiering. It reads snapshots and
+//! returns results or transactions; it commits nothing. Planners get only results: a stored
+//! correction, or the VMs' load as an argument.
+//!
+//! Anomalies are records of no resource kind, because their causes are filtered for each reader.
+//! The rebalancer's budget is such a record too.
 
 // Counts and times are far below 2^52, and conversions from floats saturate.
 #![allow(
