@@ -5,6 +5,10 @@
 //!                            ▲                               ▲
 //!  API, alerts ─▶ query ─────┴─ peers: the other stores      └─ external, if it is configured
 //! ```
+//!
+//! Metrics never enter the replicated store. Each node scrapes every `MetricSource` that it has
+//! into its own time-series store. A `MetricsQuery` reads the stores of all nodes, and limits a
+//! query to the caller's projects. See `docs/decisions/0025-own-metrics-store.md`.
 
 mod external;
 mod local;
