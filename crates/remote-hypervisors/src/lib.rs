@@ -8,6 +8,12 @@
 //!
 //! All decisions are pure functions in `control`. A session writes only while its node is the
 //! hypervisor's `status.gateway`, and calls an operation only while that node also holds a lease.
+//!
+//! vSphere and Hyper-V hosts have no agent. Their drivers implement `RemoteHypervisor`, and this
+//! service, `hypervisors`, calls them. It mirrors hosts as nodes, and VMs as `discovered-vm`
+//! objects. `ManagedVm::next_step` in `crates/control/src/compute/vm/remote/decide.rs` compares a
+//! managed VM with what the hypervisor reports, and returns one transaction or one operation. See
+//! `docs/decisions/0034-specs-follow-remote-hypervisors.md`.
 
 mod export;
 mod feed;
