@@ -1,8 +1,9 @@
 //! Calendar arithmetic: when a schedule runs, whether a time is in a window, and what a retention
-//! keeps.
+//! keeps. It uses the bundled time zone database.
 //!
-//! Resources have their own public types for these. They convert to `Schedule`, `Window` and
-//! [`Retention`], which are never stored.
+//! Snapshot schedules, backup policies, scaling schedules and tiering windows have their own public
+//! types for these. They convert to `Schedule`, `Window` and [`Retention`], which are never stored.
+//! The daily state backups use [`Retention`] too.
 
 mod retention;
 mod schedule;
