@@ -1,4 +1,12 @@
 //! Nodes, cluster membership and leases.
+//!
+//! Every node keeps renewing a lease with the leader, and `health` derives the node's health from
+//! it. `bmc::fencing` decides when a lost node is powered off.
+//!
+//! An update or a shutdown of the cluster is one task. Its steps are pure functions of the store
+//! and of Raft's view of the voters (`host_operation`), and the `host-operations` service commits
+//! them on the leader. A step puts a request on a node, whose agent runs the matching command from
+//! its own settings, once (`crates/agent/src/cluster/host_command.rs`).
 
 pub mod bmc;
 pub mod bootstrap;

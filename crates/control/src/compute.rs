@@ -1,4 +1,8 @@
 //! Virtual machines: their lifecycle, placement and migration.
+//!
+//! A record next to the VM drives a migration: both agents report their progress, and the planner
+//! takes the next step (`migration`). Rebalancing (`balance`) and the drain of a node
+//! (`cluster::maintenance`) request migrations through the same admission as a user.
 
 pub mod balance;
 pub mod capacity;

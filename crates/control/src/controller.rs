@@ -1,5 +1,8 @@
 //! Shared code of the controllers of backup policies, boot tests, DR plans and import plans: they
 //! submit requests through normal admission, and wait for the tasks of those requests.
+//!
+//! Each step commits one request, such as a backup, a job or a restore, together with the record of
+//! its task. The next step waits for that task.
 
 use std::collections::BTreeMap;
 

@@ -6,6 +6,9 @@
 //!
 //! Alerts and the record of what each route has sent are in the store, so a new leader continues
 //! where the old one stopped.
+//!
+//! `evaluate` decides how alerts change, and `notify` which notifications are due. To add a
+//! built-in rule, list it in `built_in`.
 
 pub mod built_in;
 mod checks;

@@ -1,4 +1,10 @@
 //! Storage pools, volumes, images and snapshots.
+//!
+//! `replication` chooses the two nodes of a replicated volume.
+//!
+//! The leader's `tiering` service stores the moves of a tiering policy, and `tiering::moves` starts
+//! them one at a time through normal admission. An archived volume is recalled as a restore
+//! (`docs/decisions/0029-an-archive-is-a-deferred-restore.md`).
 
 pub mod archive;
 pub mod catalogue;
