@@ -4,6 +4,11 @@
 //! optional capability is an optional trait object, never a method that fails. Every `ensure` is
 //! idempotent. Guests outlive the process that started them; a stored [`Handle`] finds the guest
 //! again. The `contract` feature provides the test suite that every driver must pass.
+//!
+//! `spec.driver` selects a VM's driver, and `crates/model/src/compute/driver/table.rs` says what
+//! each driver supports. Admission refuses everything else, and the scheduler considers only the
+//! nodes that report the driver. The drivers for hosts without an agent implement
+//! `RemoteHypervisor` instead (`remote`). See `docs/development/adding-a-driver.md`.
 
 pub mod backup;
 mod capability;
