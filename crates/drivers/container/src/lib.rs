@@ -10,6 +10,9 @@
 //!
 //! The engine is never given a user's image name, registry credentials or host path. Containers,
 //! their networks and their volumes keep working while the daemon is down.
+//!
+//! The containerd and Docker drivers are this one `Hypervisor` with two engines. See
+//! `docs/decisions/0033-the-daemon-pulls-container-images.md`.
 
 mod cgroup;
 mod control;
