@@ -3,6 +3,7 @@
 use clap::Subcommand;
 use novacron_model::compute::vm::{MigrationMethod, MigrationStats, Run, VmState};
 use novacron_model::key::display_kind;
+use novacron_model::status_reason::io_pause_cause;
 use novacron_model::task::TaskState;
 use novacron_model::{Kind, Object, ObjectRef, Seconds, Task, Vm};
 use serde_json::Value;
@@ -168,7 +169,8 @@ fn pause_warning(vm: &Value) -> Option<String> {
     }
 
     let reason = field!(Object<Vm>, status.runtime?.reason).get(vm).as_str()?;
-    Some(format!("warning: the VM is paused: {}", reason.trim_start_matches("paused: ")))
+    let cause = io_pause_cause(reason).unwrap_or(reason);
+    Some(format!("warning: the VM is paused: {cause}"))
 }
 
 /// Waits for a task and returns it if it succeeds.
