@@ -93,13 +93,20 @@ pub async fn run(session: &Session, command: SecurityGroupCommand) -> Result<()>
         SecurityGroupCommand::Revoke(args) => (args, false),
     };
 
-    let group: Object<SecurityGroup> = decode(&session.read(&NOUN, &args.name).await?)?;
-    let mut rules = group.spec.rules.clone();
+    let stored = session.read(&NOUN, &args.name).await?;
+    let group: Object<SecurityGroup> = decode(&stored)?;
+
+    // The patch replaces the whole list. It stays JSON, because a rule that lost a field unknown to
+    // this version might allow more traffic.
+    let mut rules = field!(Object<SecurityGroup>, spec).partial(&stored).items(field!(rules));
     for rule in flatten(&args.rules) {
-        match (allow, group.spec.rules.contains(&rule)) {
-            (true, _) if rules.contains(&rule) => {}
-            (true, _) => rules.push(rule),
-            (false, true) => rules.retain(|other| *other != rule),
+        let is_same = |other: &Partial<SecurityRule>| {
+            decode::<SecurityRule>(other.as_json()).is_ok_and(|decoded| decoded == rule)
+        };
+        match (allow, rules.iter().any(is_same)) {
+            (true, true) => {}
+            (true, false) => rules.push(Partial::from_model(&rule)),
+            (false, true) => rules.retain(|other| !is_same(other)),
             (false, false) => {
                 let message = format!("{} has no rule {rule}", NOUN.display_name(&args.name));
                 return Err(Failure::new(NOT_FOUND, message));

@@ -7,6 +7,7 @@
 mod commands;
 mod contexts;
 mod file_trees;
+mod list_changes;
 mod program;
 mod server;
 mod streams;
