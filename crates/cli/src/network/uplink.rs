@@ -178,11 +178,16 @@ async fn set_uplink(session: &Session, change: &ChangeArgs, removed: &[Name]) ->
     let name = &change.uplink.name;
     let mut spec = change.spec();
     if !change.node_nics.is_empty() || !removed.is_empty() {
-        let mut overrides = session.get(&NOUN, name).await?.spec.overrides;
-        overrides.retain(|old| {
-            !removed.contains(&old.node) && change.node_nics.iter().all(|new| new.node != old.node)
-        });
-        overrides.extend(change.node_nics.iter().cloned());
+        let read = session.client.call(ApiRequest::get(NOUN.path(&session.project, name))).await?;
+        let stored = field!(Object<Uplink>, spec).partial(&read.value);
+
+        // The patch replaces the whole list, so it stays JSON to keep unknown fields.
+        let mut overrides = stored.items(field!(overrides));
+        let replaced = change.node_nics.iter().map(|new| &new.node);
+        for node in removed.iter().chain(replaced) {
+            overrides.retain(|old| old.get(field!(node)) != node.as_str());
+        }
+        overrides.extend(change.node_nics.iter().map(Partial::from_model));
         spec.set(field!(overrides), overrides);
     }
 

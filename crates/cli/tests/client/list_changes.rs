@@ -29,3 +29,13 @@ async fn other_security_rules_keep_their_unknown_fields() {
     let revoked = sent_patch(spec, "security-group revoke lan tcp:80").await.json();
     assert_eq!(revoked, json!({"spec": {"rules": [ssh]}}));
 }
+
+#[tokio::test]
+async fn other_uplink_overrides_keep_their_unknown_fields() {
+    let kept = json!({"node": "a", "nics": ["eno1"], "future": 1});
+    let spec = json!({"overrides": [kept, {"node": "b"}, {"node": "c"}]});
+
+    let line = "uplink set lan --node-nics b=eno2 --no-node-nics c --no-wait";
+    let expected = json!({"spec": {"overrides": [kept, {"node": "b", "nics": ["eno2"]}]}});
+    assert_eq!(sent_patch(spec, line).await.json(), expected);
+}
