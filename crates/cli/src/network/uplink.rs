@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
+use http::header::IF_MATCH;
 use novacron_model::network::uplink::{
     BondMode, UplinkNode, UplinkOverride, UplinkSpec, UplinkState,
 };
@@ -177,9 +178,11 @@ pub async fn run(session: &Session, command: UplinkCommand) -> Result<()> {
 async fn set_uplink(session: &Session, change: &ChangeArgs, removed: &[Name]) -> Result<()> {
     let name = &change.uplink.name;
     let mut spec = change.spec();
+    let mut etag = None;
     if !change.node_nics.is_empty() || !removed.is_empty() {
         let read = session.client.call(ApiRequest::get(NOUN.path(&session.project, name))).await?;
         let stored = field!(Object<Uplink>, spec).partial(&read.value);
+        etag = read.etag;
 
         // The patch replaces the whole list, so it stays JSON to keep unknown fields.
         let mut overrides = stored.items(field!(overrides));
@@ -191,7 +194,13 @@ async fn set_uplink(session: &Session, change: &ChangeArgs, removed: &[Name]) ->
         spec.set(field!(overrides), overrides);
     }
 
-    set::patch(session, &NOUN, name, &change.labels, spec).await?;
+    let mut request = set::patch_request(session, &NOUN, name, &change.labels, spec)?;
+    if let Some(etag) = etag {
+        // Otherwise the list would undo a concurrent change to another node's override.
+        request = request.header(IF_MATCH, etag);
+    }
+    session.client.call(request).await?;
+
     if change.mtu.is_some() {
         output::note("running VMs keep their MTU until they are stopped and started");
     }

@@ -31,6 +31,18 @@ pub async fn patch<K: Kind>(
     labels: &LabelArgs,
     spec: Partial<K::Spec>,
 ) -> Result<Value> {
+    let request = patch_request(session, noun, name, labels, spec)?;
+    Ok(session.client.call(request).await?.value)
+}
+
+/// The request that patches `spec` and labels. Fails if neither has a change.
+pub fn patch_request<K: Kind>(
+    session: &Session,
+    noun: &ResourceKind<K>,
+    name: &str,
+    labels: &LabelArgs,
+    spec: Partial<K::Spec>,
+) -> Result<ApiRequest> {
     let mut patch = Partial::<Object<K>>::new();
     patch.set_some(field!(meta.labels), labels.patch());
     patch.set_nonempty(field!(spec), spec);
@@ -40,8 +52,7 @@ pub async fn patch<K: Kind>(
         );
     }
 
-    let call = ApiRequest::patch(noun.path(&session.project, name), &patch);
-    Ok(session.client.call(call).await?.value)
+    Ok(ApiRequest::patch(noun.path(&session.project, name), &patch))
 }
 
 /// Prints the result of a patch.

@@ -39,3 +39,9 @@ async fn other_uplink_overrides_keep_their_unknown_fields() {
     let expected = json!({"spec": {"overrides": [kept, {"node": "b", "nics": ["eno2"]}]}});
     assert_eq!(sent_patch(spec, line).await.json(), expected);
 }
+
+#[tokio::test]
+async fn a_change_of_uplink_overrides_is_conditional() {
+    let request = sent_patch(json!({}), "uplink set lan --node-nics b=eno2 --no-wait").await;
+    assert_eq!(request.headers["if-match"], "\"7\"");
+}
