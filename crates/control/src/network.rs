@@ -1,4 +1,12 @@
 //! Admission of networks. A network can be deleted once no VM has a NIC on it.
+//!
+//! A VM's admission and planner derive a `Port` from each NIC on a managed, tagged or filtered
+//! network (`port`). The network's planner chooses its gateway. An uplink's planner lets one node
+//! at a time change its links (`uplink`).
+//!
+//! A load balancer's planner selects the targets, and records on each VM whether a proxy may still
+//! use it (`balancer::targets`). The VM's actor delays a stop or a migration until that record is
+//! cleared (`crates/agent/src/compute/vm/drain.rs`).
 
 mod address_pool;
 mod allocate;
