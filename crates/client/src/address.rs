@@ -24,29 +24,32 @@ impl FromStr for Address {
     type Err = Failure;
 
     fn from_str(text: &str) -> Result<Self> {
-        let bad = || {
+        let invalid = || {
             Failure::usage(format!("\"{text}\" is not the URL of a cluster"))
                 .hint(format!("write https://HOST:{PORT}"))
         };
+
         let (secure, rest) = match text.split_once("://") {
             Some(("https", rest)) => (true, rest),
             Some(("http", rest)) => (false, rest),
-            _ => return Err(bad()),
+            _ => return Err(invalid()),
         };
         let authority = rest.strip_suffix('/').unwrap_or(rest);
         if authority.contains(['/', '?', '#', '@']) {
-            return Err(bad());
+            return Err(invalid());
         }
-        let uri: http::uri::Authority = authority.parse().map_err(|_| bad())?;
+
+        let uri: http::uri::Authority = authority.parse().map_err(|_| invalid())?;
         let host = uri.host().trim_start_matches('[').trim_end_matches(']').to_owned();
         let port = match (uri.port(), authority.ends_with(':')) {
             (None, false) => PORT,
-            (Some(port), _) => port.as_str().parse().map_err(|_| bad())?,
-            (None, true) => return Err(bad()),
+            (Some(port), _) => port.as_str().parse().map_err(|_| invalid())?,
+            (None, true) => return Err(invalid()),
         };
         if host.is_empty() || port == 0 {
-            return Err(bad());
+            return Err(invalid());
         }
+
         let address = Self { secure, host, port };
         if !secure && !address.is_loopback() {
             return Err(Failure::usage(format!("{text} would send your token in the clear")).hint(

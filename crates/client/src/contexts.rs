@@ -83,10 +83,12 @@ impl Contexts {
             .map_err(|error| Failure::failed(format!("contexts cannot be written: {error}")))?;
         let directory = path.parent().unwrap_or(Path::new("."));
         std::fs::create_dir_all(directory)?;
+
         let mut next = tempfile::NamedTempFile::new_in(directory)?;
         next.write_all(text.as_bytes())?;
         next.as_file().sync_all()?;
         next.persist(path).map_err(std::io::Error::from)?;
+
         // A refresh token that reappeared after a power failure would end its session.
         #[cfg(unix)]
         std::fs::File::open(directory)?.sync_all()?;

@@ -245,7 +245,10 @@ async fn read_response(response: Response<Incoming>) -> Result<ApiResponse> {
     let header = |name: HeaderName| {
         response.headers().get(name).and_then(|value| value.to_str().ok()).map(str::to_owned)
     };
-    let (status, etag, task) = (response.status(), header(ETAG), header(TASK));
+    let status = response.status();
+    let etag = header(ETAG);
+    let task = header(TASK);
+
     let bytes = collect(response).await?;
     let value = if bytes.is_empty() {
         Value::Null
@@ -253,6 +256,7 @@ async fn read_response(response: Response<Incoming>) -> Result<ApiResponse> {
         serde_json::from_slice(&bytes)
             .map_err(|error| Failure::failed(format!("invalid JSON in the response: {error}")))?
     };
+
     let task = task.or_else(|| task_in(status, &value));
     Ok(ApiResponse { status, task, etag, value })
 }

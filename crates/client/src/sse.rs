@@ -72,9 +72,12 @@ impl Parser {
         }
     }
 
+    /// Adds the buffered line's field to the current event, or completes the event.
     fn line_ended(&mut self, ready: &mut VecDeque<Event>) {
         let line = std::mem::take(&mut self.line);
         let line = String::from_utf8_lossy(&line);
+
+        // An empty line ends an event, which counts only if it has data.
         if line.is_empty() {
             let mut event = std::mem::take(&mut self.event);
             if std::mem::take(&mut self.has_data) {
@@ -85,6 +88,7 @@ impl Parser {
             }
             return;
         }
+
         let (field, value) = line.split_once(':').unwrap_or((&line, ""));
         let value = value.strip_prefix(' ').unwrap_or(value);
         match field {
@@ -107,7 +111,8 @@ mod tests {
     use super::*;
 
     fn parse(chunks: &[&str]) -> Vec<Event> {
-        let (mut parser, mut ready) = (Parser::default(), VecDeque::new());
+        let mut parser = Parser::default();
+        let mut ready = VecDeque::new();
         for chunk in chunks {
             parser.feed(chunk.as_bytes(), &mut ready);
         }

@@ -68,6 +68,7 @@ impl TargetOptions<'_> {
         if self.data_dir.is_some() {
             return Ok(Target::Socket(self.socket()));
         }
+
         if let Some(path) = variable(SOCKET_ENV) {
             return Ok(Target::Socket(path.into()));
         }
@@ -77,6 +78,7 @@ impl TargetOptions<'_> {
         if variable(DATA_DIR_ENV).is_some() {
             return Ok(Target::Socket(self.socket()));
         }
+
         match Contexts::load()?.current {
             Some(name) => self.named(&name),
             None => Ok(Target::Socket(default_socket(self.socket()))),

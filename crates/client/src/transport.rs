@@ -94,9 +94,11 @@ async fn tcp(authority: &str) -> Result<TcpStream> {
     Ok(stream)
 }
 
+/// Explains why the daemon's socket cannot be reached, and what to do about it.
 fn no_daemon(path: &std::path::Path, error: &std::io::Error) -> Failure {
     let directory = path.parent().unwrap_or(path).display();
     let is_system = path.starts_with(crate::environment::SYSTEM_DATA_DIR);
+
     if error.kind() == std::io::ErrorKind::PermissionDenied {
         let hint = if is_system {
             "run the command with sudo, or run `sudo usermod -aG novacron \"$USER\"` and log in again"
@@ -106,16 +108,19 @@ fn no_daemon(path: &std::path::Path, error: &std::io::Error) -> Failure {
         return Failure::new(DENIED, format!("permission denied for {}", path.display()))
             .hint(hint);
     }
+
     let reason = std::fs::read_to_string(path.with_file_name(STOP_REASON_FILE)).unwrap_or_default();
     if !reason.is_empty() {
         let reason = crate::text::one_line(&reason);
         return Failure::unreachable(format!("the daemon at {directory} has stopped: {reason}"));
     }
+
     let failure = Failure::unreachable(format!("no NovaCron at {directory}"));
     let units = ["/lib/systemd/system/novacron.service", "/etc/systemd/system/novacron.service"];
     if is_system && units.iter().any(|unit| std::path::Path::new(unit).exists()) {
         return failure.hint("start it with `sudo systemctl start novacron`");
     }
+
     let directory = crate::text::quote(&directory.to_string());
     failure.hint(format!(
         "start one with `novacron server --data-dir {directory}`, or name another with --data-dir \
