@@ -55,7 +55,11 @@ pub fn of_vm(vm: &Object<Vm>) -> String {
     if assigned.is_empty() {
         return lines(vm.spec.devices.iter().map(ToString::to_string));
     }
-    lines(assigned.iter().map(|it| format!("{}: {} ({})", it.class, it.address, it.id)))
+    lines(
+        assigned
+            .iter()
+            .map(|device| format!("{}: {} ({})", device.class, device.address, device.id)),
+    )
 }
 
 /// A node's devices, one per line.

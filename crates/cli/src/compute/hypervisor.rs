@@ -28,34 +28,38 @@ const POLLS_MAX: u32 = 1800;
 
 pub const NOUN: ResourceKind<Hypervisor> = ResourceKind::new(&[
     Column::NAME,
-    Column::new("Kind", |it| text(&it.spec.kind)),
-    Column::new("State", |it| text(&it.status.state)),
-    Column::detail("Reason", |it| text(&it.status.reason)),
-    Column::new("URL", |it| text(&it.spec.url)),
-    Column::detail("Product", |it| text(&connection(it).map(|it| &it.product))),
-    Column::number("Hosts", |it| text(&connection(it).map(|it| it.hosts))),
-    Column::number("VMs", |it| text(&connection(it).map(|it| it.vms))),
-    Column::new("Gateway", |it| text(&it.status.gateway.as_ref().map(|gateway| &gateway.node))),
-    Column::detail("User", |it| text(&it.spec.user)),
-    Column::detail("Fingerprint", |it| text(&it.spec.fingerprint)),
-    Column::detail("Projects", |it| text(&it.spec.projects)),
-    Column::detail("Networks", |it| text(&it.spec.networks)),
-    Column::detail("Datastore", |it| text(&it.spec.datastore)),
+    Column::new("Kind", |hypervisor| text(&hypervisor.spec.kind)),
+    Column::new("State", |hypervisor| text(&hypervisor.status.state)),
+    Column::detail("Reason", |hypervisor| text(&hypervisor.status.reason)),
+    Column::new("URL", |hypervisor| text(&hypervisor.spec.url)),
+    Column::detail("Product", |hypervisor| {
+        text(&connection(hypervisor).map(|report| &report.product))
+    }),
+    Column::number("Hosts", |hypervisor| text(&connection(hypervisor).map(|report| report.hosts))),
+    Column::number("VMs", |hypervisor| text(&connection(hypervisor).map(|report| report.vms))),
+    Column::new("Gateway", |hypervisor| {
+        text(&hypervisor.status.gateway.as_ref().map(|gateway| &gateway.node))
+    }),
+    Column::detail("User", |hypervisor| text(&hypervisor.spec.user)),
+    Column::detail("Fingerprint", |hypervisor| text(&hypervisor.spec.fingerprint)),
+    Column::detail("Projects", |hypervisor| text(&hypervisor.spec.projects)),
+    Column::detail("Networks", |hypervisor| text(&hypervisor.spec.networks)),
+    Column::detail("Datastore", |hypervisor| text(&hypervisor.spec.datastore)),
     Column::AGE,
     Column::LABELS,
     Column::UID,
 ]);
 
 pub const DISCOVERED: ResourceKind<DiscoveredVm> = ResourceKind::new(&[
-    Column::new("ID", |it| text(&it.spec.vm.id)),
-    Column::new("Name", |it| text(&it.spec.vm.name)),
-    Column::new("State", |it| {
-        if it.spec.vm.template { "template".to_owned() } else { text(&it.spec.vm.power) }
+    Column::new("ID", |entry| text(&entry.spec.vm.id)),
+    Column::new("Name", |entry| text(&entry.spec.vm.name)),
+    Column::new("State", |entry| {
+        if entry.spec.vm.template { "template".to_owned() } else { text(&entry.spec.vm.power) }
     }),
-    Column::number("CPUs", |it| text(&it.spec.vm.cpus)),
-    Column::number("Memory", |it| size(it.spec.vm.memory)),
-    Column::number("Disks", |it| text(&it.spec.vm.disks.len())),
-    Column::new("Managed as", |it| match &it.status.managed_as {
+    Column::number("CPUs", |entry| text(&entry.spec.vm.cpus)),
+    Column::number("Memory", |entry| size(entry.spec.vm.memory)),
+    Column::number("Disks", |entry| text(&entry.spec.vm.disks.len())),
+    Column::new("Managed as", |entry| match &entry.status.managed_as {
         Some(vm) => format!("{}/{}", text(&vm.project), vm.name),
         None => NONE.to_owned(),
     }),
@@ -291,6 +295,7 @@ async fn wait_until_connected(session: &Session, name: &str) -> Result<Connected
             }
         }
     }
+
     Err(Failure::new(TIMEOUT, format!("no node has connected to {shown} yet"))
         .hint(format!("see `novacron hypervisor show {name}`")))
 }

@@ -151,6 +151,7 @@ pub async fn run(session: &Session, command: ImportPlanCommand) -> Result<()> {
         ImportPlanCommand::Rollback { args, force, yes } => {
             let question = "Data written to the copies will not be on the sources. Roll back?";
             prompt::confirm_on_terminal(question, yes)?;
+
             let body = Partial::<RollbackRequest>::new()
                 .with(field!(vms), &args.vms)
                 .with(field!(force), force);

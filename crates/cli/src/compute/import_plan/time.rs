@@ -27,11 +27,16 @@ fn read(text: &str, base: &Zoned) -> Option<Zoned> {
     if let Ok(instant) = text.parse::<Timestamp>() {
         return Some(instant.to_zoned(zone));
     }
+
     // A date alone would mean midnight, which is rarely what is meant.
-    text.contains(':').then_some(())?;
+    if !text.contains(':') {
+        return None;
+    }
     if let Ok(local) = text.parse::<civil::DateTime>() {
         return local.to_zoned(zone).ok();
     }
+
+    // A time of day means its next occurrence.
     let padded = if text.find(':') == Some(1) { format!("0{text}") } else { text.to_owned() };
     let time = padded.parse::<civil::Time>().ok()?;
     let day = if time > base.time() { base.date() } else { base.date().tomorrow().ok()? };

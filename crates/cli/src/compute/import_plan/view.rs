@@ -111,6 +111,7 @@ pub fn vms(plan: &Object<BulkImport>) -> String {
         let report = plan.status.report(vm);
         let scheduled = vm.request(BulkImportAction::Cutover).and_then(|request| request.start_at);
         let corrected = report.and_then(|report| report.last_pass?.corrected);
+
         let notes = [
             vm.error.clone(),
             vm.wait_reason.clone(),
@@ -125,6 +126,7 @@ pub fn vms(plan: &Object<BulkImport>) -> String {
         ];
         notes.into_iter().flatten().map(|note| one_line(&format!("{}: {note}", vm.name)))
     });
+
     lines(std::iter::once(table::list(VM_COLUMNS, &plan.status.vms, Time::default())).chain(notes))
 }
 
@@ -135,7 +137,11 @@ pub fn check(check: &BulkImportCheck, with_changes: bool) -> String {
         let name = &vm.source_name;
         notes.extend(vm.errors.iter().map(|error| format!("error: {name}: {}", error.with_hint())));
         notes.extend(vm.warnings.iter().map(|warning| format!("warning: {name}: {warning}")));
-        for change in vm.changes.iter().filter(|_| with_changes) {
+        if !with_changes {
+            continue;
+        }
+
+        for change in &vm.changes {
             notes.push(format!(
                 "{}: {name}: {}: {}",
                 text(&change.action),
@@ -144,9 +150,13 @@ pub fn check(check: &BulkImportCheck, with_changes: bool) -> String {
             ));
         }
     }
-    let table =
-        (!check.vms.is_empty()).then(|| table::list(CHECK_COLUMNS, &check.vms, Time::default()));
-    lines(table.into_iter().chain(notes.iter().map(|note| one_line(note))))
+
+    let mut parts = Vec::new();
+    if !check.vms.is_empty() {
+        parts.push(table::list(CHECK_COLUMNS, &check.vms, Time::default()));
+    }
+    parts.extend(notes.iter().map(|note| one_line(note)));
+    lines(parts)
 }
 
 pub fn activity(progress: &ImportProgress) -> String {

@@ -77,10 +77,12 @@ impl BootWaitArgs {
         if let Some(timeout) = self.boot_timeout {
             return is_coming_up && is_before(timeout);
         }
+
         let installs = vm.spec.cloud_init.as_ref().is_some_and(CloudInit::installs_guest_agent);
         let boot_time = if installs { BOOT_AND_INSTALLATION_TIME } else { BOOT_TIME };
         let started = vm.status.runtime.as_ref().and_then(|runtime| runtime.started);
         let uptime = Duration::from_millis(started.map_or(0, |started| now().since(started)));
+
         // `waited` also ends the wait if this machine's clock is behind the node's.
         is_coming_up && uptime.max(waited) < boot_time && limit.is_none_or(is_before)
     }

@@ -284,7 +284,8 @@ mod tests {
             NUMA:        preferred
             Protected:   no"]]
         .assert_eq(&machine.join("\n"));
-        (vm["spec"]["firmware"], vm["spec"]["tpm"]) = (json!("bios"), json!(false));
+        vm["spec"]["firmware"] = json!("bios");
+        vm["spec"]["tpm"] = json!(false);
         let shown = table::detail_view(NOUN.columns, &fixture(vm), Time(3_600_000));
         assert!(
             shown.contains("Firmware:    BIOS\nCPU model:   baseline\nHardware:    version 1\nTPM:         no\n"),

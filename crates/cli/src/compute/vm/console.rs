@@ -40,12 +40,14 @@ pub async fn console(session: &Session, args: &ConsoleArgs) -> Result<()> {
     let replay = args.replay.0.to_string();
     let path = NOUN.path(&session.project, &args.name) + "/serial" + &query([("replay", &*replay)]);
     let socket = crate::websocket::open(&session.client, &path).await?;
+
     let mut signals = Signals::watch()?;
     let raw = RawModeGuard::enter()?;
     let detach_hint = if raw.is_some() { "; Ctrl-] detaches" } else { "" };
     output::note(format!("serial console of {}{detach_hint}\r", NOUN.display_name(&args.name)));
     let end = relay(socket, raw.is_some(), &mut signals).await;
     drop(raw);
+
     match end? {
         End::Detached => output::note(format!("\ndetached from {}", NOUN.display_name(&args.name))),
         End::Closed(close_reason) => {
@@ -63,9 +65,11 @@ enum End {
     Signal(u8),
 }
 
+/// Relays keys and output until the user detaches, the server closes or a signal arrives.
 async fn relay(mut socket: Socket, detach_key: bool, signals: &mut Signals) -> Result<End> {
     let mut keys = keyboard();
-    let mut typing = true;
+    let mut has_input = true;
+
     loop {
         tokio::select! {
             message = socket.next() => match message {
@@ -76,8 +80,9 @@ async fn relay(mut socket: Socket, detach_key: bool, signals: &mut Signals) -> R
                 None | Some(Err(Error::ConnectionClosed)) => return Ok(End::Closed(CloseReason::silent())),
                 Some(Err(error)) => return Err(failure(error)),
             },
-            typed = keys.recv(), if typing => match typed {
-                None => typing = false,
+            typed = keys.recv(), if has_input => match typed {
+                // The guest's output is still shown after the end of stdin.
+                None => has_input = false,
                 Some(bytes) => {
                     let (send, detach) = split_at_detach(&bytes, detach_key);
                     if !send.is_empty() {

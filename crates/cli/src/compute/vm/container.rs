@@ -111,7 +111,8 @@ pub struct Mount {
 /// Parses `NAME:PATH[:SIZE]`.
 pub fn mount(text: &str) -> Result<Mount, String> {
     let mut parts = text.splitn(3, ':');
-    let (disk, path) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
+    let disk = parts.next().unwrap_or_default();
+    let path = parts.next().unwrap_or_default();
     if Name::new(disk).is_err() || !path.starts_with('/') {
         return Err(
             "write NAME:PATH[:SIZE], as in data:/srv:5GiB; host paths cannot be mounted".into()
@@ -215,7 +216,8 @@ mod tests {
 
     #[test]
     fn set_adds_replaces_and_removes_variables() {
-        let strings = |texts: &[&str]| texts.iter().map(|it| (*it).to_owned()).collect::<Vec<_>>();
+        let strings =
+            |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>();
         let merged = merge_env(strings(&["A=1", "B=2", "C=3"]), &strings(&["A=4", "B", "D="]));
         assert_eq!(merged, ["C=3", "A=4", "D="]);
     }

@@ -60,8 +60,11 @@ impl Viewpoint {
     /// The addresses of the whole guest that answer from here.
     fn addresses(&self, vm: &Object<Vm>) -> Vec<String> {
         let status = &vm.status;
-        let mut addresses =
-            Vec::from_iter(self.floating_ips.get(vm.name()).map(ToString::to_string));
+        let mut addresses = Vec::new();
+        if let Some(floating_ip) = self.floating_ips.get(vm.name()) {
+            addresses.push(floating_ip.to_string());
+        }
+
         let own = if status.addresses.is_empty() {
             bridged_addresses(vm)
         } else {
@@ -69,6 +72,7 @@ impl Viewpoint {
         };
         addresses
             .extend(own.into_iter().filter(|address| !status.private_addresses.contains(address)));
+
         if self.is_on_node_of(vm) {
             addresses.extend(status.host_addresses.iter().cloned());
         }
@@ -101,6 +105,7 @@ impl Viewpoint {
             .filter(|port| port.guest == SSH_PORT && port.protocol == Protocol::Tcp);
         let mut found: Vec<SocketAddr> = forwards.map(listening_address).collect();
         found.retain(|address| self.is_on_node_of(vm) || !address.ip().is_loopback());
+
         let mut own = self.addresses(vm);
         // A guest reports the addresses of its containers too, which may be other hosts here.
         let reported = bridged_addresses(vm);
@@ -116,14 +121,17 @@ pub async fn list(session: &Session, args: &ListArgs) -> Result<()> {
     if !session.is_table() {
         return list::list(session, &NOUN, args).await;
     }
+
     let mut items =
         list::objects(session, &NOUN.collection(&session.project), args, |_| true).await?;
     if items.is_empty() {
         output::note(format!("no {}", NOUN.many()));
         return Ok(());
     }
+
     let endpoints = replace_addresses(session, &mut items).await;
     session.print_list(NOUN.columns, &items)?;
+
     let is_private = |endpoints: &[String]| endpoints.iter().any(|text| text.ends_with(PRIVATE));
     if let Some((name, _)) = endpoints.iter().find(|(_, endpoints)| is_private(endpoints)) {
         output::note(format!(
@@ -233,7 +241,8 @@ mod tests {
                 "observed_generation": 1, "nics": nics, "agent": agent});
             on("n1").endpoints(&vm(&json!({}), json!({"runtime": runtime})))
         };
-        let (user, bridged) = (json!({"mac": ""}), json!({"mac": "", "bridge": "br0"}));
+        let user = json!({"mac": ""});
+        let bridged = json!({"mac": "", "bridge": "br0"});
         assert_eq!(endpoints(json!([user])), [""; 0]);
         assert_eq!(endpoints(json!([user, bridged])), ["192.0.2.7"]);
         assert_eq!(

@@ -69,23 +69,28 @@ async fn require_user_support(session: &Session) -> Result<()> {
     Err(Failure::usage(message).hint("upgrade all nodes, then run `novacron cluster activate`"))
 }
 
+/// Runs a program in the guest and exits with its code. Its input and output are streamed if the
+/// node and the guest support that, and otherwise buffered.
 pub async fn exec(session: &Session, args: &ExecArgs) -> Result<()> {
     if args.user.is_some() {
         require_user_support(session).await?;
     }
     args.boot.agent(session, &args.name, args.timeout).await?;
+
     let is_interactive = !args.no_stdin && stdio::is_interactive();
     let shell_options = shell_options(&args.argv).filter(|_| is_interactive);
     let mut command = args.argv.clone();
     command.extend(shell_options.unwrap_or_default().iter().copied().map(str::to_owned));
-    let has_limit = args.timeout.is_some() || is_interactive;
+
+    let needs_idle_timeout = args.timeout.is_none() && !is_interactive;
     let program = ExecStart {
         argv: command,
         env: variables(&args.env),
         user: args.user.clone(),
         timeout: args.timeout,
-        idle_timeout: (!has_limit).then_some(DEFAULT_TIMEOUT),
+        idle_timeout: needs_idle_timeout.then_some(DEFAULT_TIMEOUT),
     };
+
     let code = match RemoteProgram::start(session, &args.name, program).await? {
         Some(program) => {
             streamed(session, program, is_interactive || has_piped_input(args)).await?
@@ -93,6 +98,7 @@ pub async fn exec(session: &Session, args: &ExecArgs) -> Result<()> {
         None if shell_options.is_some() => return no_shell(session, args).await,
         None => buffered(session, args).await?,
     };
+
     // A local exit code must fit in one byte.
     match u8::try_from(code) {
         Ok(0) => Ok(()),
@@ -139,10 +145,12 @@ async fn streamed(session: &Session, program: RemoteProgram, has_input: bool) ->
         collected[usize::from(stream == STDERR)].extend(bytes);
         Ok(())
     });
+
     let exit_code = tokio::select! {
         result = relay => result?,
         result = stdio::forward_signals(to_guest) => result?,
     };
+
     if !session.is_table() {
         let [stdout, stderr] = collected.map(|bytes| STANDARD.encode(bytes));
         let result = ExecResult { exit_code, stdout, stderr, truncated: false };
@@ -196,7 +204,8 @@ async fn buffered(session: &Session, args: &ExecArgs) -> Result<i32> {
 /// Reads all of stdin within the time limit.
 async fn read_input(args: &ExecArgs) -> Result<Vec<u8>> {
     let read = async {
-        let (mut input, mut bytes) = (stdio::input(true), Vec::new());
+        let mut input = stdio::input(true);
+        let mut bytes = Vec::new();
         while let Some(chunk) = input.recv().await {
             bytes.extend(chunk?);
             if bytes.len() > BUFFERED_INPUT_MAX {

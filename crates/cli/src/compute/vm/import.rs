@@ -198,11 +198,12 @@ async fn plan(
 /// number if it is taken.
 async fn free_image_name(session: &Session, args: &ImportArgs, wanted: &str) -> Result<String> {
     const ATTEMPTS: u32 = 100;
-    let numbered = (2..=ATTEMPTS).map(|number| format!("{wanted}-{number}"));
-    let candidates = std::iter::once(wanted.to_owned()).chain(numbered);
-    for name in candidates.take(if args.image.is_some() { 1 } else { usize::MAX }) {
+    let attempts = if args.image.is_some() { 1 } else { ATTEMPTS };
+    for number in 1..=attempts {
+        let name = if number == 1 { wanted.to_owned() } else { format!("{wanted}-{number}") };
         novacron_model::Name::new(name.as_str())
             .map_err(|error| error.hint("use a shorter --image"))?;
+
         match session.read(&image::NOUN, &name).await {
             Ok(_) => {}
             Err(failure) if failure.exit == NOT_FOUND => {
@@ -215,6 +216,7 @@ async fn free_image_name(session: &Session, args: &ImportArgs, wanted: &str) -> 
             Err(_) => return Ok(name),
         }
     }
+
     let message = format!("{} exists already", image::NOUN.display_name(wanted));
     Err(novacron_model::Error::conflict(message).hint("delete it, or use another --image").into())
 }
@@ -315,13 +317,16 @@ fn remote_uploads<'a>(
     Ok(uploads.collect())
 }
 
+/// The local files to import as images: an archive as a whole, or else the file of each disk.
 fn uploads(
     args: &ImportArgs,
     definition: &Definition,
     plan: &ImportPlan,
 ) -> Result<Vec<Upload<'static>>> {
-    let (source, mapping) = (Path::new(&args.source), &args.mapping);
+    let source = Path::new(&args.source);
+    let mapping = &args.mapping;
     let image = args.image.as_deref().unwrap_or(plan.name.as_str());
+
     if definition.is_archive {
         if mapping.system.is_some() || mapping.disk_dir.is_some() || !mapping.disks.is_empty() {
             return Err(Failure::usage("an OVA or a backup is imported as a whole")
@@ -335,6 +340,7 @@ fn uploads(
             )
             .hint("unpack the OVA with `tar xf FILE`, and import its .ovf file"));
         }
+
         let whole = Upload {
             source: Source::File(source.to_owned()),
             image: image.to_owned(),
@@ -343,9 +349,12 @@ fn uploads(
         };
         return Ok(if plan.disks.is_empty() { Vec::new() } else { vec![whole] });
     }
+
     let search = locate::Search::new(plan.format, source, mapping.disk_dir.as_deref());
     let found = search.locate(&plan.disks, &mapping.disks)?;
-    let upload = |(position, file): (usize, PathBuf)| {
+
+    let mut uploads = Vec::new();
+    for (position, file) in found {
         let disk = &plan.disks[position];
         let expected = if mapping.no_disk_check {
             Expected::default()
@@ -353,9 +362,9 @@ fn uploads(
             Expected::of_file(disk, &file)
         };
         let image = format!("{image}-{}", disk.name);
-        Upload { source: Source::File(file), image, disk: Some(position), expected }
-    };
-    Ok(found.into_iter().map(upload).collect())
+        uploads.push(Upload { source: Source::File(file), image, disk: Some(position), expected });
+    }
+    Ok(uploads)
 }
 
 async fn delete_images(session: &Session, images: &[String]) {

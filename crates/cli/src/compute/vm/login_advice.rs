@@ -50,6 +50,7 @@ fn warning(vm: &Object<Vm>, cloud_image: CloudImage) -> Option<String> {
         CloudImage::Perhaps => "without which a cloud image accepts no login",
         CloudImage::No => return None,
     };
+
     let name = vm.name();
     let remedy = if vm.spec.run == Run::Stopped {
         format!(
@@ -60,6 +61,7 @@ fn warning(vm: &Object<Vm>, cloud_image: CloudImage) -> Option<String> {
          ~/.ssh/authorized_keys or --password-stdin"
             .to_owned()
     };
+
     Some(format!(
         "warning: VM \"{name}\" has no SSH key, password or user data, {consequence}\n  hint: {remedy}"
     ))
@@ -69,12 +71,14 @@ fn ways_in(vm: &Object<Vm>, cloud_image: CloudImage) -> Vec<String> {
     let name = vm.name();
     let settings = vm.spec.cloud_init.clone().unwrap_or_default();
     let has_password = settings.password.is_some() || settings.user_data.is_some();
+
     let mut ways = Vec::new();
     if !settings.ssh_keys.is_empty() {
         ways.push(format!("`novacron ssh {name}` logs in"));
     } else if settings.installs_guest_agent() && vm.spec.driver.supports(Capability::Exec) {
         ways.push(format!("`novacron exec {name} -- sh` opens a root shell"));
     }
+
     if vm.spec.driver.supports(Capability::Console)
         && (has_password || cloud_image != CloudImage::Yes)
     {

@@ -88,9 +88,11 @@ pub async fn migrate(session: &Session, args: &MigrateArgs) -> Result<()> {
 /// `VM "web" is on node "b"; 182 MiB in 2.1 s, downtime 41 ms`.
 fn format_result(name: &str, migration: Option<&MigrationReport>) -> String {
     let Some(migration) = migration else { return format!("{} migrated", NOUN.display_name(name)) };
+
     let how =
         if migration.method.is_some_and(|method| method.post_copy) { " by post-copy" } else { "" };
     let sentence = format!("{} is on node \"{}\"{how}", NOUN.display_name(name), migration.to);
+
     let [measured, forecast] = [migration.measured, migration.forecast]
         .map(|stats| stats.map(task::format_migration_stats));
     match (measured, forecast) {

@@ -14,7 +14,8 @@ pub fn is_own_user(peer: SocketAddr, own: SocketAddr) -> bool {
 
 /// The uid in the row (`proc_pid_net(5)`) whose local end is `peer` and whose remote end is `own`.
 fn owner(table: &str, peer: SocketAddr, own: SocketAddr) -> Option<u32> {
-    let (local, remote) = (end(peer), end(own));
+    let local = end(peer);
+    let remote = end(own);
     table.lines().find_map(|line| {
         let mut fields = line.split_whitespace().skip(1);
         let ends = (fields.next()?, fields.next()?);

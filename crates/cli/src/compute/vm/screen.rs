@@ -38,6 +38,7 @@ pub async fn screen(session: &Session, args: &ScreenArgs) -> Result<()> {
     let path = NOUN.path(&session.project, &args.name) + "/screen";
     // Connect once now, so that an error reaches the user rather than a viewer.
     drop(crate::websocket::open(&session.client, &path).await?);
+
     let display_name = NOUN.display_name(&args.name);
     let mut signals = Signals::watch()?;
     tokio::select! {
@@ -54,6 +55,7 @@ pub async fn screen(session: &Session, args: &ScreenArgs) -> Result<()> {
     }
 }
 
+/// Serves this user's viewers on a loopback port.
 async fn serve_port(
     session: &Session,
     path: &str,
@@ -66,6 +68,7 @@ async fn serve_port(
         ))
         .hint("listen on 127.0.0.1 and reach it through an SSH port forward"));
     }
+
     let listener = TcpListener::bind(listen).await?;
     let address = listener.local_addr()?;
     announce(
@@ -73,8 +76,10 @@ async fn serve_port(
         &address.to_string(),
         &format!("vncviewer {}::{}", address.ip(), address.port()),
     )?;
+
     loop {
         let (viewer, from) = listener.accept().await?;
+        // Every local user can reach the port, and no password protects it.
         if !peer::is_own_user(from, address) {
             output::note(format!("refused {from}: it belongs to another user"));
             continue;
@@ -131,6 +136,7 @@ async fn serve(session: &Session, path: &str, viewer: impl Stream + 'static) {
 async fn relay(viewer: impl Stream, guest: Socket) {
     let (mut viewer_in, mut viewer_out) = tokio::io::split(viewer);
     let (mut guest_out, mut guest_in) = guest.split();
+
     let to_guest = async {
         let mut buffer = vec![0; 16 << 10];
         while let Ok(count @ 1..) = viewer_in.read(&mut buffer).await {
@@ -140,6 +146,7 @@ async fn relay(viewer: impl Stream, guest: Socket) {
             }
         }
     };
+
     let to_viewer = async {
         while let Some(Ok(message)) = guest_in.next().await {
             let written = match message {
@@ -158,6 +165,7 @@ async fn relay(viewer: impl Stream, guest: Socket) {
             }
         }
     };
+
     tokio::select! {
         () = to_guest => {}
         () = to_viewer => {}

@@ -55,12 +55,15 @@ pub struct SearchArgs {
     limit: u32,
 }
 
+/// Lists the VMs of the current project, or with `--all` those of every readable project.
 pub async fn list(session: &Session, args: &VmListArgs) -> Result<()> {
     if !args.all {
         return endpoints::list(session, &args.list).await;
     }
+
     let every = ListArgs::default();
     let projects = list::objects(session, &project::NOUN.collection(""), &every, |_| true).await?;
+
     let mut vms = Vec::new();
     for name in projects.iter().filter_map(object_name) {
         match list::objects(session, &NOUN.collection(name), &args.list, |_| true).await {
@@ -75,8 +78,11 @@ pub async fn list(session: &Session, args: &VmListArgs) -> Result<()> {
             Err(failure) => return Err(failure),
         }
     }
+
+    // The server applies the order and the limit only within each project.
     sort(&mut vms, args.list.sort.as_deref());
     vms.truncate(args.list.limit.unwrap_or(usize::MAX));
+
     if session.is_table() && vms.is_empty() {
         output::note(format!("no {}", NOUN.many()));
         return Ok(());

@@ -249,7 +249,8 @@ fn is_resizing(vm: &Object<Vm>) -> bool {
     let Some(runtime) = &vm.status.runtime else { return false };
     let Some(hardware) = &runtime.hardware else { return false };
     let is_open = |change: &LiveChange| {
-        let mut refusals = runtime.refused.iter().filter(|it| it.generation >= vm.meta.generation);
+        let mut refusals =
+            runtime.refused.iter().filter(|refusal| refusal.generation >= vm.meta.generation);
         matches!(
             change,
             LiveChange::Cpus(_)

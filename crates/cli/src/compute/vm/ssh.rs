@@ -60,12 +60,14 @@ pub struct SshArgs {
     arguments: Vec<String>,
 }
 
+/// Runs `ssh`, directly if the guest answers from here, and otherwise through a relay in the guest.
 pub async fn ssh(session: &Session, args: &SshArgs) -> Result<()> {
     let (user, name) = match args.destination.rsplit_once('@') {
         Some((user, name)) => (Some(user), name),
         None => (None, args.destination.as_str()),
     };
     let vm = session.get(&NOUN, name).await?;
+
     let viewpoint = Viewpoint::find(session, std::slice::from_ref(&vm)).await;
     let mut route = None;
     let is_ready = async |vm: &Object<Vm>| {
@@ -77,32 +79,19 @@ pub async fn ssh(session: &Session, args: &SshArgs) -> Result<()> {
         return Err(Failure::new(CONFLICT, format!("VM \"{name}\" is not running"))
             .hint(format!("see `novacron info {name}`")));
     }
+
     let user = user.unwrap_or_else(|| default_user(&vm));
-    let command = |address: SocketAddr| {
-        let mut command = Command::new("ssh");
-        // Ports and addresses are reused, so the host key is recorded under the VM's uid.
-        command.args(["-o", &format!("HostKeyAlias=novacron-{}", vm.meta.uid)]);
-        command.args(["-o", "CheckHostIP=no", "-o", "StrictHostKeyChecking=accept-new"]);
-        if !has_option(&args.arguments, "-l") {
-            command.args(["-l", user]);
-        }
-        if !has_option(&args.arguments, "-i") {
-            let authorized = vm.spec.cloud_init.as_ref().map(|settings| &settings.ssh_keys[..]);
-            for identity in ssh_keys::identities(authorized.unwrap_or_default()) {
-                command.arg("-i").arg(identity);
-            }
-        }
-        command.args(["-p", &address.port().to_string(), &address.ip().to_string()]);
-        command.args(&args.arguments);
-        command
-    };
+    let command = |address: SocketAddr| ssh_command(&vm, user, address, &args.arguments);
     if let Some(Route::Direct(address)) = route {
+        // `exec` replaces this process, and returns only if it fails.
         return Err(cannot_run(&command(address).exec()));
     }
+
     let program = start_relay(session, name).await?;
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
     let mut command = tokio::process::Command::from(command(listener.local_addr()?));
     let mut child = command.kill_on_drop(true).spawn().map_err(|error| cannot_run(&error))?;
+
     let status = tokio::select! {
         status = child.wait() => status?,
         result = tunnel(listener, program) => {
@@ -112,10 +101,34 @@ pub async fn ssh(session: &Session, args: &SshArgs) -> Result<()> {
             child.wait().await?
         }
     };
+
+    // As in a shell, an exit by a signal is 128 plus its number.
     match status.code().or(status.signal().map(|number| 128 + number)) {
         Some(0) => Ok(()),
-        code => Err(Failure::silent(code.and_then(|it| it.try_into().ok()).unwrap_or(u8::MAX))),
+        code => Err(Failure::silent(code.and_then(|code| code.try_into().ok()).unwrap_or(u8::MAX))),
     }
+}
+
+/// The `ssh` command for the VM. `-l` and `-i` in `arguments` replace the default user and keys.
+fn ssh_command(vm: &Object<Vm>, user: &str, address: SocketAddr, arguments: &[String]) -> Command {
+    let mut command = Command::new("ssh");
+    // Ports and addresses are reused, so the host key is recorded under the VM's uid.
+    command.args(["-o", &format!("HostKeyAlias=novacron-{}", vm.meta.uid)]);
+    command.args(["-o", "CheckHostIP=no", "-o", "StrictHostKeyChecking=accept-new"]);
+
+    if !has_option(arguments, "-l") {
+        command.args(["-l", user]);
+    }
+    if !has_option(arguments, "-i") {
+        let authorized = vm.spec.cloud_init.as_ref().map(|settings| &settings.ssh_keys[..]);
+        for identity in ssh_keys::identities(authorized.unwrap_or_default()) {
+            command.arg("-i").arg(identity);
+        }
+    }
+
+    command.args(["-p", &address.port().to_string(), &address.ip().to_string()]);
+    command.args(arguments);
+    command
 }
 
 /// Whether the arguments start with options, of which one is `option`.
@@ -131,7 +144,7 @@ fn has_option(arguments: &[String], option: &str) -> bool {
         }
         // Only these options take the next argument as their value.
         follows_option =
-            is_option && argument.ends_with(|it: char| "BbcDEeFIiJLmOopRSWw".contains(it));
+            is_option && argument.ends_with(|letter: char| "BbcDEeFIiJLmOopRSWw".contains(letter));
     }
     false
 }
@@ -197,13 +210,17 @@ async fn tunnel(listener: TcpListener, program: RemoteProgram) -> Result<()> {
     drop(listener);
     connection.set_nodelay(true)?;
     let (mut from_ssh, mut to_ssh) = connection.into_split();
+
     let (sender, input) = mpsc::channel(1);
     tokio::spawn(async move {
         let mut buffer = vec![0; 64 << 10];
-        while let Ok(count @ 1..) = from_ssh.read(&mut buffer).await
-            && sender.send(Ok(buffer[..count].to_vec())).await.is_ok()
-        {}
+        while let Ok(count @ 1..) = from_ssh.read(&mut buffer).await {
+            if sender.send(Ok(buffer[..count].to_vec())).await.is_err() {
+                break;
+            }
+        }
     });
+
     let relay = program.relay(input, mpsc::channel(1).1, async |stream, bytes| {
         if stream == STDERR {
             output::note(String::from_utf8_lossy(&bytes).trim_end());

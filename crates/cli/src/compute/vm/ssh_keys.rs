@@ -40,12 +40,14 @@ fn identities_in(directories: &[PathBuf], authorized: &[String]) -> Vec<PathBuf>
     };
     let public = directories.iter().flat_map(|directory| public_files(directory));
     let matching = public.filter(is_authorized).map(|file| file.with_extension(""));
+
     let mut found = Vec::new();
     for file in matching.chain(directories.iter().flat_map(defaults)) {
         if file.is_file() && !found.contains(&file) {
             found.push(file);
         }
     }
+
     let known = directories.last().map(defaults).unwrap_or_default();
     if found.iter().all(|file| known.contains(file)) { Vec::new() } else { found }
 }

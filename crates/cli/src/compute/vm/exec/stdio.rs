@@ -19,7 +19,7 @@ const ESCAPE_WINDOW: Duration = Duration::from_secs(1);
 /// Whether stdin is a terminal that this process may read. A background job would be stopped.
 pub fn is_interactive() -> bool {
     let foreground = rustix::termios::tcgetpgrp(io::stdin()).ok();
-    io::stdin().is_terminal() && foreground.is_none_or(|it| it == rustix::process::getpgrp())
+    io::stdin().is_terminal() && foreground.is_none_or(|group| group == rustix::process::getpgrp())
 }
 
 /// Streams stdin, or nothing. A thread reads it, because a read cannot be cancelled; the thread
@@ -29,6 +29,7 @@ pub fn input(is_wanted: bool) -> Receiver<Result<Vec<u8>>> {
     if !is_wanted {
         return receiver;
     }
+
     std::thread::spawn(move || {
         let mut buffer = vec![0; READ];
         loop {
@@ -43,6 +44,7 @@ pub fn input(is_wanted: bool) -> Receiver<Result<Vec<u8>>> {
                 }
                 Err(error) => Err(Failure::failed(format!("stdin cannot be read: {error}"))),
             };
+
             if sender.blocking_send(chunk).is_err() {
                 return;
             }
@@ -64,6 +66,7 @@ pub async fn forward_signals(to_guest: Sender<u8>) -> Result<i32> {
     let mut signals = Signals::watch()?;
     let mut user1 = signal(SignalKind::user_defined1())?;
     let mut user2 = signal(SignalKind::user_defined2())?;
+
     let mut recent: Vec<Instant> = Vec::new();
     loop {
         let number = tokio::select! {
@@ -75,6 +78,7 @@ pub async fn forward_signals(to_guest: Sender<u8>) -> Result<i32> {
             _ = user1.recv() => 10,
             _ = user2.recv() => 12,
         };
+
         if recent.len() >= ESCAPE_COUNT || to_guest.try_send(number).is_err() {
             return Err(Failure::signalled(number));
         }

@@ -48,7 +48,9 @@ impl RemoteProgram {
         mut output: impl AsyncFnMut(u8, Vec<u8>) -> Result<()>,
     ) -> Result<i32> {
         let (mut to_guest, mut from_guest) = self.0.split();
+        // Each frame of input takes a permit, which the server's acknowledgement returns.
         let window = Semaphore::new(INPUT_WINDOW);
+
         let send = async {
             let mut is_open = true;
             loop {
@@ -66,10 +68,12 @@ impl RemoteProgram {
                     }
                     else => return None,
                 };
+
                 // The receiving side reports why the connection closed.
                 to_guest.send(message).await.ok()?;
             }
         };
+
         let receive = async {
             while let Some(message) = from_guest.next().await {
                 let message = message.map_err(failure)?;
@@ -78,6 +82,7 @@ impl RemoteProgram {
                 {
                     output(*stream, bytes.to_vec()).await?;
                 }
+
                 match event(message)? {
                     Some(ExecEvent::Ack { frames }) => window.add_permits(frames.min(INPUT_WINDOW)),
                     Some(ExecEvent::Exit { code }) => return Ok(code),
@@ -87,6 +92,7 @@ impl RemoteProgram {
             }
             Err(closed(&CloseReason::silent()))
         };
+
         tokio::select! {
             Some(failure) = send => Err(failure),
             result = receive => result,

@@ -18,6 +18,7 @@ use crate::failure::{Failure, NOT_FOUND, Result};
 use crate::session::Session;
 use crate::{download, output};
 
+/// Copies files from guests into a local directory, to one local path, or to stdout.
 pub(super) async fn pull(
     session: &Session,
     first: GuestPath,
@@ -29,20 +30,23 @@ pub(super) async fn pull(
     for source in named {
         sources.extend(expand(session, source, recursive).await?);
     }
+
     let is_stdout = target == Path::new("-");
     let is_directory = !is_stdout && target.is_dir();
     let is_tree = matches!(sources[..], [(_, GuestFileKind::Directory)]);
     let has_slash = target.to_string_lossy().ends_with('/');
-    if !is_stdout && !is_directory && (sources.len() > 1 || (has_slash && !is_tree)) {
+    let needs_directory = sources.len() > 1 || (has_slash && !is_tree);
+    if needs_directory && !is_stdout && !is_directory {
         return Err(Failure::usage(format!("{} is not a directory", target.display())));
     }
+
     let mut copy = Pull { session, recursive, parents: Vec::new(), skipped: Skipped::default() };
     for (source, kind) in sources {
         let result = if is_directory && is_component(source.name()) {
             copy.path(&source, kind, &target.join(source.name())).await
         } else if is_stdout {
             copy.path(&source, kind, &target).await
-        } else if !is_tree && fs::metadata(&target).is_ok_and(|it| !it.is_file() && !it.is_dir()) {
+        } else if !is_tree && is_special_file(&target) {
             write_to_device(session, &source, &target).await
         } else {
             // A link that the user names is followed.
@@ -52,6 +56,11 @@ pub(super) async fn pull(
         copy.skipped.record(result)?;
     }
     copy.skipped.finish()
+}
+
+/// Whether the path leads to a device, a pipe or a socket.
+fn is_special_file(path: &Path) -> bool {
+    fs::metadata(path).is_ok_and(|metadata| !metadata.is_file() && !metadata.is_dir())
 }
 
 /// The last argument is the target, unless it names another file in the same VM.
@@ -77,11 +86,13 @@ async fn expand(
         // A single file can be copied without a listing.
         Err(_) => GuestFileKind::File,
     };
+
     if kind != GuestFileKind::Missing || !source.name().contains(['*', '?']) {
         // A device is read only if the user named it.
         let kind = if kind == GuestFileKind::Other { GuestFileKind::File } else { kind };
         return Ok(vec![(source, kind)]);
     }
+
     let parent = source.parent();
     let entries = parent.list(session, true).await?.entries.into_iter();
     let found: Vec<_> = entries
@@ -117,19 +128,26 @@ impl Pull<'_> {
         }
     }
 
+    /// Copies a directory with its entries.
     async fn directory(&mut self, source: &GuestPath, target: &Path) -> Result<()> {
         let listing = source.list(self.session, true).await?;
         if self.parents.contains(&listing.real_path) || self.parents.len() >= DEPTH_MAX {
             let message = format!("{source} links to its own parent or is nested too deeply");
             return Err(Failure::failed(message));
         }
+
         let is_new = !fs::symlink_metadata(target).is_ok_and(|metadata| metadata.is_dir());
         if is_new {
-            DirBuilder::new().mode(0o700).create(target).map_err(|it| unwritable(target, &it))?;
+            DirBuilder::new()
+                .mode(0o700)
+                .create(target)
+                .map_err(|error| unwritable(target, &error))?;
         }
+
         self.parents.push(listing.real_path);
         for entry in listing.entries {
             let name = entry.name.as_str();
+            // The guest chooses the names, and must not lead the copy out of the target.
             let result = if is_component(name) {
                 self.path(&source.join(name), entry.kind, &target.join(name)).await
             } else {
@@ -138,6 +156,8 @@ impl Pull<'_> {
             self.skipped.record(result)?;
         }
         self.parents.pop();
+
+        // The mode is set last, because it may not allow writing.
         if is_new && let Some(mode) = listing.mode.and_then(|mode| mode.parse().ok()) {
             fs::set_permissions(target, Permissions::from_mode(local_mode(mode).bits()))
                 .map_err(|error| unwritable(target, &error))?;
@@ -162,8 +182,10 @@ async fn download_file(session: &Session, source: &GuestPath, target: &Path) -> 
 /// Writes to a device or pipe, which must not be replaced by a file.
 async fn write_to_device(session: &Session, source: &GuestPath, target: &Path) -> Result<()> {
     let mut content = session.client.stream(ApiRequest::get(source.url(session, "files"))).await?;
-    let mut device =
-        fs::OpenOptions::new().write(true).open(target).map_err(|it| unwritable(target, &it))?;
+    let mut device = fs::OpenOptions::new()
+        .write(true)
+        .open(target)
+        .map_err(|error| unwritable(target, &error))?;
     while let Some(bytes) = body::next(&mut content).await? {
         device.write_all(&bytes)?;
     }
@@ -188,6 +210,7 @@ fn matches_pattern(pattern: &str, name: &str) -> bool {
     if name.starts_with('.') && !pattern.starts_with('.') {
         return false;
     }
+
     let name: Vec<char> = name.chars().collect();
     // For each prefix of the name, whether the pattern so far matches it.
     let mut matched = vec![false; name.len() + 1];

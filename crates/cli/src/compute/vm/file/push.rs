@@ -18,6 +18,7 @@ use crate::session::Session;
 
 const MODE: HeaderName = HeaderName::from_static(FILE_MODE_HEADER);
 
+/// Copies local files or stdin into a directory of the guest, or to one path there.
 pub(super) async fn push(
     session: &Session,
     sources: &[PathBuf],
@@ -27,17 +28,21 @@ pub(super) async fn push(
 ) -> Result<()> {
     let kind = match target.list(session, false).await {
         Ok(listing) => Some(listing.kind),
-        Err(failure) if recursive && sources.iter().any(|it| it.is_dir()) => return Err(failure),
+        Err(failure) if recursive && sources.iter().any(|path| path.is_dir()) => {
+            return Err(failure);
+        }
         Err(failure) if failure.is_unreachable() => return Err(failure),
         // Single files can be copied without a listing.
         Err(_) => None,
     };
+
     let is_tree = matches!(sources, [source] if source.is_dir());
     let needs_directory = sources.len() > 1 || (target.has_trailing_separator() && !is_tree);
     let is_directory = kind.map_or(needs_directory, |kind| kind == GuestFileKind::Directory);
     if needs_directory && !is_directory {
         return Err(Failure::usage(format!("{target} is not a directory")));
     }
+
     let mut copy =
         Push { session, mode, recursive, parents: Vec::new(), skipped: Skipped::default() };
     for source in sources {
@@ -73,6 +78,7 @@ impl Push<'_> {
         Box::pin(self.path(source, &directory.join(name))).await
     }
 
+    /// Copies a file, a directory or stdin to exactly `target`.
     async fn path(&mut self, source: &Path, target: &GuestPath) -> Result<()> {
         let request = ApiRequest::new(Method::PUT, target.url(self.session, "files"))
             .header(CONTENT_TYPE, "application/octet-stream");
@@ -80,6 +86,7 @@ impl Push<'_> {
             let request = request.body(body::reading(tokio::io::stdin()));
             return upload(self.session, request, target, self.mode).await;
         }
+
         let metadata = fs::metadata(source).map_err(|error| unreadable(source, &error))?;
         if metadata.is_dir() {
             return self.directory(source, &metadata, target).await;
@@ -88,6 +95,7 @@ impl Push<'_> {
         if !metadata.is_file() && !self.parents.is_empty() {
             return Err(unreadable(source, &"it is not a regular file"));
         }
+
         let file =
             tokio::fs::File::open(source).await.map_err(|error| unreadable(source, &error))?;
         let mut request = request.body(body::reading(file));
@@ -95,10 +103,12 @@ impl Push<'_> {
         if metadata.is_file() && metadata.len() > 0 {
             request = request.header(CONTENT_LENGTH, metadata.len().to_string());
         }
+
         let local_mode = metadata.is_file().then(|| FileMode::from_bits(metadata.mode()));
         upload(self.session, request, target, self.mode.or(local_mode)).await
     }
 
+    /// Creates the directory in the guest, and copies its entries.
     async fn directory(
         &mut self,
         source: &Path,
@@ -112,13 +122,16 @@ impl Push<'_> {
         if self.parents.contains(&identity) || self.parents.len() >= DEPTH_MAX {
             return Err(unreadable(source, &"it links to its own parent or is nested too deeply"));
         }
+
         let entries: std::io::Result<Vec<_>> = fs::read_dir(source)
             .and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
         let mut entries = entries.map_err(|error| unreadable(source, &error))?;
         entries.sort();
+
         let request = ApiRequest::new(Method::PUT, target.url(self.session, "directory"))
             .header(MODE, FileMode::from_bits(metadata.mode()).to_string());
         self.session.client.call(request).await?;
+
         self.parents.push(identity);
         for entry in entries {
             let result = self.entry(&entry, target).await;

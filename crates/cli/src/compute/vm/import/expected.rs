@@ -40,19 +40,23 @@ impl Expected {
     pub fn check(self, found: &ImageContent) -> Result<()> {
         let wanted =
             self.format.map(|format| if format.is_raw() { ImageFormat::Raw } else { format });
-        if let Some((wanted, found)) = wanted.zip(found.format).filter(|(a, b)| a != b) {
+        if let Some(wanted) = wanted
+            && let Some(found) = found.format
+            && found != wanted
+        {
             let message = format!("its format is {found}, but should be {wanted}");
             return Err(Failure::failed(message).hint(HINT));
         }
+
         let tolerance = if found.format == Some(ImageFormat::Raw) { 0 } else { ROUNDING_MAX };
         let size = found.virtual_size;
-        match self.size.filter(|wanted| size.0.saturating_add(tolerance) < wanted.0) {
-            Some(wanted) => {
-                let message = format!("it has {size}, but the definition states {wanted}");
-                Err(Failure::failed(message).hint(HINT))
-            }
-            None => Ok(()),
+        if let Some(wanted) = self.size
+            && size.0.saturating_add(tolerance) < wanted.0
+        {
+            let message = format!("it has {size}, but the definition states {wanted}");
+            return Err(Failure::failed(message).hint(HINT));
         }
+        Ok(())
     }
 }
 

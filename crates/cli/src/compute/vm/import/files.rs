@@ -45,19 +45,23 @@ pub fn not_a_definition(source: &str) -> Failure {
 }
 
 fn read_file(path: &Path) -> io::Result<Option<Definition>> {
-    let (mut file, mut head) = (File::open(path)?, Vec::new());
+    let mut file = File::open(path)?;
+    let mut head = Vec::new();
     (&file).take(HEAD_BYTES).read_to_end(&mut head)?;
     file.rewind()?;
-    if head.get(257..).is_some_and(|magic| magic.starts_with(b"ustar")) {
+
+    let is_tar = head.get(257..).is_some_and(|magic| magic.starts_with(b"ustar"));
+    if is_tar {
         return Ok(descriptor_of(file)?.map(|text| Definition { text, is_archive: true }));
     }
     if let Some(text) = backup_configuration(&file, &head)? {
         return Ok(Some(Definition { text, is_archive: true }));
     }
     file.rewind()?;
+
     // A damaged definition gets the server's explanation too.
     let is_named =
-        |extension| path.extension().is_some_and(|it| it.eq_ignore_ascii_case(extension));
+        |extension| path.extension().is_some_and(|found| found.eq_ignore_ascii_case(extension));
     let is_definition = ["ovf", "vmx", "xml", "conf"].into_iter().any(is_named)
         || decode(&head).is_some_and(|text| novacron_import::detect(&text).is_some());
     if !is_definition {

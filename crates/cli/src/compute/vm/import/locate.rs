@@ -31,21 +31,8 @@ impl<'a> Search<'a> {
 
     /// The position and the file of each disk that has content. `given` are `DISK=PATH` options.
     pub fn locate(&self, disks: &[ImportDisk], given: &[String]) -> Result<Vec<(usize, PathBuf)>> {
-        let mut paths = vec![None; disks.len()];
-        for option in given {
-            let (name, path) = option.split_once('=').unwrap_or((option, ""));
-            let position =
-                disks.iter().position(|disk| disk.name.as_str() == name || disk.slot == name);
-            let position = position.filter(|_| !path.is_empty()).ok_or_else(|| {
-                Failure::usage(format!("--disk {option} names no disk of the VM and its path"))
-                    .hint("--dry-run lists the disks; write --disk NAME=PATH")
-            })?;
-            let path = expand_home(Path::new(path));
-            if !path.exists() {
-                return Err(Failure::usage(format!("{} does not exist", path.display())));
-            }
-            paths[position] = Some(path);
-        }
+        let paths = Self::given_paths(disks, given)?;
+
         let mut found: Vec<(usize, PathBuf)> = Vec::new();
         for (position, (disk, path)) in disks.iter().zip(paths).enumerate() {
             let path = match (path, &disk.source) {
@@ -53,12 +40,14 @@ impl<'a> Search<'a> {
                 (None, Some(_)) => self.find(disk)?,
                 (None, None) => continue,
             };
+
             // Volumes on different storages may have the same name.
             let same = found
                 .iter()
                 .find(|(other, file)| *file == path && disks[*other].source != disk.source);
             if let Some((other, _)) = same {
-                let (first, second) = (&disks[*other].name, &disk.name);
+                let first = &disks[*other].name;
+                let second = &disk.name;
                 let message =
                     format!("disks \"{first}\" and \"{second}\" both match {}", path.display());
                 return Err(Failure::usage(message).hint("name their files with --disk DISK=PATH"));
@@ -68,6 +57,31 @@ impl<'a> Search<'a> {
         Ok(found)
     }
 
+    /// For each disk, the path that a `DISK=PATH` option gives it.
+    fn given_paths(disks: &[ImportDisk], given: &[String]) -> Result<Vec<Option<PathBuf>>> {
+        let mut paths = vec![None; disks.len()];
+        for option in given {
+            let (name, path) = option.split_once('=').unwrap_or((option, ""));
+            let is_named = |disk: &ImportDisk| disk.name.as_str() == name || disk.slot == name;
+            let position = match disks.iter().position(is_named) {
+                Some(position) if !path.is_empty() => position,
+                _ => {
+                    let message = format!("--disk {option} names no disk of the VM and its path");
+                    return Err(Failure::usage(message)
+                        .hint("--dry-run lists the disks; write --disk NAME=PATH"));
+                }
+            };
+
+            let path = expand_home(Path::new(path));
+            if !path.exists() {
+                return Err(Failure::usage(format!("{} does not exist", path.display())));
+            }
+            paths[position] = Some(path);
+        }
+        Ok(paths)
+    }
+
+    /// Finds the one file that matches the disk, in `--disk-dir` or else beside the definition.
     fn find(&self, disk: &ImportDisk) -> Result<PathBuf> {
         let directory = self.disk_dir.unwrap_or(self.home);
         let source = disk.source.as_deref().unwrap_or_default();
@@ -75,6 +89,7 @@ impl<'a> Search<'a> {
             Failure::usage(format!("disk \"{}\" ({}) {problem}", disk.name, one_line(source)))
                 .hint(format!("{advice} with --disk {}=PATH", disk.name))
         };
+
         let mut matches = self.names(disk).into_iter().map(|name| files_named(directory, &name));
         let matches = matches.find(|files| !files.is_empty()).unwrap_or_default();
         let [relative] = matches.as_slice() else {
@@ -84,12 +99,16 @@ impl<'a> Search<'a> {
                 refused(format!("may be {}", matches.join(" or ")), "name the right file")
             });
         };
+
+        // A link in an untrusted export could otherwise get any of the user's files uploaded.
         let path = directory.join(relative);
         let real = path.canonicalize()?;
         if real.parent() != directory.canonicalize()?.join(relative).parent() {
             let problem = format!("is {}, a link to a file outside its directory", path.display());
             return Err(refused(problem, "copy it there, or name it"));
         }
+
+        // If the definition's own path exists, another file of that name may be the wrong disk.
         let named = self.home.join(source.replace('\\', "/")).canonicalize().ok();
         if self.disk_dir.is_none() && named.is_some_and(|named| named != real) {
             let problem = format!("is another file than {}", path.display());
@@ -111,12 +130,16 @@ impl<'a> Search<'a> {
             ImportFormat::Libvirt | ImportFormat::Proxmox => None,
         };
         let Some(inner) = inner else { return Vec::from_iter(file_name) };
+
         let mut names = match self.format {
             ImportFormat::Ovf => candidate_paths(&inner),
             _ => vec![inner],
         };
+
         // Next to the definition, a file of that name is not the one in the subdirectory.
-        names.extend(file_name.filter(|_| self.disk_dir.is_some()));
+        if self.disk_dir.is_some() {
+            names.extend(file_name);
+        }
         names
     }
 }
@@ -164,7 +187,8 @@ mod tests {
 
     #[test]
     fn disks_are_taken_only_from_the_directory_or_from_the_user() {
-        let (inside, outside) = (directory_with(&[]), directory_with(&["other.raw"]));
+        let inside = directory_with(&[]);
+        let outside = directory_with(&["other.raw"]);
         let other = outside.path().join("other.raw");
         let source = other.to_str().unwrap();
         assert!(find(Libvirt, &inside, source).contains("is not in"));
@@ -197,7 +221,8 @@ mod tests {
 
     #[test]
     fn another_file_of_the_same_name_is_not_taken() {
-        let (directory, other) = (directory_with(&["db.vmdk"]), directory_with(&["db.vmdk"]));
+        let directory = directory_with(&["db.vmdk"]);
+        let other = directory_with(&["db.vmdk"]);
         assert!(find(Vmx, &directory, "missing/db.vmdk").contains("is not in"));
         let named = other.path().join("db.vmdk");
         assert!(find(Vmx, &directory, named.to_str().unwrap()).contains("is another file than"));

@@ -39,9 +39,9 @@ pub fn plan(plan: &ImportPlan) -> String {
 
 pub fn changes(plan: &ImportPlan) -> String {
     let changes = plan.changes.iter();
-    lines(
-        changes.map(|it| one_line(&format!("{} {}: {}", text(&it.action), it.setting, it.detail))),
-    )
+    lines(changes.map(|change| {
+        one_line(&format!("{} {}: {}", text(&change.action), change.setting, change.detail))
+    }))
 }
 
 fn disks(plan: &ImportPlan) -> String {
