@@ -87,17 +87,22 @@ fn parse(text: &str, options: &ReadOptions, usage: Usage) -> Result<(Series, Vec
     if options.resolution == Some(Seconds(0)) {
         return Err("the resolution must be at least 1 s".to_owned());
     }
+
     let text = without_code_fence(text);
     let is_json = json::is_json(text);
     let mut table = if is_json { json::read(text)? } else { delimited::read(text)? };
     let selection = columns::select(&table, options)?;
+
     let mut notes = Vec::new();
-    let row_numbers = Some(0).filter(|_| selection.value > 0 && table::is_counter(&table.rows, 0));
-    if let Some(key) = selection.time.or(row_numbers) {
+    let has_row_numbers = selection.value > 0 && table::is_counter(&table.rows, 0);
+    let key_column = selection.time.or(has_row_numbers.then_some(0));
+    if let Some(key) = key_column {
         notes.extend(table.drop_footer(key));
     }
+
     let mark = options.decimal_mark.or(is_json.then_some(DecimalMark::Point));
     let values = numbers::read(&table, selection.value, mark)?;
+
     let series = if let Some(time) = selection.time {
         let times = times::read(&table, time, options.time_format)?;
         notes.extend(overlaps::check(&table, selection.value, &times, options)?);
@@ -107,6 +112,7 @@ fn parse(text: &str, options: &ReadOptions, usage: Usage) -> Result<(Series, Vec
     } else {
         Series { start: None, step: options.resolution.unwrap_or(Seconds(60)), values }
     };
+
     notes.insert(0, describe(&table, &selection, &series));
     if let Some(other) = selection.alternative {
         notes.push(format!("{} has numbers too; choose with --value-column", table.title(other)));
@@ -132,6 +138,7 @@ fn describe(table: &Table, selection: &Selection, series: &Series) -> String {
     let Some((time, start)) = selection.time.zip(series.start) else {
         return format!("{values}, without times; taken to be {step} apart");
     };
+
     let end = start.plus(Seconds(series.step.0 * (series.values.len() as u64 - 1)));
     let range = format!("{} to {}", format_time(start), format_time(end));
     format!("{values}, {step} apart; {range} in {}", table.title(time))

@@ -51,6 +51,7 @@ fn find(table: &Table, name: &str) -> Result<usize> {
     })
 }
 
+/// Finds the column of times, if there is one. `value` is the column of values, if it is known.
 fn detect_time(table: &Table, value: Option<usize>) -> Result<Option<usize>> {
     // Exports may repeat the start of their period in every row.
     let varies = |column: &usize| {
@@ -65,6 +66,8 @@ fn detect_time(table: &Table, value: Option<usize>) -> Result<Option<usize>> {
     // Times in an unknown notation are reported, and not left out.
     let starts_with_date =
         |column: &usize| table.rows[0].cell(*column).split(' ').next().is_some_and(is_date);
+
+    // The strongest evidence comes first.
     let found = (dates().find(varies).or_else(|| dates().next()))
         .or_else(named)
         .or_else(|| numeric().find(|column| times::are_timestamps(table, *column)))
@@ -73,6 +76,7 @@ fn detect_time(table: &Table, value: Option<usize>) -> Result<Option<usize>> {
     if found.is_some() || table.columns_of(Kind::Number).count() < 2 {
         return Ok(found);
     }
+
     let has_column = |name: &str| (0..table.kinds.len()).any(|column| table.name(column) == name);
     if has_column("year") && has_column("month") {
         return Err("its dates are split into year and month; join them in one column".to_owned());
@@ -89,6 +93,7 @@ fn detect_time_in_first(table: &Table, value: Option<usize>) -> Result<Option<us
     {
         return Ok(None);
     }
+
     if (may_be_time && is_ordered) || times::regular_step(table, 0).is_some() {
         return Ok(Some(0));
     }
@@ -110,24 +115,30 @@ pub fn is_identifier(table: &Table, column: usize) -> bool {
         || name.ends_with(" id")
 }
 
+/// Chooses the column of values: the first whose numbers are not times, IDs or row numbers.
 fn detect_value(table: &Table, time: Option<usize>) -> Result<Selection> {
     let is_other = |column: &usize| Some(*column) != time && !is_identifier(table, *column);
     let mut candidates: Vec<usize> = table.columns_of(Kind::Number).filter(is_other).collect();
+
     // The size of a growing disk can look like a Unix time, but not like that of its own row.
     let has_times = |column: usize| {
         times::are_timestamps(table, column)
             && time.is_none_or(|time| times::start_together(table, time, column))
     };
     candidates.retain(|column| !has_times(*column));
+
     let is_row_number = |column: usize| {
         time.is_none_or(|time| column < time) && table::is_counter(&table.rows, column)
     };
     if candidates.len() > 1 && is_row_number(candidates[0]) {
         candidates.remove(0);
     }
+
     // A column of damaged numbers is chosen, so that its first cell is reported.
     let damaged = || table.columns_of(Kind::Text).filter(is_other).last();
     let first = candidates.first().copied().or_else(damaged).ok_or("it has no column of values")?;
+
+    // With numbers on both sides of the times, only a column's name can decide.
     let surrounds = |time: usize| first < time && candidates.last() > Some(&time);
     let value = if time.is_some_and(surrounds) {
         let is_named = |column: &&usize| table.name(**column).trim_start_matches('_') == "value";
@@ -138,6 +149,7 @@ fn detect_value(table: &Table, time: Option<usize>) -> Result<Selection> {
     } else {
         first
     };
+
     let alternative = candidates.into_iter().find(|column| *column != value);
     Ok(Selection { time, value, alternative })
 }

@@ -78,14 +78,17 @@ fn parse_clock(text: &str, is_afternoon: Option<bool>) -> Option<i64> {
         [hour, minute, second] => (hour, minute, second),
         _ => return None,
     };
+
     let hour = match is_afternoon {
         Some(is_afternoon) if (1..=12).contains(&hour) => hour % 12 + 12 * u8::from(is_afternoon),
         Some(_) => return None,
         None => hour,
     };
+
     let millis: i64 = format!("{fraction:0<3}").get(..3)?.parse().ok()?;
     let seconds = (i64::from(hour) * 60 + i64::from(minute)) * 60 + i64::from(second);
-    (minute < 60 && second <= 60 && seconds <= 86_400).then_some(seconds * 1000 + millis)
+    let is_valid = minute < 60 && second <= 60 && seconds <= 86_400;
+    is_valid.then_some(seconds * 1000 + millis)
 }
 
 /// What may follow the time of day.
@@ -134,22 +137,31 @@ fn parse_date(text: &str, order: Order) -> Option<Time> {
     let words: Vec<&str> =
         text.split(is_mark).filter(|word| !word.is_empty() && !is_weekday(word)).collect();
     let [first, second, third] = words[..] else { return None };
-    let named = |word: &str| {
+
+    let month_by_name = |word: &str| {
         (1..).zip(MONTHS).find(|(_, name)| word.starts_with(name)).map(|(month, _)| month)
     };
+    // `order` decides only if neither a leading year nor the name of a month does.
     let (year, month, day) = if first.len() == 4 && first.chars().all(is_digit) {
         (first, second, third)
-    } else if named(second).is_some() || (named(first).is_none() && order == Order::DayFirst) {
+    } else if month_by_name(second).is_some()
+        || (month_by_name(first).is_none() && order == Order::DayFirst)
+    {
         (third, second, first)
     } else {
         (third, first, second)
     };
+
     let year = match (year.len(), year.parse::<i16>().ok()?) {
         (2, year @ ..70) => 2000 + year,
         (2, year) => 1900 + year,
         (_, year) => year,
     };
-    let month: i8 = named(month).or_else(|| month.parse().ok())?;
-    let date = Date::new(year, month, day.parse().ok()?).ok().filter(|_| YEARS.contains(&year))?;
+    if !YEARS.contains(&year) {
+        return None;
+    }
+
+    let month: i8 = month_by_name(month).or_else(|| month.parse().ok())?;
+    let date = Date::new(year, month, day.parse().ok()?).ok()?;
     Some(Time(Offset::UTC.to_timestamp(date.into()).ok()?.as_millisecond()))
 }

@@ -7,11 +7,13 @@ use super::{Result, columns, dates, numbers};
 const SEPARATORS: [u8; 4] = *b"\t;,|";
 const LINES_SAMPLED: usize = 50;
 
+/// Reads delimited text as a table. The header is chosen among the rows above the first data.
 pub fn read(text: &str) -> Result<Table> {
     let mut rows = split(text)?;
     while rows.last().is_some_and(|row| row.width() == 0) {
         rows.pop();
     }
+
     let kinds = table::kinds(&rows)?;
     let position = |wanted: Kind| kinds.iter().position(|kind| *kind == wanted);
     let key = position(Kind::Date).or(position(Kind::Number)).unwrap_or(0);
@@ -25,8 +27,11 @@ pub fn read(text: &str) -> Result<Table> {
         return Err(problem.to_owned());
     };
     let mut data = rows.split_off(first);
+
     // Above dates and values, a single cell is a title.
-    rows.retain(|row| row.width() > usize::from(position(Kind::Date).is_some() && kinds.len() > 1));
+    let has_dates_and_values = position(Kind::Date).is_some() && kinds.len() > 1;
+    let min_width = if has_dates_and_values { 2 } else { 1 };
+    rows.retain(|row| row.width() >= min_width);
     let mut header = choose_header(&rows, key);
     // Files that were concatenated repeat their header.
     data.retain(|row| row.cells != header);
@@ -34,10 +39,12 @@ pub fn read(text: &str) -> Result<Table> {
     if header.len() + 1 == kinds.len() && header.len() > 1 && table::is_counter(&data, 0) {
         header.insert(0, String::new());
     }
+
     check_widths(&header, &data)?;
     Table::new(header, data, "line")
 }
 
+/// Splits text into cells, at the separator that a `sep=` line declares or that most lines have.
 fn split(text: &str) -> Result<Vec<Row>> {
     let mut declared = None;
     let mut lines: Vec<&str> = text.lines().collect();
@@ -53,9 +60,12 @@ fn split(text: &str) -> Result<Vec<Row>> {
             *line = "";
         }
     }
+
+    // `promtool query range` starts each series with such a line.
     if lines.iter().filter(|line| line.ends_with("=>")).count() > 1 {
         return Err("it has several series; sum them into one".to_owned());
     }
+
     let sample: Vec<&str> =
         lines.iter().rev().copied().filter(|line| !line.is_empty()).take(LINES_SAMPLED).collect();
     let splits_most = |separator: &u8| {
@@ -65,6 +75,7 @@ fn split(text: &str) -> Result<Vec<Row>> {
         };
         2 * sample.iter().filter(splits).count() >= sample.len()
     };
+
     match declared.or_else(|| SEPARATORS.into_iter().find(splits_most)) {
         Some(separator) => split_csv(&lines.join("\n"), separator),
         None if splits_most(&b' ') => Ok(split_at_spaces(&lines)),
@@ -98,6 +109,7 @@ fn split_at_spaces(lines: &[&str]) -> Vec<Row> {
 fn split_csv(text: &str, separator: u8) -> Result<Vec<Row>> {
     let mut builder = csv::ReaderBuilder::new();
     builder.has_headers(false).flexible(true).delimiter(separator);
+
     let mut rows = Vec::new();
     for record in builder.from_reader(text.as_bytes()).records() {
         let record = record.map_err(|error| error.to_string())?;
@@ -107,6 +119,7 @@ fn split_csv(text: &str, separator: u8) -> Result<Vec<Row>> {
             position.line()
                 + rest.unwrap_or("").bytes().take_while(|byte| *byte == b'\n').count() as u64
         });
+
         // An unclosed quote would silently take in all later rows.
         if record.iter().any(|cell| cell.matches('\n').count() > 0 && text.ends_with(cell)) {
             return Err(format!("line {number} has a quote that is not closed"));
@@ -127,9 +140,11 @@ fn split_words(line: &str) -> Vec<String> {
     if line.ends_with("=>") {
         return vec!["time".to_owned(), "value".to_owned()];
     }
+
     let mut cells: Vec<String> = Vec::new();
     for (index, part) in line.split('"').enumerate() {
-        if index % 2 == 1 {
+        let is_quoted = index % 2 == 1;
+        if is_quoted {
             cells.push(part.to_owned());
             continue;
         }
@@ -165,6 +180,7 @@ fn is_data(row: &Row, index: usize, key: usize, kinds: &[Kind]) -> bool {
     let numeric = (0..kinds.len()).filter(|column| kinds[*column] == Kind::Number);
     let mut numeric = numeric.map(|column| row.cell(column));
     let starts_with_digit = cell.starts_with(|first: char| first.is_ascii_digit());
+
     match kinds[key] {
         Kind::Date => {
             dates::is_date(cell) || (starts_with_digit && numeric.any(numbers::is_number))

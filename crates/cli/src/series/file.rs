@@ -23,6 +23,7 @@ pub fn read(path: &Path, options: &ReadOptions, usage: Usage) -> Result<Series> 
         let problem = format!("cannot read {name}: it is a workbook or an archive");
         return Err(Failure::usage(problem).hint("save the sheet as CSV"));
     }
+
     // Excel saves CSV in the legacy encoding of Windows, which matters only for names and units.
     let text = novacron_model::text::decode(&bytes).unwrap_or_else(|_| {
         novacron_model::text::normalize(&novacron_model::text::decode_declared(&bytes))
@@ -34,6 +35,7 @@ pub fn read(path: &Path, options: &ReadOptions, usage: Usage) -> Result<Series> 
     };
     let (series, notes) =
         parsed.map_err(|problem| Failure::usage(format!("cannot read {name}: {problem}")))?;
+
     for note in notes {
         output::note(format!("{name}: {note}"));
     }

@@ -48,19 +48,25 @@ fn single_series(document: &Value) -> Result<&Value> {
     }
 }
 
+/// Reads one series in any of the known JSON layouts.
 fn read_series(series: &Value) -> Result<Table> {
     if let Some(records) = series.as_array() {
         return from_records(records);
     }
+
+    // A result of Prometheus.
     if series["metric"].is_object() {
         let pairs = series["values"].as_array().ok_or("it is not the result of a range query")?;
         return table(vec!["time".to_owned(), "value".to_owned()], pairs.iter().map(cells));
     }
-    if let Some((fields, lists)) =
-        series["schema"]["fields"].as_array().zip(series["data"]["values"].as_array())
+
+    // A data frame of Grafana.
+    if let Some(fields) = series["schema"]["fields"].as_array()
+        && let Some(lists) = series["data"]["values"].as_array()
     {
         return from_lists(fields.iter().map(|field| cell(&field["name"])).zip(lists).collect());
     }
+
     if let Some(records) = SAMPLE_LISTS.iter().find_map(|name| series[name].as_array()) {
         let Some(index) = series["index"].as_array() else { return from_records(records) };
         // The orientation `split` of pandas.
@@ -71,6 +77,7 @@ fn read_series(series: &Value) -> Result<Table> {
             .map(|(key, record)| [vec![cell(key)], cells(record)].concat());
         return table([vec![String::new()], cells(names)].concat(), rows);
     }
+
     let fields = series.as_object().ok_or(UNKNOWN)?;
     let is_list = |value: &Value| value.as_array().is_some_and(|items| !items.is_empty());
     if fields.values().any(is_list) {
@@ -140,12 +147,14 @@ fn from_index(fields: &Map<String, Value>) -> Result<Table> {
     if columns.is_empty() {
         columns.push(("value", fields));
     }
+
     let mut keys: Vec<&String> = columns[0].1.keys().collect();
     check_size(columns.len(), keys.len())?;
     if !keys.iter().all(|key| key.starts_with(|first: char| first.is_ascii_digit())) {
         return Err(UNKNOWN.to_owned());
     }
     keys.sort_by_key(|key| (key.len(), *key));
+
     let row = |key: &String| {
         let values =
             columns.iter().map(|(_, values)| values.get(key).map(cell).unwrap_or_default());

@@ -75,9 +75,11 @@ fn parse(cell: &str, mark: DecimalMark) -> Option<Quantity<'_>> {
     if !unit.chars().all(is_unit) || unit.chars().count() > UNIT_LENGTH_MAX {
         return None;
     }
+
     let (decimal, group) = if mark == DecimalMark::Point { ('.', ',') } else { (',', '.') };
     let text = text.replace('−', "-");
     let (whole, fraction) = text.split_once(decimal).unwrap_or((&text, ""));
+
     let groups: Vec<&str> =
         whole.split(|other| other == group || GROUP_MARKS.contains(&other)).collect();
     let leading = groups[0].trim_start_matches(['+', '-']);
@@ -87,13 +89,20 @@ fn parse(cell: &str, mark: DecimalMark) -> Option<Quantity<'_>> {
     if groups.len() > 1 && !is_grouped {
         return None;
     }
+
     let point = if fraction.is_empty() { "" } else { "." };
     let number = format!("{}{point}{fraction}", groups.concat()).parse().ok()?;
     Some((number, unit))
 }
 
+/// Reads a column's values, with `None` for a gap. Units that differ only in their prefix are
+/// converted to their base unit.
 pub fn read(table: &Table, column: usize, mark: Option<DecimalMark>) -> Result<Vec<Option<f64>>> {
-    let mark = mark.map_or_else(|| detect_mark(table, column), Ok)?;
+    let mark = match mark {
+        Some(mark) => mark,
+        None => detect_mark(table, column)?,
+    };
+
     let mut quantities = Vec::new();
     for row in &table.rows {
         let cell = row.cell(column);
@@ -103,6 +112,7 @@ pub fn read(table: &Table, column: usize, mark: Option<DecimalMark>) -> Result<V
         }
         quantities.push(quantity.filter(|(number, _)| number.is_finite()));
     }
+
     let Some((_, first_unit)) = quantities.iter().flatten().next().copied() else {
         return Err(format!("{} has no values", table.title(column)));
     };
@@ -110,6 +120,7 @@ pub fn read(table: &Table, column: usize, mark: Option<DecimalMark>) -> Result<V
     else {
         return Ok(quantities.iter().map(|quantity| quantity.map(|(number, _)| number)).collect());
     };
+
     let mut bases = PREFIXES.iter().filter_map(|(prefix, _)| first_unit.strip_prefix(prefix));
     let base = bases.find(|base| factor(other_unit, base).is_some()).unwrap_or(first_unit);
     let scaled = table.rows.iter().zip(&quantities).map(|(row, quantity)| {
@@ -135,6 +146,7 @@ fn detect_mark(table: &Table, column: usize) -> Result<DecimalMark> {
         std::cmp::Ordering::Less => return Ok(DecimalMark::Comma),
         std::cmp::Ordering::Equal => {}
     }
+
     // A point before three digits is a decimal point, unless whole numbers just below 1.000 are there.
     let has_hundreds = cells().any(|cell| cell.len() == 3 && cell.parse::<u16>().is_ok());
     let is_ambiguous = |cell: &str| {

@@ -31,6 +31,7 @@ pub fn check(
 ) -> Result<Option<String>> {
     let mut rows: Vec<(Time, &Row)> = times.iter().copied().zip(&table.rows).collect();
     rows.sort_by_key(|(time, _)| *time);
+
     let mut first_rows = HashMap::new();
     let mut repeats = Vec::new();
     for (time, row) in rows.iter().copied() {
@@ -39,11 +40,14 @@ pub fn check(
             repeats.push(Repeat { time, first, row });
         }
     }
+
+    // Several series are told apart by a column of labels.
     for column in (0..table.kinds.len()).filter(|column| *column != value) {
         let is_label = table.kinds[column] == Kind::Text || is_identifier(table, column);
         if !is_label || table::is_counter(&table.rows, column) {
             continue;
         }
+
         let labels = at_the_same_time(&repeats, column, rows.len());
         if let Some([first, other]) = labels.or_else(|| in_turn(&rows, column)) {
             return Err(format!(
@@ -54,9 +58,11 @@ pub fn check(
             ));
         }
     }
+
     let count = repeats.iter().filter(|repeat| repeat.differs_in(value)).count();
     let found = format!("{count} of {} rows repeat a time with another value", rows.len());
-    if 4 * count > rows.len() && options.resolution.is_none() {
+    let are_frequent = 4 * count > rows.len();
+    if are_frequent && options.resolution.is_none() {
         return Err(format!(
             "{found}, as if it had several series or rounded times; \
              give --resolution to average them"

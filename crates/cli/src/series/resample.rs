@@ -21,13 +21,17 @@ pub fn regular(
     let (Some(&(start, _)), Some(&(end, _))) = (samples.first(), samples.last()) else {
         return Err("the series is empty".to_owned());
     };
+
     let own_step = median_step(&samples);
     let step = resolution.unwrap_or(own_step);
-    let width = step.0.saturating_mul(1000);
+    let step_millis = step.0.saturating_mul(1000);
     // A sample that is slightly early still belongs to its own step.
-    let tolerance = step.0.min(own_step.0) * 500;
-    let position =
-        |time: Time| usize::try_from((time.since(start) + tolerance) / width).unwrap_or(usize::MAX);
+    let tolerance_millis = step.0.min(own_step.0) * 500;
+    let position = |time: Time| {
+        usize::try_from((time.since(start) + tolerance_millis) / step_millis).unwrap_or(usize::MAX)
+    };
+
+    // The number of steps that one value fills. Steps beyond those are gaps.
     let repeats = if usage.holds_values { own_step.0.div_ceil(step.0) } else { 1 };
     let repeats = usize::try_from(repeats).unwrap_or(usize::MAX);
     let length = position(end).saturating_add(repeats);
@@ -40,20 +44,26 @@ pub fn regular(
             format_step(step)
         ));
     }
+
     let mut sums = vec![(0.0, 0_u32); length];
     for (time, value) in &samples {
         let (sum, count) = &mut sums[position(*time)];
         *sum += value.unwrap_or(0.0);
         *count += u32::from(value.is_some());
     }
+
     let mut latest = None;
-    let values = sums.into_iter().enumerate().map(|(index, (sum, count))| {
+    let mut values = Vec::with_capacity(length);
+    for (index, (sum, count)) in sums.into_iter().enumerate() {
         if count > 0 {
             latest = Some((index, sum / f64::from(count)));
         }
-        latest.filter(|(measured, _)| index - measured < repeats).map(|(_, mean)| mean)
-    });
-    Ok(Series { start: Some(start), step, values: values.collect() })
+        values.push(match latest {
+            Some((measured_at, mean)) if index - measured_at < repeats => Some(mean),
+            _ => None,
+        });
+    }
+    Ok(Series { start: Some(start), step, values })
 }
 
 fn median_step(sorted: &[(Time, Option<f64>)]) -> Seconds {

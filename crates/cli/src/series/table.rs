@@ -55,6 +55,7 @@ fn check_size(columns: usize, rows: usize) -> Result<()> {
 pub fn kinds(rows: &[Row]) -> Result<Vec<Kind>> {
     let width = rows.iter().map(|row| row.cells.len()).max().unwrap_or(0);
     check_size(width, rows.len())?;
+
     let mut samples = vec![Vec::new(); width];
     for row in rows.iter().rev() {
         for (sample, cell) in samples.iter_mut().zip(&row.cells) {
@@ -63,6 +64,7 @@ pub fn kinds(rows: &[Row]) -> Result<Vec<Kind>> {
             }
         }
     }
+
     let majority = |sample: Vec<Kind>| {
         let has_half = |kind: &Kind| {
             2 * sample.iter().filter(|other| *other == kind).count() >= sample.len().max(1)

@@ -118,7 +118,8 @@ fn every_notation_of_a_time_gives_the_same_series() {
 fn every_form_of_json_gives_the_same_series() {
     let list = |item: &str| rows(item).join(",\n");
     let matrix = format!(r#"[ {{"metric": {{}}, "values": [{}]}}]"#, list(r#"[{u},"{v}"]"#));
-    let (times, numbers) = (list("{u}000"), list("{v}"));
+    let times = list("{u}000");
+    let numbers = list("{v}");
     for text in [
         format!(r#"{{"status":"success","data":{{"result":{matrix}}}}}"#),
         matrix,

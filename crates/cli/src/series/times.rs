@@ -64,12 +64,19 @@ pub fn regular_step(table: &Table, column: usize) -> Option<f64> {
     let count = numbers.len();
     numbers.sort_by(f64::total_cmp);
     numbers.dedup();
+
     let mut steps: Vec<f64> = numbers.windows(2).map(|pair| pair[1] - pair[0]).collect();
     steps.sort_by(f64::total_cmp);
     let median = *steps.get(steps.len() / 2)?;
+
     let regular = steps.iter().filter(|step| (*step / median - 1.0).abs() < 0.05).count();
     let is_shuffled = count >= SHUFFLED_ROWS_MIN && 10 * numbers.len() >= 9 * count;
-    (2 * regular > steps.len() && (is_shuffled || are_ordered(table, column))).then_some(median)
+    let is_mostly_regular = 2 * regular > steps.len();
+    if is_mostly_regular && (is_shuffled || are_ordered(table, column)) {
+        Some(median)
+    } else {
+        None
+    }
 }
 
 /// Whether a column has Unix times or day numbers at regular steps.
@@ -77,6 +84,7 @@ pub fn are_timestamps(table: &Table, column: usize) -> bool {
     let numbers = numbers_of(table, column);
     let first = numbers.iter().copied().fold(f64::INFINITY, f64::min);
     let last = numbers.iter().copied().fold(f64::NEG_INFINITY, f64::max);
+
     let unit = match unix_unit(first) {
         Some(unit) if unix_unit(last) == Some(unit) => unit,
         _ if SERIAL_DAYS.contains(&first)
@@ -87,6 +95,7 @@ pub fn are_timestamps(table: &Table, column: usize) -> bool {
         }
         _ => return false,
     };
+
     regular_step(table, column).is_some_and(|step| step / unit <= 7.0 * DAY_SECONDS)
 }
 
@@ -125,6 +134,8 @@ pub fn read(table: &Table, column: usize, format: Option<TimeFormat>) -> Result<
     }
 }
 
+/// Reads a column of dates, whose times of day may be in another column. Fails if the order of day
+/// and month is ambiguous.
 fn read_dates(table: &Table, column: usize, format: Option<TimeFormat>) -> Result<Vec<Time>> {
     let first = &table.rows[0];
     let has_own_clock = table.rows.iter().any(|row| day_of(row.cell(column)).contains(':'));
@@ -134,6 +145,7 @@ fn read_dates(table: &Table, column: usize, format: Option<TimeFormat>) -> Resul
         rows.map(|row| dates::parse(&date_text(row, column, clock), order).ok_or(row)).collect()
     };
     let unreadable = |row: &Row| table.problem(row, &date_text(row, column, clock), NOT_A_TIME);
+
     let order = match format {
         Some(TimeFormat::DayFirst) => Order::DayFirst,
         Some(TimeFormat::MonthFirst) => Order::MonthFirst,
@@ -151,6 +163,7 @@ fn read_dates(table: &Table, column: usize, format: Option<TimeFormat>) -> Resul
                     Err(table.problem(first, first.cell(column), problem))
                 }
                 (Ok(times), _) | (_, Ok(times)) => Ok(times),
+                // The order that got further is more likely the right one, so its row is reported.
                 (Err(row), Err(other)) => {
                     Err(unreadable(if row.number > other.number { row } else { other }))
                 }
@@ -194,6 +207,8 @@ fn has_dots(table: &Table, column: usize) -> bool {
     table.rows[0].cell(column).trim_start_matches(char::is_numeric).starts_with('.')
 }
 
+/// Reads a column of numeric times: compact dates, a spreadsheet's day numbers, Unix times, or
+/// offsets in the unit that the column's name states.
 fn read_numbers(table: &Table, column: usize, format: Option<TimeFormat>) -> Result<Vec<Time>> {
     let compact = table.rows.iter().map(|row| dates::parse_compact(row.cell(column)));
     if format.is_none()
@@ -201,23 +216,31 @@ fn read_numbers(table: &Table, column: usize, format: Option<TimeFormat>) -> Res
     {
         return Ok(times);
     }
+
     let first = numbers::plain(table.rows[0].cell(column)).unwrap_or_default();
     let is_serial = match format {
         Some(format) => format == TimeFormat::Serial,
         None => are_day_numbers(table, column)?,
     };
+
     let name = table.name(column);
     let words: Vec<&str> = name.split(|letter: char| !letter.is_alphabetic()).collect();
     let is_named =
         |unit: &str| words.iter().any(|word| *word == unit || word.strip_suffix('s') == Some(unit));
     let named_unit = NAMED_UNITS.iter().find(|(unit, _)| format.is_none() && is_named(unit));
-    let seconds = |number: f64| match unix_unit(first) {
-        _ if is_serial => Some(((number - SERIAL_DAY_OF_1970) * DAY_SECONDS).round())
-            .filter(|seconds| UNIX_SECONDS.contains(seconds)),
-        Some(unit) => Some(number / unit).filter(|seconds| UNIX_SECONDS.contains(seconds)),
-        None => Some(number * named_unit.map_or(1.0, |(_, length)| *length))
-            .filter(|seconds| (0.0..UNIX_SECONDS.start).contains(seconds)),
+
+    let seconds = |number: f64| {
+        let (seconds, plausible) = if is_serial {
+            (((number - SERIAL_DAY_OF_1970) * DAY_SECONDS).round(), UNIX_SECONDS)
+        } else if let Some(unit) = unix_unit(first) {
+            (number / unit, UNIX_SECONDS)
+        } else {
+            let unit_seconds = named_unit.map_or(1.0, |(_, length)| *length);
+            (number * unit_seconds, 0.0..UNIX_SECONDS.start)
+        };
+        plausible.contains(&seconds).then_some(seconds)
     };
+
     let time = |row: &Row| {
         let cell = row.cell(column);
         let seconds = numbers::plain(cell).and_then(seconds);
@@ -226,6 +249,7 @@ fn read_numbers(table: &Table, column: usize, format: Option<TimeFormat>) -> Res
         Ok(Time((seconds * 1000.0).round() as i64))
     };
     let times: Vec<Time> = table.rows.iter().map(time).collect::<Result<_>>()?;
+
     // A spreadsheet shows and saves a long number as 1.77319E+12.
     let is_rounded = |pair: &&[Row]| {
         pair[0].cell(column).contains(['e', 'E']) && pair[0].cell(column) == pair[1].cell(column)
@@ -248,6 +272,7 @@ fn are_day_numbers(table: &Table, column: usize) -> Result<bool> {
     if has_day_fractions(table, column) || table.name(column).contains("date") {
         return Ok(true);
     }
+
     if numbers.windows(2).any(|pair| (pair[1] - pair[0]).abs() <= 1.0) {
         let first = &table.rows[0];
         let problem =
