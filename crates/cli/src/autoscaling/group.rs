@@ -88,7 +88,8 @@ impl Resource for ScalingGroup {
         }),
         Column::detail("Members", |group| lines(group.status.fleet.members.iter().map(member))),
         Column::detail("Last decision", |group| {
-            text(&group.status.decisions.last().map(|it| format!("{}: {}", change(it), it.reason)))
+            let last = group.status.decisions.last();
+            text(&last.map(|decision| format!("{}: {}", change(decision), decision.reason)))
         }),
         Column::AGE,
         Column::LABELS,
@@ -194,14 +195,18 @@ fn change(decision: &ScalingDecision) -> String {
 }
 
 fn input(input: &ScalingInput) -> String {
-    let value = input.value.map_or_else(|| "missing".to_owned(), |it| input.metric.display(it));
+    let value =
+        input.value.map_or_else(|| "missing".to_owned(), |value| input.metric.display(value));
     let note = if input.value.is_some() && !input.complete { " (incomplete)" } else { "" };
     format!("{} {value}{note}", input.metric.as_str())
 }
 
 fn template(group: &Object<ScalingGroup>) -> String {
     let wanted = group.status.fleet.wanted.as_ref();
-    wanted.map_or_else(|| text(&group.spec.template), |it| format!("{}@{}", it.name, it.version))
+    wanted.map_or_else(
+        || text(&group.spec.template),
+        |template| format!("{}@{}", template.name, template.version),
+    )
 }
 
 fn member(member: &ScalingMember) -> String {
@@ -212,18 +217,22 @@ fn member(member: &ScalingMember) -> String {
 /// The rules of the policy. Without `detailed`, steps and schedules are only named.
 fn rules(group: &Object<ScalingGroup>, detailed: bool) -> Vec<String> {
     let policy = &group.spec.policy;
-    let with_query = |rule: String, query: Option<&String>| match query.filter(|_| detailed) {
-        Some(query) => format!("{rule}:{}", one_line(query)),
-        None => rule,
+    let with_query = |rule: String, query: Option<&String>| match query {
+        Some(query) if detailed => format!("{rule}:{}", one_line(query)),
+        _ => rule,
     };
-    let targets = policy.targets.iter();
-    let mut all: Vec<_> =
-        targets.map(|it| with_query(rules::display_target(it), it.query.as_ref())).collect();
+
+    let mut all = Vec::new();
+    for target in &policy.targets {
+        all.push(with_query(rules::display_target(target), target.query.as_ref()));
+    }
     if detailed {
-        let steps = policy.steps.iter();
-        all.extend(steps.map(|it| with_query(rules::display_step(it), it.query.as_ref())));
+        for step in &policy.steps {
+            all.push(with_query(rules::display_step(step), step.query.as_ref()));
+        }
         all.extend(policy.schedules.iter().map(rules::display_schedule));
     }
+
     let others = [
         (!detailed && !policy.steps.is_empty(), "steps"),
         (!detailed && !policy.schedules.is_empty(), "schedules"),

@@ -31,7 +31,8 @@ pub fn step(rule: &str) -> Result<ScalingStep, String> {
     let usage = "write 'cpu>80:+2', 'cpu<30:-1' or 'query>VALUE:+1:PROMQL'";
     let (condition, rest) = rule.split_once(':').ok_or(usage)?;
     let (name, threshold) = condition.split_once(['<', '>']).ok_or(usage)?;
-    let (threshold, (change, query)) = (number(threshold)?, with_query(rest));
+    let threshold = number(threshold)?;
+    let (change, query) = with_query(rest);
     let is_above = condition.contains('>');
     Ok(ScalingStep {
         metric: metric(name)?,
@@ -110,7 +111,8 @@ pub fn display_step(step: &ScalingStep) -> String {
     let bound = |sign: char, value: Option<f64>| {
         value.map_or_else(String::new, |value| format!("{sign}{}", step.metric.display(value)))
     };
-    let (above, below) = (bound('>', step.above), bound('<', step.below));
+    let above = bound('>', step.above);
+    let below = bound('<', step.below);
     format!("{}{above}{below}:{:+}", step.metric.as_str(), step.change)
 }
 

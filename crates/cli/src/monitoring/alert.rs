@@ -168,9 +168,10 @@ pub async fn run(session: &Session, command: AlertCommand) -> Result<()> {
             let alerts = list_alerts(session).await?;
             // A built-in rule raises an alert for the operators and one for the project.
             let is_copy = |alert: &Object<Alert>| {
-                let mut originals = alerts.iter().filter(|it| it.spec.scope == AlertScope::Cluster);
+                let mut originals =
+                    alerts.iter().filter(|other| other.spec.scope == AlertScope::Cluster);
                 alert.spec.scope == AlertScope::Project
-                    && originals.any(|it| it.spec.fingerprint == alert.spec.fingerprint)
+                    && originals.any(|original| original.spec.fingerprint == alert.spec.fingerprint)
             };
             let filter = |alert: &Object<Alert>| is_shown(alert) && !is_copy(alert);
             list::list_matching(session, &NOUN, &args, Some(filter)).await

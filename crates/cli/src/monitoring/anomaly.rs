@@ -60,12 +60,12 @@ impl SeriesFile {
 
 const DETECTED: &[Column<DetectedAnomaly>] = &[
     Column::new("Time", |anomaly| format_time(anomaly.time)),
-    Column::number("Value", |it| Unit::Number.format(it.value)),
-    Column::new("Expected", |it| {
-        format!("{} to {}", Unit::Number.format(it.lower), Unit::Number.format(it.upper))
+    Column::number("Value", |anomaly| Unit::Number.format(anomaly.value)),
+    Column::new("Expected", |anomaly| {
+        format!("{} to {}", Unit::Number.format(anomaly.lower), Unit::Number.format(anomaly.upper))
     }),
-    Column::new("Kind", |it| one_line(&it.kind)),
-    Column::number("Score", |it| format!("{:.2}", it.score)),
+    Column::new("Kind", |anomaly| one_line(&anomaly.kind)),
+    Column::number("Score", |anomaly| format!("{:.2}", anomaly.score)),
 ];
 
 pub async fn run(session: &Session, globals: &Globals, command: AnomalyCommand) -> Result<()> {
@@ -115,7 +115,8 @@ fn format_anomaly(anomaly: &Anomaly) -> String {
 }
 
 fn format_detection(detection: &Detection) -> String {
-    let (count, warm_up) = (detection.scores.len(), detection.warm_up);
+    let count = detection.scores.len();
+    let warm_up = detection.warm_up;
     if count <= warm_up {
         return format!("the series has {count} samples; detection begins after {warm_up}");
     }

@@ -90,6 +90,7 @@ fn format_verification(verification: &Verification) -> String {
     let (Some(first), Some(head)) = (verification.first, verification.head) else {
         return "there are no entries".to_owned();
     };
+
     let mut lines: Vec<String> = verification.faults.iter().map(ToString::to_string).collect();
     if lines.is_empty() {
         lines.push(format!("verified {} entries, starting at entry {first}", verification.entries));

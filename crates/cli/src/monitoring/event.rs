@@ -63,10 +63,12 @@ impl Level {
 pub async fn run(session: &Session, args: &EventsArgs) -> Result<()> {
     let limit = args.limit.to_string();
     let page = Page::fetch(session, &path(session, args, &[("limit", &limit)])).await?;
+
     // The API returns the newest event first; the CLI prints it last, like a log.
     let mut events = page.items;
     events.reverse();
     events.drain(..events.len().saturating_sub(args.limit.into()));
+
     if !args.follow {
         if session.is_table() && events.is_empty() {
             output::note("no events");
@@ -74,6 +76,7 @@ pub async fn run(session: &Session, args: &EventsArgs) -> Result<()> {
         }
         return session.print_list(COLUMNS, &events);
     }
+
     for event in &events {
         print(session, event)?;
     }

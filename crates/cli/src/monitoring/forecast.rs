@@ -112,19 +112,20 @@ fn past_time(text: &str) -> std::result::Result<Time, String> {
 }
 
 const OUTLOOKS: &[Column<CapacityOutlook>] = &[
-    Column::new("Resource", |it| one_line(&it.name)),
-    Column::number("Used", |it| it.unit.format(it.used)),
-    Column::number("Limit", |it| it.unit.format(it.limit)),
-    Column::number("Growth a day", |it| {
-        it.growth_per_day.map_or_else(|| NONE.to_owned(), |growth| it.unit.format(growth))
+    Column::new("Resource", |outlook| one_line(&outlook.name)),
+    Column::number("Used", |outlook| outlook.unit.format(outlook.used)),
+    Column::number("Limit", |outlook| outlook.unit.format(outlook.limit)),
+    Column::number("Growth a day", |outlook| {
+        outlook.growth_per_day.map_or_else(|| NONE.to_owned(), |growth| outlook.unit.format(growth))
     }),
-    Column::timed("Runs out", |it, now| match (it.runs_out, it.growth_per_day) {
+    Column::timed("Runs out", |outlook, now| match (outlook.runs_out, outlook.growth_per_day) {
         (Some(time), _) => format!("in {}", duration(time.since(now))),
         (None, Some(_)) => "not expected".to_owned(),
         (None, None) => "too little history".to_owned(),
     }),
-    Column::timed("Earliest", |it, now| {
-        it.earliest
+    Column::timed("Earliest", |outlook, now| {
+        outlook
+            .earliest
             .map_or_else(|| NONE.to_owned(), |time| format!("in {}", duration(time.since(now))))
     }),
 ];
@@ -180,17 +181,23 @@ fn warn(warnings: &[String]) {
     }
 }
 
+/// Describes the model and its error, followed by a table of evenly spaced points.
 fn format_forecast(forecast: &Forecast) -> String {
-    let (unit, points) = (forecast.unit, &forecast.points);
+    let unit = forecast.unit;
+    let points = &forecast.points;
     let history = duration(forecast.trained_to.since(forecast.trained_from));
-    let seasons: Vec<String> = forecast.seasons.iter().map(|it| duration(it.0 * 1000)).collect();
+    let seasons: Vec<String> =
+        forecast.seasons.iter().map(|season| duration(season.0 * 1000)).collect();
     let seasons = if seasons.is_empty() { "none".to_owned() } else { seasons.join(", ") };
     let mut lines =
         vec![format!("model: {}; history: {history}; seasons: {seasons}", forecast.model)];
-    lines.extend(forecast.backtest.as_ref().map(|it| {
-        let [error, other] = [it.error, it.baseline_error].map(|error| unit.format(error));
-        format!("held-out error: ensemble {error}; {} {other}", it.baseline)
-    }));
+    if let Some(backtest) = &forecast.backtest {
+        let error = unit.format(backtest.error);
+        let baseline = &backtest.baseline;
+        let baseline_error = unit.format(backtest.baseline_error);
+        lines.push(format!("held-out error: ensemble {error}; {baseline} {baseline_error}"));
+    }
+
     let row = |time: &str, cells: [&str; 4]| {
         let [value, lower, upper, actual] = cells;
         format!("{time:20}  {value:>14}  {lower:>14}  {upper:>14}  {actual:>14}")
@@ -199,12 +206,14 @@ fn format_forecast(forecast: &Forecast) -> String {
     };
     let actual = if points.iter().any(|point| point.actual.is_some()) { "ACTUAL" } else { "" };
     let [lower, upper] =
-        ["LOWER", "UPPER"].map(|it| format!("{it} ({:.0} %)", forecast.level * 100.0));
+        ["LOWER", "UPPER"].map(|title| format!("{title} ({:.0} %)", forecast.level * 100.0));
     lines.extend([String::new(), row("TIME", ["FORECAST", &lower, &upper, actual])]);
-    for point in points.chunks(points.len().div_ceil(ROWS).max(1)).filter_map(<[_]>::last) {
+
+    let points_per_row = points.len().div_ceil(ROWS).max(1);
+    for point in points.chunks(points_per_row).filter_map(<[_]>::last) {
         let [value, lower, upper] =
-            [point.value, point.lower, point.upper].map(|it| unit.format(it));
-        let actual = point.actual.map(|it| unit.format(it)).unwrap_or_default();
+            [point.value, point.lower, point.upper].map(|number| unit.format(number));
+        let actual = point.actual.map(|number| unit.format(number)).unwrap_or_default();
         lines.push(row(&format_time(point.time), [&value, &lower, &upper, &actual]));
     }
     lines.join("\n")

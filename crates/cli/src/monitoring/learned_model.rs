@@ -18,31 +18,39 @@ use crate::verbs::{ListArgs, list, set};
 
 const NOUN: ResourceKind<Model> = ResourceKind::new(&[
     Column::NAME,
-    Column::number("Version", |model| trained(model, |it| it.version.to_string())),
-    Column::list_only("Window", |model| trained(model, |it| duration(it.to.since(it.from)))),
-    Column::detail("Window", |model| {
-        trained(model, |it| format!("{} to {}", seconds(it.from), seconds(it.to)))
+    Column::number("Version", |model| trained(model, |training| training.version.to_string())),
+    Column::list_only("Window", |model| {
+        trained(model, |training| duration(training.to.since(training.from)))
     }),
-    Column::detail("Measure", |model| trained(model, |it| text(&it.measure))),
-    Column::number("Error", |model| scored(model, |it| format_error(it.error))),
-    Column::new("Baseline", |model| scored(model, |it| text(&it.baseline))),
-    Column::number("Baseline error", |model| scored(model, |it| format_error(it.baseline_error))),
+    Column::detail("Window", |model| {
+        trained(model, |training| format!("{} to {}", seconds(training.from), seconds(training.to)))
+    }),
+    Column::detail("Measure", |model| trained(model, |training| text(&training.measure))),
+    Column::number("Error", |model| scored(model, |score| format_error(score.error))),
+    Column::new("Baseline", |model| scored(model, |score| text(&score.baseline))),
+    Column::number("Baseline error", |model| {
+        scored(model, |score| format_error(score.baseline_error))
+    }),
     Column::new("Used for", |model| {
-        trained(model, |it| format!("{} of {}", it.inputs_using_model, it.inputs))
+        trained(model, |training| format!("{} of {}", training.inputs_using_model, training.inputs))
     }),
     Column::detail("Correction", |model| {
-        let correction = model.status.training.as_ref().and_then(|it| it.correction);
-        text(&correction.map(|it| {
-            let (whole, thousandths) = (it.factor / 1000, it.factor % 1000);
+        let correction = model.status.training.as_ref().and_then(|training| training.correction);
+        text(&correction.map(|correction| {
+            let whole = correction.factor / 1000;
+            let thousandths = correction.factor % 1000;
             format!(
                 "{} ms + {whole}.{thousandths:03} × formula up to {} ms",
-                it.overhead_ms, it.up_to_ms
+                correction.overhead_ms, correction.up_to_ms
             )
         }))
     }),
-    Column::elapsed("Trained", |model| model.status.attempt.as_ref().map(|it| it.finished)),
+    Column::elapsed("Trained", |model| {
+        model.status.attempt.as_ref().map(|attempt| attempt.finished)
+    }),
     Column::detail("Last failure", |model| {
-        text(&model.status.attempt.as_ref().and_then(|it| Some(&it.error.as_ref()?.message)))
+        let attempt = model.status.attempt.as_ref();
+        text(&attempt.and_then(|attempt| Some(&attempt.error.as_ref()?.message)))
     }),
     Column::detail("Schedule", |model| match model.spec.interval.0 {
         0 => "on demand".to_owned(),
@@ -56,7 +64,7 @@ fn trained(model: &Object<Model>, cell: fn(&Training) -> String) -> String {
 }
 
 fn scored(model: &Object<Model>, cell: fn(&HeldOutError) -> String) -> String {
-    let held_out = model.status.training.as_ref().and_then(|it| it.held_out.as_ref());
+    let held_out = model.status.training.as_ref().and_then(|training| training.held_out.as_ref());
     held_out.map_or_else(|| NONE.to_owned(), cell)
 }
 

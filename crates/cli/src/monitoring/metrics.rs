@@ -122,9 +122,12 @@ fn show(session: &Session, mut items: Vec<Value>, named: bool, none: &str) -> Re
 
 /// Formats CPU usage, given in thousandths of a CPU, as a percentage of all `cpus`.
 fn cpu_percent(cpu: Option<MilliCpu>, cpus: u32) -> String {
-    let (Some(MilliCpu(cpu)), cpus @ 1..) = (cpu, u64::from(cpus)) else {
+    let Some(MilliCpu(cpu)) = cpu else { return NONE.to_owned() };
+    let cpus = u64::from(cpus);
+    if cpus == 0 {
         return NONE.to_owned();
-    };
+    }
+
     let tenths = cpu / cpus;
     if tenths < 100 {
         return format!("{}.{}%", tenths / 10, tenths % 10);

@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 use novacron_model::monitoring::query::{
-    Labels, NAME_LABEL, QueryResult, ResultType, format_value,
+    Labels, NAME_LABEL, QueryResult, ResultType, Series, format_value,
 };
 
 use crate::client::environment::{PROJECT_ENV, variable};
@@ -53,11 +53,13 @@ pub async fn run(session: &Session, globals: &Globals, command: MetricsCommand) 
     ];
     let pairs = params.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?)));
     let path = format!("/v1/metrics/query{}", query(pairs));
+
     let response = session.client.get(&path).await?;
     let result: QueryResult = decode(&response)?;
     for warning in &result.warnings {
         output::note(one_line(&format!("warning: {warning}")));
     }
+
     if session.is_table() && result.series.is_empty() {
         output::note("no series match the query");
         return Ok(());
@@ -67,9 +69,10 @@ pub async fn run(session: &Session, globals: &Globals, command: MetricsCommand) 
 
 /// Labels are never cut off, because they are all that identifies a series.
 fn format_result(result: &QueryResult) -> String {
+    let last_values = result.series.iter().filter_map(Series::last_value);
+    let values: Vec<String> = last_values.map(format_value).collect();
+
     let mut lines = Vec::new();
-    let value = |index: usize| result.series[index].last_value().map(format_value);
-    let values: Vec<String> = (0..result.series.len()).filter_map(value).collect();
     match result.result_type {
         ResultType::String => lines.extend(result.text.as_deref().map(one_line)),
         ResultType::Scalar => lines = values,

@@ -36,33 +36,41 @@ pub struct RecommendArgs {
 }
 
 const COLUMNS: &[Column<Recommendation>] = &[
-    Column::new("VM", |it| text(&it.vm)),
-    Column::new("Class", |it| text(&it.class)),
-    Column::number("CPU p99", |it| Unit::Ratio.format(it.cpu_high)),
-    Column::number("Memory peak", |it| text(&it.memory_peak.map(|peak| Unit::Ratio.format(peak)))),
-    Column::new("CPUs", |it| change(it.cpus, it.recommended_cpus)),
-    Column::new("Memory", |it| change(it.memory, it.recommended_memory)),
+    Column::new("VM", |item| text(&item.vm)),
+    Column::new("Class", |item| text(&item.class)),
+    Column::number("CPU p99", |item| Unit::Ratio.format(item.cpu_high)),
+    Column::number("Memory peak", |item| {
+        text(&item.memory_peak.map(|peak| Unit::Ratio.format(peak)))
+    }),
+    Column::new("CPUs", |item| change(item.cpus, item.recommended_cpus)),
+    Column::new("Memory", |item| change(item.memory, item.recommended_memory)),
 ];
 
 fn change<T: Copy + PartialEq + std::fmt::Display>(from: T, to: T) -> String {
     if from == to { from.to_string() } else { format!("{from} -> {to}") }
 }
 
+/// Prints the recommended sizes. With `--apply` it resizes the VMs, and continues after a failure.
 pub async fn run(session: &Session, args: &RecommendArgs) -> Result<()> {
-    let (project, window) = (segment(&session.project), args.window.0);
+    let project = segment(&session.project);
+    let window = args.window.0;
     let path = format!("/v1/projects/{project}/recommendations?window={window}s");
     let list = select(decode(&session.client.get(&path).await?)?, &args.names)?;
     if !list.skipped.is_empty() {
         output::note(format!("too little history: {}", text(&list.skipped)));
     }
-    let changes: Vec<&Recommendation> = list.items.iter().filter(|it| it.is_change()).collect();
+
+    let changes: Vec<&Recommendation> = list.items.iter().filter(|item| item.is_change()).collect();
     if !args.apply || changes.is_empty() {
         let hint = if changes.is_empty() { "" } else { "; add --apply to resize" };
         return session.report(&format!("{}{hint}", format_list(&list)), &json!(list));
     }
+
     output::note(format_list(&list));
     prompt::confirm_on_terminal("Resize these VMs?", args.yes)?;
-    let (mut resized, mut first_failure) = (Vec::new(), None);
+
+    let mut resized = Vec::new();
+    let mut first_failure = None;
     for item in changes {
         match resize(session, item).await {
             Ok(vm) if session.is_table() => set::report(session, &VMS, &item.vm, &vm)?,
@@ -73,16 +81,21 @@ pub async fn run(session: &Session, args: &RecommendArgs) -> Result<()> {
             }
         }
     }
+
     if !session.is_table() {
         session.report("", &Value::from(resized))?;
     }
-    first_failure.map_or(Ok(()), |exit| Err(Failure::silent(exit)))
+    match first_failure {
+        Some(exit) => Err(Failure::silent(exit)),
+        None => Ok(()),
+    }
 }
 
 /// Keeps the named VMs, and sums their savings.
 fn select(mut list: RecommendationList, names: &[String]) -> Result<RecommendationList> {
-    let is_known =
-        |name: &&String| list.skipped.contains(name) || list.items.iter().any(|it| it.vm == **name);
+    let is_known = |name: &&String| {
+        list.skipped.contains(name) || list.items.iter().any(|item| item.vm == **name)
+    };
     if let Some(name) = names.iter().find(|name| !is_known(name)) {
         return Err(Failure::new(NOT_FOUND, format!("{} does not exist", VMS.display_name(name))));
     }
@@ -90,11 +103,13 @@ fn select(mut list: RecommendationList, names: &[String]) -> Result<Recommendati
         list.items.retain(|item| names.contains(&item.vm));
         list.skipped.retain(|name| names.contains(name));
         let items = || list.items.iter();
-        let cpus = items().map(|it| i64::from(it.cpus) - i64::from(it.recommended_cpus)).sum();
+        let cpus =
+            items().map(|item| i64::from(item.cpus) - i64::from(item.recommended_cpus)).sum();
         let bytes = items()
-            .map(|it| it.memory.0.cast_signed() - it.recommended_memory.0.cast_signed())
+            .map(|item| item.memory.0.cast_signed() - item.recommended_memory.0.cast_signed())
             .sum();
-        (list.saved_cpus, list.saved_memory) = (cpus, bytes);
+        list.saved_cpus = cpus;
+        list.saved_memory = bytes;
     }
     Ok(list)
 }
@@ -114,7 +129,8 @@ fn format_list(list: &RecommendationList) -> String {
         return "no recommendations".to_owned();
     }
     let sign = if list.saved_memory < 0 { "-" } else { "" };
-    let (cpus, memory) = (list.saved_cpus, Bytes(list.saved_memory.unsigned_abs()));
+    let cpus = list.saved_cpus;
+    let memory = Bytes(list.saved_memory.unsigned_abs());
     let plural = if cpus.abs() == 1 { "" } else { "s" };
     let table = table::list(COLUMNS, &list.items, now());
     format!("{table}\n\nexpected saving: {cpus} vCPU{plural} and {sign}{memory} of memory")

@@ -31,33 +31,43 @@ pub async fn run(session: &Session, command: TraceCommand) -> Result<()> {
     session.print(&session.client.get(&path).await?, waterfall)
 }
 
+/// Formats one row for each span, with a bar that shows when it ran within the trace.
 fn waterfall(trace: &Trace) -> String {
     let end_of = |span: &TraceSpan| span.start_micros.saturating_add(span.duration_micros);
     let start = trace.spans.iter().map(|span| span.start_micros).min().unwrap_or(0);
     let total = trace.spans.iter().map(end_of).max().unwrap_or(0) - start;
     let mut lines = vec![format!("trace {}, {}", trace.id, format_micros(total))];
+
     let column = |time: u64| {
         let position = (time - start).saturating_mul(BAR_COLUMNS) / total.max(1);
         usize::try_from(position.min(BAR_COLUMNS - 1)).unwrap_or(0)
     };
     let row = |name: &str, node: &str, start: &str, duration: &str, bar: &str| {
-        let (name, node) = (one_line(name), one_line(node));
+        let name = one_line(name);
+        let node = one_line(node);
         format!("{name:NAME_COLUMNS$.NAME_COLUMNS$} {node:10.10} {start:>9} {duration:>9}  {bar}")
     };
+
     lines.push(match trace.spans.as_slice() {
         [] => "no node has spans of it: they are kept in memory, and only for a while".to_owned(),
         _ => row("SPAN", "NODE", "START", "DURATION", "TIMELINE"),
     });
+
     for span in &trace.spans {
         let indent = "  ".repeat(usize::try_from(span.depth.min(10)).unwrap_or(0));
-        let (first, last) = (column(span.start_micros), column(end_of(span)));
+        let first = column(span.start_micros);
+        let last = column(end_of(span));
         let bar = " ".repeat(first) + &"█".repeat(last - first + 1);
-        let (offset, length) = (span.start_micros - start, span.duration_micros);
+
+        let offset = span.start_micros - start;
+        let length = span.duration_micros;
         let name = format!("{indent}{}", span.name);
         lines.push(row(&name, &span.node, &format_micros(offset), &format_micros(length), &bar));
-        lines
-            .extend(span.error.iter().map(|error| format!("{indent}  error: {}", one_line(error))));
+        if let Some(error) = &span.error {
+            lines.push(format!("{indent}  error: {}", one_line(error)));
+        }
     }
+
     let missing = |node: &String| format!("warning: node \"{node}\" did not respond");
     lines.extend(trace.missing_nodes.iter().map(missing));
     lines.join("\n")

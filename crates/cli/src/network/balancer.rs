@@ -182,10 +182,12 @@ async fn report_when_applied(
 
 fn is_applied(balancer: &Object<LoadBalancer>, generation: u64) -> Result<bool> {
     let status = &balancer.status;
-    if let Some(refused) = status.refused.as_ref().filter(|it| it.generation == generation) {
+    if let Some(refused) =
+        status.refused.as_ref().filter(|refusal| refusal.generation == generation)
+    {
         return Err(reported(refused.error.clone()).hint("the previous configuration stays in use"));
     }
-    let report = status.current_report().filter(|it| it.observed_generation >= generation);
+    let report = status.current_report().filter(|report| report.observed_generation >= generation);
     match report.map(|report| &report.error) {
         Some(Some(error)) => Err(reported(error.clone())),
         applied => Ok(applied.is_some()),

@@ -39,8 +39,12 @@ impl Resource for FloatingIp {
         Column::new("Forwards", |ip| {
             text(&ip.spec.forwards.iter().map(ToString::to_string).collect::<Vec<_>>())
         }),
-        Column::new("Network", |ip| text(&ip.status.binding.as_ref().map(|it| &it.network))),
-        Column::new("Held by", |ip| reference(ip.status.holder.as_ref().map(|it| &it.object))),
+        Column::new("Network", |ip| {
+            text(&ip.status.binding.as_ref().map(|binding| &binding.network))
+        }),
+        Column::new("Held by", |ip| {
+            reference(ip.status.holder.as_ref().map(|holder| &holder.object))
+        }),
         Column::detail("Reason", |ip| text(&ip.status.reason)),
         Column::detail("Pool", |ip| text(&ip.spec.pool)),
         Column::AGE,

@@ -216,35 +216,42 @@ async fn wait_for_nodes(
 ) -> Result<()> {
     let limit = Duration::from_secs(wait.timeout.unwrap_or(DEFAULT_TIMEOUT).0);
     let show = format!("see `novacron uplink show {name}`");
-    let mut turn = None;
-    let mut since = Instant::now();
-    let (uplink, value) = loop {
+
+    let mut last_rollout = None;
+    let mut progressed_at = Instant::now();
+    let (status, value) = loop {
         let value = session.read(&NOUN, name).await?;
-        let uplink: Object<Uplink> = decode(&value)?;
-        if wait.no_wait || uplink.status.state != UplinkState::Changing {
-            break (uplink, value);
+        let status = decode::<Object<Uplink>>(&value)?.status;
+        if wait.no_wait || status.state != UplinkState::Changing {
+            break (status, value);
         }
-        if let Some(rollout) =
-            uplink.status.rollout.filter(|rollout| turn.as_ref() != Some(rollout))
+
+        // The nodes change one at a time, and each gets the whole time limit.
+        if let Some(rollout) = status.rollout
+            && last_rollout.as_ref() != Some(&rollout)
         {
             output::note(format!("configuring node \"{}\"", rollout.node));
-            turn = Some(rollout);
-            since = Instant::now();
+            last_rollout = Some(rollout);
+            progressed_at = Instant::now();
         }
-        if since.elapsed() > limit {
+
+        if progressed_at.elapsed() > limit {
             return Err(Failure::new(TIMEOUT, "timed out waiting for the nodes").hint(show));
         }
         sleep(POLL_INTERVAL).await;
     };
-    let reasons = uplink.status.nodes.iter().filter_map(|node| node.reason.as_deref());
-    if uplink.status.state == UplinkState::Failed && !wait.no_wait {
-        let reason = uplink.status.reason.as_deref().unwrap_or("no node has a NIC for it");
-        let message = format!("uplink \"{name}\" was {done}, but has failed: {}", one_line(reason));
-        return Err(Failure::failed(message).hint(show));
+
+    if !wait.no_wait {
+        if status.state == UplinkState::Failed {
+            let reason = one_line(status.reason.as_deref().unwrap_or("no node has a NIC for it"));
+            let message = format!("uplink \"{name}\" was {done}, but has failed: {reason}");
+            return Err(Failure::failed(message).hint(show));
+        }
+        for reason in status.nodes.iter().filter_map(|node| node.reason.as_deref()) {
+            output::note(format!("warning: {}", one_line(reason)));
+        }
     }
-    for reason in reasons.filter(|_| !wait.no_wait) {
-        output::note(format!("warning: {}", one_line(reason)));
-    }
+
     session.report(&format!("{} {done}", NOUN.display_name(name)), &value)
 }
 

@@ -14,7 +14,9 @@ pub(super) const COLUMNS: &[Column<Balancer>] = &[
     Column::new("State", |balancer| text(&balancer.status.state)),
     Column::detail("Reason", |balancer| text(&balancer.status.reason)),
     Column::new("Node", |balancer| text(&balancer.status.node())),
-    Column::new("Address", |balancer| text(&balancer.status.placement.as_ref().map(|it| &it.host))),
+    Column::new("Address", |balancer| {
+        text(&balancer.status.placement.as_ref().map(|placement| &placement.host))
+    }),
     Column::new("Listeners", listeners),
     Column::new("Healthy", healthy),
     Column::detail("Backends", |balancer| lines(balancer.spec.backends.iter().map(backend))),
@@ -66,7 +68,8 @@ fn healthy(balancer: &Balancer) -> String {
 }
 
 fn backend(backend: &Backend) -> String {
-    let labels: Vec<_> = backend.labels.iter().map(|(key, it)| format!("{key}={it}")).collect();
+    let labels: Vec<_> =
+        backend.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
     let check = match (backend.health.kind, &backend.health.host) {
         (CheckKind::Http, Some(host)) => format!("http://{host}{}", backend.health.path),
         (CheckKind::Http, None) => format!("http:{}", backend.health.path),
@@ -77,6 +80,7 @@ fn backend(backend: &Backend) -> String {
         Some(_) => " over TLS",
         None => "",
     };
+
     format!(
         "{}: {}, {}{tls} port {}, {}, health check {check}",
         backend.name,
@@ -88,7 +92,8 @@ fn backend(backend: &Backend) -> String {
 }
 
 fn route(route: &HttpRoute) -> String {
-    let (host, path) = (route.host.as_deref().unwrap_or("*"), route.path.as_deref().unwrap_or("/"));
+    let host = route.host.as_deref().unwrap_or("*");
+    let path = route.path.as_deref().unwrap_or("/");
     let mut parts = vec![format!("{host}{path}")];
     parts.extend(route.headers.iter().map(|(name, value)| format!("{name}={value}")));
     parts.push(match &route.redirect {

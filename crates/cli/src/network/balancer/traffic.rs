@@ -18,26 +18,36 @@ use crate::table::{Column, detail_view, lines, seconds, size, text};
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(500);
 
 const COLUMNS: &[Column<Traffic>] = &[
-    Column::detail("Connections", |it| {
-        format!("{} open, {} in total", it.open_connections, it.connections)
+    Column::detail("Connections", |traffic| {
+        format!("{} open, {} in total", traffic.open_connections, traffic.connections)
     }),
-    Column::detail("Requests", |it| {
-        format!("{}, with {} errors and {} retries", it.requests, it.errors, it.retries)
+    Column::detail("Requests", |traffic| {
+        format!(
+            "{}, with {} errors and {} retries",
+            traffic.requests, traffic.errors, traffic.retries
+        )
     }),
-    Column::detail("Rejected", |it| it.rejected.to_string()),
-    Column::detail("Received", |it| size(novacron_model::Bytes(it.received_bytes))),
-    Column::detail("Sent", |it| size(novacron_model::Bytes(it.sent_bytes))),
+    Column::detail("Rejected", |traffic| traffic.rejected.to_string()),
+    Column::detail("Received", |traffic| size(novacron_model::Bytes(traffic.received_bytes))),
+    Column::detail("Sent", |traffic| size(novacron_model::Bytes(traffic.sent_bytes))),
     Column::detail("Targets", |traffic| {
-        lines(traffic.targets.iter().map(|it| {
-            let counts =
-                format!("{} active, {} in total, {} failed", it.active, it.total, it.failures);
-            format!("{} ({}): {counts}", it.vm, it.backend)
+        lines(traffic.targets.iter().map(|target| {
+            let counts = format!(
+                "{} active, {} in total, {} failed",
+                target.active, target.total, target.failures
+            );
+            format!("{} ({}): {counts}", target.vm, target.backend)
         }))
     }),
     Column::detail("Blocked", |traffic| {
-        lines(traffic.blocked.iter().map(|it| {
-            let until = it.until.map(|until| format!(" until {}", seconds(until)));
-            format!("{} ({}){}", it.source, it.reason.replace('_', " "), until.unwrap_or_default())
+        lines(traffic.blocked.iter().map(|block| {
+            let until = block.until.map(|until| format!(" until {}", seconds(until)));
+            format!(
+                "{} ({}){}",
+                block.source,
+                block.reason.replace('_', " "),
+                until.unwrap_or_default()
+            )
         }))
     }),
 ];
@@ -68,7 +78,8 @@ pub struct AccessLogArgs {
 
 impl AccessLogArgs {
     pub(super) async fn run(self, session: &Session) -> Result<()> {
-        let (mut after, mut limit) = (0, self.tail);
+        let mut after = 0;
+        let mut limit = self.tail;
         loop {
             let traffic: Traffic = decode(&fetch(session, &self.name, after, limit).await?)?;
             for entry in &traffic.log {
