@@ -46,8 +46,12 @@ const NOUN: ResourceKind<Backup> = ResourceKind::new(&[
     Column::detail("Read", |backup| size(data(backup).map(|data| data.read))),
     Column::number("Stored", |backup| size(data(backup).map(|data| data.stored))),
     Column::detail("Duration", |backup| text(&data(backup).map(|data| duration(data.duration_ms)))),
-    Column::detail("Verified", |backup| seconds(backup.status.verification.map(|it| it.time))),
-    Column::detail("Boot test", |it| text(&it.status.boot_test.as_ref().map(|test| test.state))),
+    Column::detail("Verified", |backup| {
+        seconds(backup.status.verification.map(|check| check.time))
+    }),
+    Column::detail("Boot test", |backup| {
+        text(&backup.status.boot_test.as_ref().map(|test| test.state))
+    }),
     Column::detail("Key", |backup| text(&backup.spec.key)),
     Column::AGE,
     Column::LABELS,
@@ -229,6 +233,7 @@ pub(crate) async fn choose_repository(session: &Session, given: Option<String>) 
     if let Some(name) = given {
         return Ok(name);
     }
+
     let collection = ResourceKind::<Repository>::new(&[]).collection(&session.project);
     let all = list::objects(session, &collection, &ListArgs::default(), |_| true).await?;
     let names: Vec<&str> = all.iter().filter_map(object_name).collect();

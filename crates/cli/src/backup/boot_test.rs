@@ -25,7 +25,7 @@ const NOUN: ResourceKind<BootTest> = ResourceKind::new(&[
     Column::detail("Reason", |test| text(&test.status.reason)),
     Column::number("Boot time", |test| text(&probe(test).map(|probe| duration(probe.boot_ms)))),
     Column::detail("Signal", signal),
-    Column::detail("Screenshot", |it| text(&probe(it).map(|probe| probe.screenshot.is_some()))),
+    Column::detail("Screenshot", |test| text(&probe(test).map(|probe| probe.screenshot.is_some()))),
     Column::detail("Test VM", |test| text(&test.status.guest.as_ref().map(|guest| &guest.vm))),
     Column::detail("DR plan", |test| text(&test.spec.plan)),
     Column::AGE,
@@ -93,7 +93,7 @@ pub async fn run(session: &Session, command: BootTestCommand) -> Result<()> {
 
 async fn save_screenshot(session: &Session, name: &str, file: Option<&Path>) -> Result<()> {
     let Some(file) = file else { return Ok(()) };
-    let encoded = session.get(&NOUN, name).await?.status.probe.and_then(|it| it.screenshot);
+    let encoded = session.get(&NOUN, name).await?.status.probe.and_then(|probe| probe.screenshot);
     let png = encoded.and_then(|encoded| STANDARD.decode(encoded).ok());
     let missing = || Failure::failed(format!("{} has no screenshot", NOUN.display_name(name)));
     std::fs::write(file, png.ok_or_else(missing)?)

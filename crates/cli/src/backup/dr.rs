@@ -31,7 +31,8 @@ impl Resource for DrPlan {
         Column::list_only("VMs", |plan| text(&plan.spec.vms.len())),
         Column::detail("VMs", |plan| lines(plan.spec.vms.iter().map(|vm| describe_vm(plan, vm)))),
         Column::detail("Networks", |plan| {
-            lines(plan.spec.networks.iter().map(|it| format!("{} → {}", it.from, it.to)))
+            let mappings = plan.spec.networks.iter();
+            lines(mappings.map(|mapping| format!("{} → {}", mapping.from, mapping.to)))
         }),
         Column::detail("Pool", |plan| text(&plan.spec.pool)),
         Column::detail("Instant", |plan| text(&plan.spec.instant)),
@@ -45,8 +46,8 @@ impl Resource for DrPlan {
         }),
         Column::detail("Running", |plan| lines(plan.status.run.iter().map(describe_run))),
         Column::detail("Last test", |plan| lines(plan.status.last_test.iter().map(describe_run))),
-        Column::detail("Last failover", |it| {
-            lines(it.status.last_failover.iter().map(describe_run))
+        Column::detail("Last failover", |plan| {
+            lines(plan.status.last_failover.iter().map(describe_run))
         }),
         Column::AGE,
         Column::LABELS,

@@ -151,11 +151,14 @@ async fn run(
 fn summary(job: &Object<BackupJob>) -> String {
     let result = job.status.result.clone().unwrap_or_default();
     let BackupJobResult { backups, verified, freed, pending, copied, stored, .. } = result;
+
     let count = |label: &str, ids: &[Uuid]| match ids.len() {
         0 => String::new(),
         count => format!(", {label}: {count}"),
     };
-    let (repaired, missing) = (&result.repaired_backups, count("missing", &result.missing_backups));
+    let repaired = &result.repaired_backups;
+    let missing = count("missing", &result.missing_backups);
+
     match job.spec.operation {
         BackupOperation::Verify => {
             format!("no damage found; backups: {backups}, data read: {}", size(verified))

@@ -30,7 +30,9 @@ const NOUN: ResourceKind<BackupPolicy> = ResourceKind::new(&[
     Column::new("Repository", |policy| text(&policy.spec.repository)),
     Column::detail("Replica", |policy| text(&policy.spec.replicate_to)),
     Column::new("Schedule", |policy| schedule(&policy.spec)),
-    Column::new("Next run", |it| seconds(it.status.coverage.as_ref().and_then(|it| it.next))),
+    Column::new("Next run", |policy| {
+        seconds(policy.status.coverage.as_ref().and_then(|coverage| coverage.next))
+    }),
     Column::detail("Keeps", |policy| retention(&policy.spec)),
     Column::detail("Excluded disks", |policy| text(&policy.spec.exclude_disks)),
     Column::detail("Verification", |policy| verification(&policy.spec)),

@@ -152,7 +152,8 @@ pub(crate) async fn note_lost(session: &Session, volume: &str) -> Result<()> {
         output::note("the UEFI variables and the TPM state were damaged, and start empty");
     }
     if let Some(lost) = lost.filter(|lost| lost.size.0 > 0) {
-        let (shown, ranges) = (VOLUME.display_name(volume), describe_lost(&lost));
+        let shown = VOLUME.display_name(volume);
+        let ranges = describe_lost(&lost);
         output::note(format!(
             "{shown} has zeros in place of {} of damaged data:\n{ranges}",
             lost.size

@@ -153,7 +153,9 @@ fn format_thousandths(thousandths: u32) -> String {
 /// Parses a percentage written as `10%` or `10`.
 fn percent(text: &str) -> std::result::Result<u32, String> {
     let number = text.strip_suffix('%').unwrap_or(text).trim_end().parse().ok();
-    number.filter(|it| (1..=100).contains(it)).ok_or("expected a value from 1% to 100%".to_owned())
+    number
+        .filter(|number| (1..=100).contains(number))
+        .ok_or("expected a value from 1% to 100%".to_owned())
 }
 
 #[cfg(test)]

@@ -77,7 +77,8 @@ fn describe(status: &HaStatus) -> String {
             .push(format!("HA is active: VMs fail over once their node is silent for {timeout} s"));
     }
     for suspension in &status.suspensions {
-        let (until, by) = (suspension.expires_at, &suspension.requested_by);
+        let until = suspension.expires_at;
+        let by = &suspension.requested_by;
         lines.push(format!("HA is suspended until {until}, by {by}"));
     }
 

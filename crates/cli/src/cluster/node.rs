@@ -258,7 +258,8 @@ fn guest_cpu_models(node: &Object<Node>) -> String {
 fn cells(node: &Object<Node>) -> String {
     let cells = node.status.report.iter().flat_map(|report| &report.cells);
     lines(cells.map(|cell| {
-        let (mut cpus, mut memory) = (text(&cell.cpus), size(cell.memory));
+        let mut cpus = text(&cell.cpus);
+        let mut memory = size(cell.memory);
         if let Some(used) = node.status.cells.iter().find(|used| used.cell == cell.cell) {
             memory = format!("{} / {}", used.memory, used.memory_max);
             if !used.pinned.is_empty() {

@@ -41,6 +41,7 @@ pub async fn set(session: &Session, args: &SetArgs) -> Result<()> {
 
 fn report(session: &Session, response: &Value) -> Result<()> {
     let settings = decode::<ClusterSettings>(response)?;
+
     let stopped_vms = if settings.reserve_stopped_vms {
         "stopped VMs keep their CPUs and memory"
     } else {
@@ -52,5 +53,6 @@ fn report(session: &Session, response: &Value) -> Result<()> {
         "the overlay is not encrypted"
     };
     let ha = format!("the HA timeout is {} s", settings.ha_timeout_seconds.0);
+
     session.report(&format!("{stopped_vms}\n{overlay}\n{ha}"), response)
 }

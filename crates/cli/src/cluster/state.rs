@@ -72,15 +72,18 @@ pub(super) async fn download(
         }
         return Ok(None);
     }
+
     let mut part = target.as_os_str().to_owned();
     part.push(format!(".{}.part", std::process::id()));
     let part = PathBuf::from(part);
+
     let written = write(&mut content, &part).await;
     let Ok(size) = written else {
         // A partial file is worse than none.
         let _ = tokio::fs::remove_file(&part).await;
         return written.map(|_| None);
     };
+
     tokio::fs::rename(&part, target).await?;
     Ok(Some(Bytes(size)))
 }
@@ -91,11 +94,14 @@ async fn write(content: &mut Incoming, path: &Path) -> Result<u64> {
     };
     let mut options = std::fs::OpenOptions::new();
     let file = options.write(true).create_new(true).mode(0o600).open(path).map_err(unwritable)?;
-    let (mut file, mut size) = (tokio::fs::File::from_std(file), 0);
+
+    let mut file = tokio::fs::File::from_std(file);
+    let mut size = 0;
     while let Some(bytes) = next(content).await? {
         file.write_all(&bytes).await.map_err(unwritable)?;
         size += bytes.len() as u64;
     }
+
     file.flush().await.map_err(unwritable)?;
     file.sync_all().await.map_err(unwritable)?;
     Ok(size)

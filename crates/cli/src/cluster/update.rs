@@ -177,11 +177,13 @@ async fn offer_activation(session: &Session) -> Result<()> {
     let ready =
         view.version.filter(|version| version.newest > version.active && version.behind.is_empty());
     let Some(version) = ready else { return Ok(()) };
+
     let question =
         format!("Activate cluster version {}? Older releases can then not run.", version.newest);
     if session.is_table() && prompt::is_terminal() && prompt::confirm(&question, false).is_ok() {
         return super::activate(session).await;
     }
+
     output::note(format!(
         "`novacron cluster activate` activates cluster version {}",
         version.newest

@@ -52,7 +52,7 @@ impl Resource for Pool {
         Column::new("Kind", |pool| text(&pool.spec.kind)),
         Column::new("Tier", |pool| text(&pool.spec.tier)),
         Column::detail("Cost", |pool| {
-            text(&pool.spec.cost.map(|it| it.per_gib_month().to_string()))
+            text(&pool.spec.cost.map(|cost| cost.per_gib_month().to_string()))
         }),
         Column::detail("Encrypts volumes", |pool| text(&pool.spec.encrypt_volumes)),
         Column::detail("Monitors", |pool| text(&pool.spec.rbd.as_ref().map(|rbd| &rbd.monitors))),

@@ -30,12 +30,16 @@ pub enum TieringCommand {
 }
 
 const TIERS: &[Column<TierUsage>] = &[
-    Column::new("Tier", |it| text(&it.tier)),
-    Column::new("Pools", |it| text(&it.pools)),
-    Column::number("Volumes", |it| text(&it.volumes)),
-    Column::number("Used", |it| size(it.used)),
-    Column::number("Free", |it| size((it.tier != StorageTier::Archive).then_some(it.free))),
-    Column::number("Monthly cost", |it| text(&it.monthly_cost.map(|cost| format!("{cost:.2}")))),
+    Column::new("Tier", |usage| text(&usage.tier)),
+    Column::new("Pools", |usage| text(&usage.pools)),
+    Column::number("Volumes", |usage| text(&usage.volumes)),
+    Column::number("Used", |usage| size(usage.used)),
+    Column::number("Free", |usage| {
+        size((usage.tier != StorageTier::Archive).then_some(usage.free))
+    }),
+    Column::number("Monthly cost", |usage| {
+        text(&usage.monthly_cost.map(|cost| format!("{cost:.2}")))
+    }),
 ];
 
 pub async fn run(session: &Session, command: TieringCommand) -> Result<()> {
@@ -64,10 +68,10 @@ fn format_report(report: &TieringReport) -> String {
     } else {
         table::list(TIERS, &report.tiers, now())
     }];
-    let saving = report.monthly_saving;
-    parts.extend(
-        saving.map(|it| format!("saving against the most expensive pool: {it:.2} a month")),
-    );
+    if let Some(saving) = report.monthly_saving {
+        parts.push(format!("saving against the most expensive pool: {saving:.2} a month"));
+    }
+
     parts.extend(report.plans.iter().map(format_plan));
     if report.plans.is_empty() {
         parts.push("no policies; create one with `novacron tiering policy create auto`".to_owned());
@@ -81,7 +85,9 @@ fn format_plan(plan: &TieringPlan) -> String {
         format!("policy \"{policy}\": {summary}"),
         format!("  volumes: {volumes}, prediction: {method}, budget left: {budget_left}"),
     ];
-    let blocked = plan.blocked.iter().map(|it| format!("{}: {}", name(&it.volume), it.reason));
+
+    let blocked =
+        plan.blocked.iter().map(|entry| format!("{}: {}", name(&entry.volume), entry.reason));
     let sections: [(&str, Vec<String>); 3] = [
         ("next moves", plan.moves.iter().flat_map(format_move).collect()),
         ("cannot move", blocked.collect()),
@@ -100,7 +106,8 @@ fn name(volume: &ObjectRef) -> String {
 
 fn format_move(entry: &TieringMove) -> Vec<String> {
     let TieringMove { from, to, bytes, reason, predicted_gain, .. } = entry;
-    let (volume, state) = (name(&entry.volume), text(&entry.state));
+    let volume = name(&entry.volume);
+    let state = text(&entry.state);
     let route = format!("{from} ({}) -> {to} ({})", text(&entry.from_tier), text(&entry.to_tier));
     let when = entry.finished.map(|time| format!(" at {}", table::seconds(time)));
     let measured = entry.measured_gain.map(|gain| format!(", measured {gain:+}"));

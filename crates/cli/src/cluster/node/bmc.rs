@@ -94,6 +94,7 @@ pub async fn set(session: &Session, node: &str, args: &BmcArgs) -> Result<()> {
     if args.bmc.as_deref() == Some("") {
         return remove(session, node, args).await;
     }
+
     match session.get(&NOUN, node).await {
         Ok(old) => {
             let spec = args.spec(Some(&old.spec.url))?;
@@ -102,12 +103,14 @@ pub async fn set(session: &Session, node: &str, args: &BmcArgs) -> Result<()> {
         Err(failure) if failure.exit == NOT_FOUND => create(session, node, args).await?,
         Err(failure) => return Err(failure),
     }
+
     // Fencing must be quick to turn off, also while the BMC is unreachable.
     if args.power_fencing != Some(false) || args.changes_connection() {
         power::check(session, node).await.inspect_err(|_| {
             output::note(format!("the BMC of node \"{node}\" was stored, but its check failed"));
         })?;
     }
+
     let value = session.read(&NOUN, node).await?;
     let bmc: Object<Bmc> = decode(&value)?;
     let fencing = power::format_fencing(&bmc);

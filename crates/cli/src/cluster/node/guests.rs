@@ -96,6 +96,7 @@ async fn wait_until_stopped(session: &Session, node: &str, hold: &Hold) -> Resul
         if active.is_empty() {
             return Ok(());
         }
+
         let (unresponsive, stopping): (Vec<_>, Vec<_>) =
             active.iter().partition(|vm| ignored_shutdown(vm, hold.number));
         if stopping.is_empty() && !unresponsive.is_empty() {
@@ -105,13 +106,9 @@ async fn wait_until_stopped(session: &Session, node: &str, hold: &Hold) -> Resul
             );
             return Err(Failure::new(TIMEOUT, message).hint("use --force to power them off"));
         }
-        let deadline = *deadline.get_or_insert_with(|| {
-            let longest = active.iter().map(|vm| hold.stop_options(&vm.spec).timeout.0).max();
-            let time_limit = Duration::from_secs(longest.unwrap_or(0)) + GRACE;
-            let order = active[0].spec.restart_order;
-            let is_ordered = active.iter().any(|vm| vm.spec.restart_order != order);
-            Instant::now() + time_limit + if is_ordered { ORDER_LIMIT } else { Duration::ZERO }
-        });
+
+        let deadline =
+            *deadline.get_or_insert_with(|| Instant::now() + stop_time_limit(&active, hold));
         if Instant::now() > deadline {
             let message = format!("timed out waiting for VMs to stop: {}", names(&stopping));
             return Err(
@@ -122,10 +119,20 @@ async fn wait_until_stopped(session: &Session, node: &str, hold: &Hold) -> Resul
     }
 }
 
+/// How long the VMs may take to stop: their longest timeout, and more if they stop in an order.
+fn stop_time_limit(vms: &[Object<Vm>], hold: &Hold) -> Duration {
+    let longest = vms.iter().map(|vm| hold.stop_options(&vm.spec).timeout.0).max();
+    let time_limit = Duration::from_secs(longest.unwrap_or(0)) + GRACE;
+
+    let is_ordered = vms.iter().any(|vm| vm.spec.restart_order != vms[0].spec.restart_order);
+    if is_ordered { time_limit + ORDER_LIMIT } else { time_limit }
+}
+
 /// The node's VMs that have a QEMU process or are about to start one.
 async fn active_vms(session: &Session, node: &str) -> Result<Vec<Object<Vm>>> {
     let all = ListArgs::default();
     let projects = objects(session, &project::NOUN.collection(""), &all, |_| true).await?;
+
     let mut active = Vec::new();
     for project in projects.iter().filter_map(object_name) {
         // A VM that does not decode is an error: it must not count as stopped.

@@ -41,24 +41,33 @@ impl Content {
         if names.is_empty() {
             return Ok(Self { segments: vec![Segment::File(path.to_owned(), length)] });
         }
+
         let mut content = Self { segments: Vec::new() };
         // The node recognizes a VMDK descriptor by its extension, and an OVF descriptor by content.
         content.append("(descriptor).vmdk", path, length)?;
+
+        // The list grows, because a referenced file may be a descriptor too.
         let mut done = 0;
         while let Some(name) = names.get(done).cloned() {
             let mut candidates = descriptor::candidate_paths(&name).into_iter();
-            let name = candidates.find(|it| path.with_file_name(it).exists()).unwrap_or(name);
+            let name = candidates
+                .find(|candidate| path.with_file_name(candidate).exists())
+                .unwrap_or(name);
+
             let sibling = path.with_file_name(&name);
             let (length, mut more) = inspect(&sibling).await.map_err(|failure| {
                 failure.hint(format!("{} names this file; copy it there", path.display()))
             })?;
             check_inside_directory(path, &name)?;
             content.append(&name, &sibling, length)?;
+
             // The node refuses a descriptor in a subdirectory.
             more.retain(|other| !name.contains('/') && !names.contains(other));
             names.extend(more);
             done += 1;
         }
+
+        // Two empty blocks end a tar archive.
         content.segments.push(Segment::Bytes(vec![0; 2 * TAR_BLOCK]));
         Ok(content)
     }
@@ -68,9 +77,11 @@ impl Content {
         let mut header = tar::Header::new_gnu();
         header.set_size(length);
         header.set_mode(0o644);
+
         // Without data, the builder writes only the entry's headers.
         let mut builder = tar::Builder::new(Vec::new());
         builder.append_data(&mut header, name, io::empty())?;
+
         let padding = length.next_multiple_of(TAR_BLOCK as u64) - length;
         self.segments.extend([
             Segment::Bytes(builder.get_ref().clone()),
@@ -106,6 +117,7 @@ impl Content {
             }
             offset = offset.saturating_sub(segment.length());
         }
+
         let readers = stream::iter(rest).then(|(segment, offset)| segment.read_from(offset));
         let chunks = readers.map_ok(|reader| ReaderStream::with_capacity(reader, 1 << 20));
         Ok(Box::new(StreamReader::new(chunks.try_flatten().boxed())))
@@ -146,18 +158,19 @@ async fn open_existing(path: &Path) -> Result<(File, u64)> {
 /// A file's length, and the files that it references if it is a descriptor.
 async fn inspect(path: &Path) -> Result<(u64, Vec<String>)> {
     let (file, length) = open_existing(path).await?;
+
     let mut content = Vec::new();
     // The guest of a raw disk may have written anything to it.
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     if ImageFormat::of_file_name(&name).is_none_or(|format| !format.is_raw()) {
         let is_small = length <= descriptor::BYTES_MAX;
-        file.take(if is_small { length } else { descriptor::HEAD_BYTES })
-            .read_to_end(&mut content)
-            .await?;
+        let limit = if is_small { length } else { descriptor::HEAD_BYTES };
+        file.take(limit).read_to_end(&mut content).await?;
         if !is_small && !content.starts_with(b"KDMV") {
             content.clear();
         }
     }
+
     Ok((length, descriptor::referenced_files(&content)?))
 }
 
@@ -198,7 +211,8 @@ mod tests {
     #[tokio::test]
     async fn a_descriptor_and_its_extents_become_a_resumable_archive() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, extent) = (dir.path().join("a.vmdk"), "long name, é".repeat(10));
+        let path = dir.path().join("a.vmdk");
+        let extent = "long name, é".repeat(10);
         std::fs::write(&path, format!("version=1\nRW 1 FLAT \"{extent}\" 0\n")).unwrap();
         assert!(Content::open(&path).await.unwrap_err().message.contains("no such file"));
         std::fs::write(dir.path().join(&extent), [7; 600]).unwrap();
@@ -215,8 +229,8 @@ mod tests {
 
     #[tokio::test]
     async fn an_extent_that_links_to_another_directory_is_not_uploaded() {
-        let (dir, outside) =
-            (tempfile::tempdir().unwrap(), tempfile::NamedTempFile::new().unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let outside = tempfile::NamedTempFile::new().unwrap();
         let path = dir.path().join("a.vmdk");
         std::fs::write(&path, "version=1\nRW 1 FLAT \"a-flat.vmdk\" 0\n").unwrap();
         std::os::unix::fs::symlink(outside.path(), dir.path().join("a-flat.vmdk")).unwrap();
@@ -225,7 +239,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_subdirectory_that_is_a_link_is_not_uploaded() {
-        let (dir, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let outside = tempfile::tempdir().unwrap();
         let path = dir.path().join("a.ovf");
         std::fs::write(&path, "<Envelope><References><File href='d/a'/></References>").unwrap();
         std::fs::write(outside.path().join("a"), "x").unwrap();

@@ -209,9 +209,11 @@ pub fn name_from(source: &str) -> Result<String> {
     if is_catalogue_entry(source) {
         return Ok(image_name(source));
     }
+
     let file = without_query(source).trim_end_matches('/').rsplit('/').next().unwrap_or_default();
     let file = file.to_ascii_lowercase();
     let stem = without_extensions(&file);
+
     let label: String =
         stem.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '-' }).collect();
     let label: String = label.trim_matches('-').chars().take(63).collect();

@@ -25,10 +25,12 @@ pub fn open(path: &Path) -> Result<Option<File>> {
         }
         return Ok(Some(io::stdin().as_fd().try_clone_to_owned()?.into()));
     }
+
     let kind = path.metadata().map(|metadata| metadata.file_type());
     if !kind.is_ok_and(|kind| kind.is_fifo() || kind.is_block_device()) {
         return Ok(None);
     }
+
     let unreadable = |error| Failure::usage(format!("{} cannot be read: {error}", path.display()));
     File::open(path).map(Some).map_err(unreadable)
 }

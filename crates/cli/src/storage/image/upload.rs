@@ -145,22 +145,25 @@ impl Upload<'_> {
     /// Uploads the content, resuming after each interruption.
     async fn send_files(&self, content: &Content) -> Result<ApiResponse> {
         let mut pass_descriptor = self.session.client.is_local();
-        let (mut offset, mut furthest) = (0, 0);
+        let mut offset = 0;
+        let mut furthest = 0;
         let mut backoff = Backoff::new(RETRY, RETRY_MAX);
         // The retry deadline. It starts at the first interruption and resets on progress.
         let mut retry_deadline = None;
+
         loop {
             let file =
                 if pass_descriptor && offset == 0 { content.single_file().await? } else { None };
-            let passed = file.is_some();
+            let used_descriptor = file.is_some();
             let sent = match file {
                 Some(file) => self.send_with_fd(file, content.length()).await,
                 None => self.send_from(content, offset).await,
             };
-            let broken = match sent {
+
+            let interruption = match sent {
                 Ok(response) if response.task.is_some() => return Ok(response),
                 // An older daemon treated the request as an empty chunk.
-                Ok(_) if passed => {
+                Ok(_) if used_descriptor => {
                     pass_descriptor = false;
                     continue;
                 }
@@ -172,11 +175,12 @@ impl Upload<'_> {
                 Err(failure) if is_resumable(&failure) => failure,
                 Err(failure) => return Err(failure),
             };
+
+            // Only the server knows how much has arrived, and it may be unreachable for a while.
+            let deadline = *retry_deadline.get_or_insert_with(|| Instant::now() + RETRY_TIMEOUT);
             loop {
-                if Instant::now()
-                    > *retry_deadline.get_or_insert_with(|| Instant::now() + RETRY_TIMEOUT)
-                {
-                    return Err(broken);
+                if Instant::now() > deadline {
+                    return Err(interruption);
                 }
                 tokio::time::sleep(backoff.next_delay()).await;
                 match self.resume_offset().await {
@@ -188,6 +192,7 @@ impl Upload<'_> {
                     Err(failure) => return Err(failure),
                 }
             }
+
             if offset > furthest {
                 furthest = offset;
                 backoff.reset();
@@ -212,7 +217,8 @@ impl Upload<'_> {
     }
 
     async fn send_from(&self, content: &Content, offset: u64) -> Result<ApiResponse> {
-        let (inner, length) = (content.read_from(offset).await?, content.length());
+        let inner = content.read_from(offset).await?;
+        let length = content.length();
         let progress = Progress::new(NOUN.display_name(self.name));
         let reader = Counted { inner, done: offset, total: length, progress };
         let call = ApiRequest::new(Method::PUT, self.path_of_content())
@@ -279,7 +285,8 @@ impl<R: AsyncRead + Unpin> AsyncRead for Counted<R> {
         let count = buffer.filled().len() - before;
         if count > 0 {
             self.done += u64::try_from(count).unwrap_or(0);
-            let (done, total) = (self.done, self.total);
+            let done = self.done;
+            let total = self.total;
             self.progress.at("uploading", done, total);
         }
         polled

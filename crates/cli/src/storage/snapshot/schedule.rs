@@ -81,6 +81,7 @@ fn format_schedule(name: &str, vm: &Object<Vm>) -> String {
 /// `7 daily and 4 weekly snapshots, taken at 02:00 UTC`.
 fn summary(vm: &Object<Vm>) -> Option<String> {
     let schedule = vm.spec.snapshots?;
+
     let kept = Cadence::ALL.into_iter().filter_map(|cadence| {
         let keep = schedule.keep(cadence);
         (keep > 0).then(|| format!("{keep} {cadence}"))
@@ -91,6 +92,7 @@ fn summary(vm: &Object<Vm>) -> Option<String> {
         Some((last, rest)) => format!("{} and {last}", rest.join(", ")),
         None => "no".to_owned(),
     };
+
     let at = schedule.at.to_string();
     let when = match (at.split_once(':'), kept.as_slice()) {
         (Some((_, minute)), [one]) if one.ends_with("hourly") => {
@@ -98,6 +100,7 @@ fn summary(vm: &Object<Vm>) -> Option<String> {
         }
         _ => format!("{at} UTC"),
     };
+
     Some(format!("{list} snapshots, taken at {when}"))
 }
 

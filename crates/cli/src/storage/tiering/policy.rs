@@ -34,8 +34,8 @@ pub const NOUN: ResourceKind<TieringPolicy> = ResourceKind::new(&[
     Column::new("Selects", |policy| selector(&policy.spec)),
     Column::detail("Projects", |policy| text(&policy.spec.projects)),
     Column::detail("Step", |policy| span(policy.spec.step)),
-    Column::new("Watermarks", |it| {
-        format!("{}-{} %", it.spec.low_watermark, it.spec.high_watermark)
+    Column::new("Watermarks", |policy| {
+        format!("{}-{} %", policy.spec.low_watermark, policy.spec.high_watermark)
     }),
     Column::detail("Hot capacity", |policy| size(policy.spec.hot_capacity)),
     Column::detail("Minimum stay", |policy| span(policy.spec.min_stay)),
@@ -48,12 +48,13 @@ pub const NOUN: ResourceKind<TieringPolicy> = ResourceKind::new(&[
         lines(pins.map(|pin| format!("{}:{}={}", text(&pin.tier), pin.label, pin.value)))
     }),
     Column::detail("Windows", |policy| {
-        let (windows, zone) = (policy.spec.windows.iter(), &policy.spec.time_zone);
+        let windows = policy.spec.windows.iter();
+        let zone = &policy.spec.time_zone;
         lines(windows.map(|window| format!("{}-{} {zone}", window.from, window.to)))
     }),
     Column::new("Archive", |policy| {
-        let (repository, after) =
-            (policy.spec.archive_to.as_ref(), span(policy.spec.archive_after));
+        let repository = policy.spec.archive_to.as_ref();
+        let after = span(policy.spec.archive_after);
         text(&repository.map(|repository| format!("{repository} after {after}")))
     }),
     Column::AGE,
