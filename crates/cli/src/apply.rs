@@ -51,13 +51,16 @@ pub struct ApplyArgs {
     wait: WaitArgs,
 }
 
+/// Applies the files' objects, and prunes the others if that is asked for and none has failed.
 pub async fn run(session: Session, globals: &Globals, args: &ApplyArgs) -> Result<()> {
     let mut documents = document::read_all(&args.files, args.kind)?;
     assign_projects(&mut documents, &session.project, globals.project.is_some())?;
+
     // Most references lead from VMs to other kinds, and from projects to the cluster.
     documents.sort_by_key(|document| {
         (document.project.is_some(), document.kind == KindId::Vm, document.kind)
     });
+
     let project = session.project.clone();
     let mut applier = Applier {
         session,
@@ -66,19 +69,22 @@ pub async fn run(session: Session, globals: &Globals, args: &ApplyArgs) -> Resul
         results: Vec::new(),
         batch: BatchResult::default(),
     };
-    let mut ended = applier.apply_all(documents.iter().collect()).await;
-    if args.prune.prune && ended.is_ok() {
+    let mut outcome = applier.apply_all(documents.iter().collect()).await;
+
+    if args.prune.prune && outcome.is_ok() {
         // A rejected object may be the successor of one that would be deleted.
         if applier.batch.has_failed() {
             output::note("nothing was pruned, because not every object was applied");
         } else {
-            ended = applier.prune(&documents, &project).await;
+            outcome = applier.prune(&documents, &project).await;
         }
     }
+
+    // The results so far are printed after a failure too.
     if !applier.session.is_table() {
         applier.session.report("", &Value::from(applier.results))?;
     }
-    ended.and_then(|()| applier.batch.end())
+    outcome.and_then(|()| applier.batch.end())
 }
 
 /// Gives every project-scoped document its project, and rejects duplicates.
@@ -225,7 +231,8 @@ fn diff(outcome: &Outcome) -> Result<String> {
     if outcome.after.is_null() {
         return Ok(String::new());
     }
-    let (before, after) = (text(&outcome.before)?, text(&outcome.after)?);
+    let before = text(&outcome.before)?;
+    let after = text(&outcome.after)?;
     let lines = TextDiff::from_lines(before.as_str(), after.as_str());
     let unified = lines.unified_diff().to_string();
     Ok(unified)
@@ -234,7 +241,8 @@ fn diff(outcome: &Outcome) -> Result<String> {
 /// Adds the file and the object to a failure.
 fn locate(document: &Document, mut failure: Failure) -> Failure {
     if !failure.message.is_empty() {
-        let (origin, object) = (&document.origin, document.display_name());
+        let origin = &document.origin;
+        let object = document.display_name();
         failure.message = format!("{origin}: {object}: {}", failure.message);
     }
     failure

@@ -95,7 +95,10 @@ impl CertificateFile {
     /// Returns `false` if the bytes have no known format.
     fn add_binary(&mut self, path: &Path, bytes: &[u8], password: &mut Password) -> Result<bool> {
         let first = children(bytes).and_then(|fields| fields.into_iter().next());
-        if first.is_some_and(|first| first.tag() == Tag::Integer && first.data == PKCS12_VERSION) {
+        let is_pkcs12 =
+            first.is_some_and(|first| first.tag() == Tag::Integer && first.data == PKCS12_VERSION);
+
+        if is_pkcs12 {
             let archive = open_pkcs12(path, bytes, password)?;
             for bag in &archive.certs {
                 self.certificates += &pem("CERTIFICATE", bag.cert.as_der());

@@ -134,7 +134,8 @@ fn fetch_names(kind: KindId, globals: &Globals) -> Option<Vec<String>> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
     let objects = runtime.block_on(async {
         let session = Session::open(globals).ok()?;
-        let (collection, all) = (collection_of(kind, &session.project), ListArgs::default());
+        let collection = collection_of(kind, &session.project);
+        let all = ListArgs::default();
         let objects = list::objects(&session, &collection, &all, |_| true);
         tokio::time::timeout(TIMEOUT, objects).await.ok()?.ok()
     });
@@ -162,7 +163,8 @@ mod tests {
 
     #[test]
     fn only_existing_objects_are_completed() {
-        let (vm, image) = (Arg::new("name").value_name("VM"), Arg::new("image"));
+        let vm = Arg::new("name").value_name("VM");
+        let image = Arg::new("image");
         assert_eq!(kind_of(&vm, "start", None), Some(KindId::Vm));
         assert_eq!(kind_of(&vm, "launch", None), None);
         assert_eq!(kind_of(&image, "launch", None), Some(KindId::Image));

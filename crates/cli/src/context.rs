@@ -79,6 +79,7 @@ async fn add(globals: &Globals, args: &AddArgs) -> Result<()> {
     if args.name == LOCAL || args.name.is_empty() || args.name.chars().any(char::is_control) {
         return Err(Failure::usage(format!("\"{}\" is not a valid context name", args.name)));
     }
+
     let address: Address = args.url.parse()?;
     let ca = trust::authority(&address, args.fingerprint.as_deref()).await?;
     let context = Context {
@@ -89,9 +90,11 @@ async fn add(globals: &Globals, args: &AddArgs) -> Result<()> {
         session: None,
     };
     let note = trust::check(&context).await?;
+
     let mut contexts = Contexts::load()?;
     contexts.contexts.insert(args.name.clone(), context);
     contexts.save()?;
+
     output::line(format!("context \"{}\" added{note}", args.name))?;
     output::note(format!("`novacron context use {}` switches to it", args.name));
     Ok(())

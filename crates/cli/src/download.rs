@@ -65,6 +65,7 @@ async fn store(
     Ok(tokio::fs::rename(&part.0, target).await?)
 }
 
+/// Writes the body to a new file and syncs it. With a `mode`, the file is private until complete.
 async fn write(
     content: &mut Incoming,
     path: &Path,
@@ -75,11 +76,13 @@ async fn write(
         Failure::failed(format!("{} cannot be written: {error}", path.display()))
     };
     let total = content.size_hint().exact().unwrap_or(0);
+
     // A leftover of a killed process with the same pid would keep its own mode.
     let _ = tokio::fs::remove_file(path).await;
     let mut options = tokio::fs::OpenOptions::new();
     options.write(true).create_new(true).mode(if mode.is_some() { 0o600 } else { 0o666 });
     let mut file = options.open(path).await.map_err(unwritable)?;
+
     let mut done = 0;
     while let Some(bytes) = next(content).await? {
         file.write_all(&bytes).await.map_err(unwritable)?;
@@ -89,6 +92,7 @@ async fn write(
         }
     }
     file.flush().await.map_err(unwritable)?;
+
     if let Some(mode) = mode
         && let Err(error) = file.set_permissions(Permissions::from_mode(mode.bits())).await
     {

@@ -28,6 +28,7 @@ pub fn decode_text(path: &Path, bytes: &[u8]) -> Result<String> {
 pub fn read_bytes(path: &Path) -> Result<Vec<u8>> {
     let name = display_name(path);
     let unreadable = |error: io::Error| Failure::usage(format!("{name} cannot be read: {error}"));
+
     let mut bytes = if is_stdin(path) {
         claim_stdin()?;
         read_bounded(io::stdin().lock())
@@ -35,7 +36,9 @@ pub fn read_bytes(path: &Path) -> Result<Vec<u8>> {
         File::open(expand_home(path)).and_then(read_bounded)
     }
     .map_err(unreadable)?;
-    if bytes.starts_with(&[0x1f, 0x8b]) {
+
+    let is_gzip = bytes.starts_with(&[0x1f, 0x8b]);
+    if is_gzip {
         bytes = read_bounded(MultiGzDecoder::new(bytes.as_slice())).map_err(unreadable)?;
     }
     Ok(bytes)

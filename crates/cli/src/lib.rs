@@ -295,8 +295,9 @@ async fn perform(command: Command, globals: &Globals, root: fn() -> clap::Comman
 
 async fn perform_in_session(command: Command, globals: &Globals) -> Result<()> {
     let session = Session::open(globals)?;
+
     match command {
-        Command::Bare(command) => compute::vm::run(&session, command).await,
+        Command::Bare(command) => Box::pin(compute::vm::run(&session, command)).await,
         Command::Vm(command) => compute::vm::run_qualified(&session, command).await,
         Command::Apply(args) => apply::run(session, globals, &args).await,
         Command::Volume(command) => storage::volume::run(&session, command).await,
@@ -336,8 +337,8 @@ async fn perform_in_session(command: Command, globals: &Globals) -> Result<()> {
         Command::Anomaly(command) => monitoring::anomaly::run(&session, globals, command).await,
         Command::Forecast(command) => monitoring::forecast::run(&session, globals, command).await,
         Command::Recommend(args) => monitoring::recommend::run(&session, &args).await,
-        Command::Model(it) => {
-            monitoring::learned_model::run(&session.for_cluster_scope(), it).await
+        Command::Model(command) => {
+            monitoring::learned_model::run(&session.for_cluster_scope(), command).await
         }
         Command::Events(args) => monitoring::event::run(&session, &args).await,
         Command::Audit(command) => monitoring::audit::run(&session, command).await,

@@ -9,6 +9,7 @@ use clap::{Arg, Command};
 pub fn reference(root: &Command) -> String {
     let mut root = root.clone();
     root.build();
+
     let mut text = format!("# {}\n\n", root.get_name());
     if let Some(about) = about(&root) {
         let _ = writeln!(text, "{about}\n");
@@ -16,12 +17,13 @@ pub fn reference(root: &Command) -> String {
     text.push_str("The noun `vm` is optional, except in `vm metrics`: `novacron list` is `novacron vm list`.\n\n");
     options(&mut text, "Global options", root.get_arguments().filter(|arg| arg.is_global_set()));
     exit_codes(&mut text);
+
     let vm = root.find_subcommand("vm").cloned();
-    let bare = |command: &Command| {
+    let is_vm_shortcut = |command: &Command| {
         let namesake = vm.as_ref().and_then(|vm| vm.find_subcommand(command.get_name()));
         namesake.is_some_and(|namesake| about(namesake) == about(command))
     };
-    for command in shown(&root).filter(|command| !bare(command)) {
+    for command in shown(&root).filter(|command| !is_vm_shortcut(command)) {
         section(&mut text, root.get_name(), command, 2);
     }
     text
@@ -37,10 +39,12 @@ fn section(text: &mut String, parent: &str, command: &Command, level: usize) {
     if let Some(about) = about(command) {
         let _ = writeln!(text, "{about}.\n");
     }
+
     let aliases: Vec<&str> = command.get_visible_aliases().collect();
     if !aliases.is_empty() {
         let _ = writeln!(text, "Also: `{}`.\n", aliases.join("`, `"));
     }
+
     if command.get_subcommands().next().is_none() {
         let usage = command.clone().render_usage().to_string();
         let usage = usage.trim_start_matches("Usage:").trim();
@@ -51,6 +55,7 @@ fn section(text: &mut String, parent: &str, command: &Command, level: usize) {
     if let Some(examples) = command.get_after_help() {
         let _ = writeln!(text, "```\n{examples}\n```\n");
     }
+
     for sub in shown(command) {
         section(text, &path, sub, level + 1);
     }
@@ -67,28 +72,32 @@ fn options<'a>(text: &mut String, title: &str, arguments: impl Iterator<Item = &
     if arguments.is_empty() {
         return;
     }
+
     if !title.is_empty() {
         let _ = writeln!(text, "{title}:\n");
     }
     text.push_str("| argument | meaning |\n|---|---|\n");
     for argument in arguments {
-        let _ = writeln!(text, "| `{}` | {} |", written(argument), meaning(argument));
+        let _ = writeln!(text, "| `{}` | {} |", syntax(argument), meaning(argument));
     }
     text.push('\n');
 }
 
 /// `-o, --output <FORMAT>`
-fn written(argument: &Arg) -> String {
-    let names: Vec<String> = argument
-        .get_short()
-        .map(|short| format!("-{short}"))
-        .into_iter()
-        .chain(argument.get_long().map(|long| format!("--{long}")))
-        .collect();
-    let takes = argument.get_action().takes_values();
+fn syntax(argument: &Arg) -> String {
+    let mut names = Vec::new();
+    if let Some(short) = argument.get_short() {
+        names.push(format!("-{short}"));
+    }
+    if let Some(long) = argument.get_long() {
+        names.push(format!("--{long}"));
+    }
+
+    let takes_value = argument.get_action().takes_values();
     let value = argument.get_value_names().and_then(|names| names.first()).map(ToString::to_string);
     let value = value.unwrap_or_else(|| argument.get_id().as_str().to_uppercase());
-    match (names.is_empty(), takes) {
+
+    match (names.is_empty(), takes_value) {
         (true, _) => value,
         (false, true) => format!("{} {value}", names.join(", ")),
         (false, false) => names.join(", "),
@@ -97,6 +106,7 @@ fn written(argument: &Arg) -> String {
 
 fn meaning(argument: &Arg) -> String {
     let mut text = argument.get_help().map(ToString::to_string).unwrap_or_default();
+
     let values: Vec<String> = argument
         .get_possible_values()
         .iter()
@@ -106,6 +116,7 @@ fn meaning(argument: &Arg) -> String {
     if argument.get_action().takes_values() && !values.is_empty() {
         let _ = write!(text, "{}one of {}", separator(&text), values.join(", "));
     }
+
     let defaults: Vec<String> = argument
         .get_default_values()
         .iter()
@@ -114,6 +125,7 @@ fn meaning(argument: &Arg) -> String {
     if argument.get_action().takes_values() && !defaults.is_empty() {
         let _ = write!(text, "{}default {}", separator(&text), defaults.join(", "));
     }
+
     text.replace('|', "\\|").replace('\n', " ")
 }
 

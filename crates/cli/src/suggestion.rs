@@ -69,10 +69,13 @@ impl Invocation {
                 && !WITHOUT_TARGET.contains(&name)
                 && (flag == "--data-dir" || !LOCAL.contains(&name))
         };
-        let mut words = Vec::from_iter(self.has_sudo.then_some("sudo"));
-        words.push("novacron");
-        let flags = self.flags.iter().filter(|(flag, _)| applies(flag));
-        words.extend(flags.flat_map(|(flag, value)| [*flag, value]));
+
+        let mut words = if self.has_sudo { vec!["sudo", "novacron"] } else { vec!["novacron"] };
+        for (flag, value) in &self.flags {
+            if applies(flag) {
+                words.extend([*flag, value.as_str()]);
+            }
+        }
         words.push(arguments);
         words.join(" ")
     }

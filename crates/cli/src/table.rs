@@ -61,18 +61,22 @@ fn cells<T>(columns: &[Column<T>], object: &T, now: Time) -> Vec<String> {
     listed(columns).map(|column| column.format(object, now)).collect()
 }
 
+/// Formats a table with one line for each row.
 fn render<T>(columns: &[Column<T>], rows: impl Iterator<Item = Vec<String>>) -> String {
     let mut rows: Vec<Vec<String>> = rows.collect();
     let mut columns: Vec<&Column<T>> = listed(columns).collect();
-    for n in (0..columns.len()).rev() {
-        if columns[n].usual.is_some_and(|usual| rows.iter().all(|row| row[n] == usual)) {
-            columns.remove(n);
+
+    // A column that has its usual value in every row is left out.
+    for index in (0..columns.len()).rev() {
+        if columns[index].usual.is_some_and(|usual| rows.iter().all(|row| row[index] == usual)) {
+            columns.remove(index);
             for row in &mut rows {
-                row.remove(n);
+                row.remove(index);
             }
         }
     }
     let notes = take_notes(&mut columns, &mut rows);
+
     let mut table = Table::new();
     table.load_style(NOTHING).set_content_arrangement(ContentArrangement::Dynamic).set_width(WIDTH);
     table.set_header(columns.iter().map(|column| column.title.to_uppercase()));
@@ -81,12 +85,14 @@ fn render<T>(columns: &[Column<T>], rows: impl Iterator<Item = Vec<String>>) -> 
         row.max_height(1);
         table.add_row(row);
     }
+
     for (column, shown) in columns.iter().zip(table.column_iter_mut()) {
         shown.set_padding((0, 2));
         if column.right_aligned {
             shown.set_cell_alignment(CellAlignment::Right);
         }
     }
+
     let mut lines: Vec<String> = table.lines().map(|line| line.trim_end().to_owned()).collect();
     // Each row has one line, but the header may have several.
     for (line, note) in lines.iter_mut().rev().zip(notes.iter().rev()) {
@@ -108,14 +114,15 @@ fn take_notes<T>(columns: &mut Vec<&Column<T>>, rows: &mut [Vec<String>]) -> Vec
 
 /// The detail view of one object, one field per line. Empty fields are omitted.
 pub fn detail_view<T>(columns: &[Column<T>], object: &T, now: Time) -> String {
-    let fields: Vec<(&str, String)> = columns
-        .iter()
-        .filter(|column| column.detailed)
-        .map(|column| (column, column.format(object, now)))
-        .filter(|(column, value)| column.usual != Some(value.as_str()))
-        .map(|(column, value)| (column.title, value))
-        .filter(|(_, value)| !value.is_empty() && value != NONE)
-        .collect();
+    let mut fields: Vec<(&str, String)> = Vec::new();
+    for column in columns.iter().filter(|column| column.detailed) {
+        let value = column.format(object, now);
+        let is_usual = column.usual == Some(value.as_str());
+        if !is_usual && !value.is_empty() && value != NONE {
+            fields.push((column.title, value));
+        }
+    }
+
     let width = fields.iter().map(|(title, _)| title.len()).max().unwrap_or(0) + 1;
     let lines: Vec<String> = fields
         .iter()

@@ -51,6 +51,7 @@ fn files_in(path: &Path) -> Result<Vec<PathBuf>> {
     if !path.is_dir() {
         return Ok(vec![path.to_owned()]);
     }
+
     let unreadable = |error| Failure::usage(format!("{} cannot be read: {error}", path.display()));
     let mut files = Vec::new();
     for entry in path.read_dir().map_err(unreadable)? {
@@ -59,12 +60,14 @@ fn files_in(path: &Path) -> Result<Vec<PathBuf>> {
         if name.starts_with('.') {
             continue;
         }
+
         if entry.file_type().map_err(unreadable)?.is_dir() {
             files.extend(files_in(&entry.path())?);
         } else if matches!(name.rsplit_once('.'), Some((_, "yaml" | "yml" | "json"))) {
             files.push(entry.path());
         }
     }
+
     files.sort();
     Ok(files)
 }
@@ -78,11 +81,13 @@ fn parse(text: &str, file: &str, kind: Option<KindId>) -> Result<Vec<Document>> 
             let error = yaml::parse(&("\n".repeat(skipped) + &chunk)).err().unwrap_or(error);
             Failure::usage(format!("{file} {error}"))
         })?;
+
         let objects = match value {
             Value::Null => Vec::new(),
             Value::Array(objects) => objects,
             object => vec![object],
         };
+
         let origin = format!("{file}:{}", skipped + 1);
         for object in objects {
             documents.push(Document::new(object, &origin, kind).map_err(|mut failure| {
@@ -96,17 +101,21 @@ fn parse(text: &str, file: &str, kind: Option<KindId>) -> Result<Vec<Document>> 
 
 /// Splits a stream at its document markers. Returns each part with the number of lines before it.
 fn split(text: &str) -> Vec<(usize, String)> {
-    let (mut parts, mut current, mut start) = (Vec::new(), String::new(), 0);
+    let mut parts = Vec::new();
+    let mut current = String::new();
+    let mut start = 0;
     let mut has_content = false;
-    for (n, line) in text.split_inclusive('\n').enumerate() {
+    for (index, line) in text.split_inclusive('\n').enumerate() {
         let is_marker = line.starts_with("---") && line.split_whitespace().next() == Some("---");
         if is_marker && has_content {
             parts.push((start, std::mem::take(&mut current)));
-            start = n;
+            start = index;
         }
+
         has_content |= !matches!(line.trim_start().chars().next(), None | Some('#' | '%'));
         current.push_str(line);
     }
+
     parts.push((start, current));
     parts
 }
@@ -125,6 +134,7 @@ pub fn parse_kind(given: &str) -> Result<KindId, String> {
 }
 
 impl Document {
+    /// Checks the outline of an object, and drops the fields that the server owns.
     fn new(object: Value, origin: &str, default_kind: Option<KindId>) -> Result<Self> {
         let mut fields = mapping(object, "an object")?;
         let kind = match take_text(&mut fields, "kind")? {
@@ -134,27 +144,32 @@ impl Document {
                     .hint("add a line such as `kind: vm`, or use --kind")
             })?,
         };
+
         let mut meta = mapping(fields.remove("meta").unwrap_or_default(), "meta")?;
         let spec = mapping(fields.remove("spec").unwrap_or_default(), "spec")?;
         fields.remove("status");
         if let Some(field) = fields.keys().next() {
             return Err(unknown_field(field).hint("an object has kind, meta and spec"));
         }
+
         let name = take_text(&mut meta, "name")?.unwrap_or_default();
         // Objects that never change are identified by their spec.
         if name.is_empty() && kind.descriptor().allows.update {
             return Err(Failure::usage("the object has no meta.name"));
         }
+
         let project = take_text(&mut meta, "project")?;
         if project.is_some() && kind.info().scope == Scope::Cluster {
             let kind = kind.descriptor().display_name;
             return Err(Failure::usage(format!("a {kind} has no meta.project")));
         }
+
         let uid = meta.get("uid").cloned();
         meta.retain(|field, _| !SERVER_FIELDS.contains(&field.as_str()));
         if let Some(field) = meta.keys().find(|key| *key != "labels" && *key != "annotations") {
             return Err(unknown_field(&format!("meta.{field}")));
         }
+
         let mut body = json!({"meta": meta, "spec": spec});
         kind.use_released_names(&mut body)?;
         Ok(Self { origin: origin.to_owned(), kind, name, project, uid, body })

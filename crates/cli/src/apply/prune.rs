@@ -72,6 +72,7 @@ impl Orphan {
 }
 
 impl Applier<'_> {
+    /// Previews the deletion of the selected objects that the files do not name, then deletes them.
     /// `project` is the current one, which counts only if the files name none.
     pub(super) async fn prune(&mut self, documents: &[Document], project: &str) -> Result<()> {
         let args = &self.args.prune;
@@ -80,9 +81,12 @@ impl Applier<'_> {
             let response =
                 self.session.client.call(orphan.delete_request(args.force, true)).await?;
             let preview: DeletePreview = decode(&response.value)?;
+
+            // Every preview is checked before the first deletion, so this error deletes nothing.
             let is_wanted = |other: &&ObjectRef| self.applied.contains(&other.uid.to_string());
             if let Some(wanted) = preview.goes.iter().find(is_wanted) {
-                let (subject, kind) = (orphan.display_name(), display_kind(&wanted.kind));
+                let subject = orphan.display_name();
+                let kind = display_kind(&wanted.kind);
                 let message = format!(
                     "deleting {subject} would delete {kind} \"{}\", which the files name",
                     wanted.name
@@ -91,6 +95,7 @@ impl Applier<'_> {
                     Failure::new(CONFLICT, message).hint("detach it first; nothing was pruned")
                 );
             }
+
             let own = (orphan.kind.name(), orphan.meta.name.as_str());
             output::note(delete::describe(&orphan.display_name(), own, &preview));
             if let Some(refusal) = &preview.refusal {
@@ -98,9 +103,11 @@ impl Applier<'_> {
             }
             orphans.push(orphan);
         }
+
         if self.args.dry_run {
             return orphans.iter().try_for_each(|orphan| self.report_deletion(orphan));
         }
+
         if !orphans.is_empty() {
             prompt::confirm("Delete?", args.yes)?;
         }
@@ -157,6 +164,7 @@ impl Applier<'_> {
                     Err(failure) => refused.push((orphan, failure)),
                 }
             }
+
             let has_progressed = refused.len() < count;
             pending = Vec::new();
             for (orphan, failure) in refused {

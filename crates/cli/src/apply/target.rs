@@ -94,7 +94,8 @@ impl Target<'_> {
             merge::contains(&object["spec"], given)
                 && fields.all(|(name, value)| value.is_null() || given.get(name).is_some())
         };
-        let (collection, all) = (self.collection(), ListArgs::default());
+        let collection = self.collection();
+        let all = ListArgs::default();
         Ok(list::objects(self.session, &collection, &all, is_equal).await?.pop())
     }
 

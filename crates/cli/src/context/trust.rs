@@ -20,11 +20,13 @@ pub async fn authority(address: &Address, expected: Option<&str>) -> Result<Opti
     if !address.secure {
         return Ok(None);
     }
+
     let pem = match fetch(address).await {
         // A server with an externally issued certificate has no CA of its own.
         Err(failure) if failure.exit == NOT_FOUND && expected.is_none() => return Ok(None),
         fetched => fetched?,
     };
+
     let certificates = tls::authorities(&pem)?;
     let found = tls::fingerprint(&certificates[0]);
     match expected {
@@ -38,6 +40,7 @@ pub async fn authority(address: &Address, expected: Option<&str>) -> Result<Opti
         }
         None => confirm_fingerprint(address, &found)?,
     }
+
     // Only the first certificate was verified, so the rest of the file is not trusted.
     Ok(Some(tls::pem(&certificates[0])))
 }
@@ -58,6 +61,7 @@ fn confirm_fingerprint(address: &Address, found: &str) -> Result<()> {
 async fn fetch(address: &Address) -> Result<String> {
     let client = Client::new(address.endpoint(tls::unverified)?, None);
     let mut content = client.stream(ApiRequest::get("/ca.pem")).await?;
+
     let mut pem = Vec::new();
     while let Some(bytes) = body::next(&mut content).await? {
         pem.extend_from_slice(&bytes);
@@ -67,6 +71,7 @@ async fn fetch(address: &Address) -> Result<String> {
             ));
         }
     }
+
     String::from_utf8(pem)
         .map_err(|_| Failure::failed("the server's certificate authority is not PEM"))
 }

@@ -93,10 +93,13 @@ fn render_qr_code(rows: &[&str]) -> String {
     let size = rows.len();
     let light = |x: usize, y: usize| {
         let inside = |at: usize| at.checked_sub(BORDER).filter(|at| *at < size);
-        let dark =
-            inside(x).zip(inside(y)).is_some_and(|(x, y)| rows[y].as_bytes().get(x) == Some(&b'#'));
+        let dark = match (inside(x), inside(y)) {
+            (Some(column), Some(row)) => rows[row].as_bytes().get(column) == Some(&b'#'),
+            _ => false,
+        };
         !dark && y < size + 2 * BORDER
     };
+
     let line = |y: usize| {
         let halves = (0..size + 2 * BORDER).map(|x| match (light(x, y), light(x, y + 1)) {
             (true, true) => '█',

@@ -65,14 +65,17 @@ pub async fn login(globals: &Globals, args: LoginArgs) -> Result<()> {
         Some(provider) => device_login(&client, provider).await?,
         None => password_login(&client, args).await?,
     };
+
     let user = decode::<LoginSession>(&response.value)?.user;
     context.session = Some(tokens(response.value)?);
     context.token = None;
+
     // Reload the file: another command may have changed it during the prompts.
     let mut contexts = Contexts::load()?;
     contexts.contexts.insert(name.clone(), context);
     contexts.current = Some(name.clone());
     contexts.save()?;
+
     output::line(format!("signed in as {user}; context \"{name}\" is in use"))
 }
 
@@ -144,15 +147,21 @@ async fn target(
                 .hint("specify a cluster: `novacron login https://HOST:7600`")
         });
     };
+
     let address: Address = url.parse()?;
     let name = globals.context.clone().unwrap_or_else(|| address.host.clone());
     if name == LOCAL {
         return Err(Failure::usage(format!("\"{LOCAL}\" is the daemon on this machine")));
     }
-    let before = known.contexts.get(&name).filter(|context| context.url == *url);
-    if let (Some(before), None) = (before, &args.fingerprint) {
-        return Ok((name, before.clone()));
+
+    // A known context keeps its pinned CA, unless the user gives a fingerprint to check.
+    if let Some(existing) = known.contexts.get(&name)
+        && existing.url == *url
+        && args.fingerprint.is_none()
+    {
+        return Ok((name, existing.clone()));
     }
+
     let ca = trust::authority(&address, args.fingerprint.as_deref()).await?;
     let project = globals.project.clone();
     Ok((name, Context { url: url.clone(), project, ca, ..Context::default() }))
@@ -162,22 +171,24 @@ async fn target(
 pub async fn logout(globals: &Globals) -> Result<()> {
     let contexts = Contexts::load()?;
     let name = globals.context.clone().or_else(|| contexts.current.clone());
-    let context = name.as_ref().and_then(|name| contexts.contexts.get(name));
-    let session = context.and_then(|context| context.session.as_ref());
-    let (Some(name), Some(_)) = (name, session) else {
+    let is_signed_in = |name: &String| {
+        contexts.contexts.get(name).is_some_and(|context| context.session.is_some())
+    };
+    let Some(name) = name.filter(is_signed_in) else {
         return Err(Failure::failed("you are not signed in anywhere")
             .hint("a context with a token needs no sign-out; see `novacron context list`"));
     };
-    let ended = Session::open(&Globals { context: Some(name.clone()), ..globals.clone() })?
-        .client
-        .call(ApiRequest::delete("/v1/session"))
-        .await;
+
+    let session = Session::open(&Globals { context: Some(name.clone()), ..globals.clone() })?;
+    let ended = session.client.call(ApiRequest::delete("/v1/session")).await;
     // A denied request means that the session has already expired.
     if let Err(failure) = ended
         && failure.exit != DENIED
     {
         return Err(failure);
     }
+
+    // Reload the file: another command may have changed it during the request.
     let mut contexts = Contexts::load()?;
     if let Some(context) = contexts.contexts.get_mut(&name) {
         context.session = None;

@@ -160,6 +160,7 @@ pub async fn run(session: &Session, command: ProviderCommand) -> Result<()> {
             let spec = args.spec()?;
             let changes_directory = spec.has(field!(ldap));
             set::set(session, &NOUN, &args.name, &args.labels, spec).await?;
+
             if changes_directory {
                 ldap::warn_about_failures(session, &args.name).await?;
             }

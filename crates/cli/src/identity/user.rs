@@ -208,7 +208,8 @@ mod tests {
     #[test]
     fn user_state_shows_why_sign_in_is_blocked() {
         let user = |spec: Value, status: Value| fixture(json!({"spec": spec, "status": status}));
-        let (now, open) = (Time(0), json!({"password": "1970-01-01T00:00:00Z"}));
+        let now = Time(0);
+        let open = json!({"password": "1970-01-01T00:00:00Z"});
         let person = json!({"kind": "person"});
         assert_eq!(state(&user(person.clone(), open.clone()), now), "enabled");
         assert_eq!(state(&user(person.clone(), json!({})), now), "invited");

@@ -36,6 +36,7 @@ pub async fn until_done(session: &Session, id: &str, timeout: Option<Seconds>) -
             None => std::future::pending().await,
         }
     };
+
     let resume_hint = format!("the task continues; resume waiting with `novacron task wait {id}`");
     tokio::select! {
         task = watch_until_finished(session, id, progress) => task?.into_result(),
@@ -61,9 +62,8 @@ async fn watch_until_finished(
             Ok(Some(task)) => return Ok(task),
             Ok(None) => unreachable_since = None,
             Err(failure) if failure.is_unreachable() => {
-                if unreachable_since.get_or_insert_with(Instant::now).elapsed()
-                    > UNREACHABLE_TIMEOUT
-                {
+                let outage = unreachable_since.get_or_insert_with(Instant::now).elapsed();
+                if outage > UNREACHABLE_TIMEOUT {
                     return Err(failure.hint(format!(
                         "the task may still be running; resume with `novacron task wait {id}`"
                     )));
@@ -96,12 +96,14 @@ async fn watch(session: &Session, id: &str, progress: &mut Progress) -> Result<O
     }
     progress.rename(task.description());
     update_progress(progress, task.live());
+
     // Start at the task's own revision: that skips older tasks but includes this one. The server
     // streams progress only for tasks that it has sent on the stream.
     let from = task.meta.revision.saturating_sub(1).to_string();
     let pairs = [("project", session.project.as_str()), ("kinds", "tasks"), ("from", &from)];
     let body = session.client.stream(ApiRequest::get(format!("/v1/watch{}", query(pairs)))).await?;
     let mut events = EventStream::new(body);
+
     loop {
         let Ok(event) = tokio::time::timeout(POLL_INTERVAL, events.next()).await else {
             // An idle task sends no progress, but its status may say what it is waiting for.
@@ -113,6 +115,7 @@ async fn watch(session: &Session, id: &str, progress: &mut Progress) -> Result<O
             "object" | "gone" | "live" => decode(&event.json()?)?,
             _ => continue,
         };
+
         match event.name.as_str() {
             "live" if message.task.as_deref() == Some(id) => {
                 update_progress(progress, message.live.as_ref());

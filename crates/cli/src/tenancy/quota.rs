@@ -241,12 +241,14 @@ fn format_usage(spec: &QuotaSpec, status: &QuotaStatus) -> String {
             over_since: status.over.get(&resource).copied(),
         })
     };
+
     let rate = spec.requests.map(|rate| Row {
         resource: "requests/s",
         hard: Some(rate.to_string()),
         ..Row::default()
     });
     let rows: Vec<Row> = QuotaResource::ALL.into_iter().filter_map(row).chain(rate).collect();
+
     let over = rows.iter().any(|row| row.over_since.is_some());
     let columns = if over { ROWS } else { &ROWS[..ROWS.len() - 1] };
     table::list(columns, &rows, now())

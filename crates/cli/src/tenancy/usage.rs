@@ -75,6 +75,7 @@ pub async fn run(session: &Session, args: &UsageArgs) -> Result<()> {
     ];
     let pairs = pairs.into_iter().filter_map(|(name, value)| Some((name, value?)));
     let path = format!("{}/usage{}", scope_path(session, args.all), query(pairs));
+
     if let Some(file) = &args.csv {
         return download::save(session, path, file, None).await;
     }

@@ -40,6 +40,7 @@ pub struct DeleteArgs {
     pub wait: WaitArgs,
 }
 
+/// Previews the deletions, asks once, and deletes the objects whose preview succeeded.
 pub async fn delete<K: Kind>(
     session: &Session,
     noun: &ResourceKind<K>,
@@ -57,6 +58,8 @@ pub async fn delete<K: Kind>(
         return batch.end();
     }
     prompt::confirm("Delete?", args.yes)?;
+
+    // All deletions start before the first wait, so that they run at the same time.
     let mut started = Vec::new();
     for name in names {
         let call = ApiRequest::delete(path(session, noun, &name, args, false));
@@ -64,6 +67,7 @@ pub async fn delete<K: Kind>(
             started.push((name, response));
         }
     }
+
     for (name, response) in started {
         let message = format!("{} deleted", noun.display_name(&name));
         batch.take(task::wait_and_report(session, response, &args.wait, &message, None).await)?;
@@ -101,16 +105,19 @@ fn path<K: Kind>(
 /// Says what the deletion of the object with this kind and name does. `subject` starts the sentence.
 pub fn describe(subject: &str, (kind, name): (&str, &str), preview: &DeletePreview) -> String {
     let mut text = format!("{subject} will be deleted");
+
     let others =
         display_names(preview.goes.iter().filter(|other| other.kind != kind || other.name != name));
     if !others.is_empty() {
         let _ = write!(text, ", along with {}", others.join(", "));
     }
+
     let stays = display_names(preview.stays.iter());
     if !stays.is_empty() {
         let verb = if stays.len() == 1 { "is kept" } else { "are kept" };
         let _ = write!(text, "; {} {verb}", stays.join(", "));
     }
+
     for warning in &preview.warnings {
         let _ = write!(text, "\nwarning: {warning}");
     }

@@ -21,9 +21,11 @@ pub async fn edit<K: Kind>(session: &Session, noun: &ResourceKind<K>, name: &str
     let path = noun.path(&session.project, name);
     let response = session.client.call(ApiRequest::get(&path)).await?;
     let before = editable(&response.value);
+
     let draft = Draft::new(noun, name, &before)?;
     run_editor(&draft.path).await?;
     let after = draft.read()?;
+
     let change = difference(&before, &after);
     // An emptied file cancels, as in `git commit`.
     if change == json!({}) || after.is_null() {
@@ -31,10 +33,12 @@ pub async fn edit<K: Kind>(session: &Session, noun: &ResourceKind<K>, name: &str
         output::note("nothing changed");
         return Ok(());
     }
+
     let mut call = ApiRequest::patch(&path, &change);
     if let Some(etag) = response.etag {
         call = call.header(IF_MATCH, etag);
     }
+
     let kept = draft.path.display().to_string();
     match session.client.call(call).await {
         Ok(response) => {
@@ -110,6 +114,7 @@ pub fn difference(before: &Value, after: &Value) -> Value {
     let (Value::Object(before), Value::Object(after)) = (before, after) else {
         return after.clone();
     };
+
     let mut patch = Map::new();
     for key in before.keys().filter(|key| !after.contains_key(*key)) {
         patch.insert(key.clone(), Value::Null);

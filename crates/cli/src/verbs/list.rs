@@ -56,10 +56,12 @@ pub async fn list_matching<K: Kind>(
         decoded.is_ok_and(|decoded| filter(&decoded))
     };
     let objects = objects(session, &noun.collection(&session.project), args, keep).await?;
+
     if session.is_table() && objects.is_empty() {
         output::note(format!("no {}", noun.many()));
         return Ok(());
     }
+
     let objects = objects.into_iter().map(|object| session.with_kind(noun.kind, object));
     session.print_list(noun.columns, &objects.collect::<Vec<_>>())
 }
@@ -99,25 +101,30 @@ pub async fn objects(
     fetch_pages(session, collection, args, &keep).await
 }
 
+/// Fetches pages until the list ends or `--limit` objects have passed `keep`.
 async fn fetch_pages(
     session: &Session,
     collection: &str,
     args: &ListArgs,
     keep: &(dyn Fn(&Value) -> bool + Sync),
 ) -> Result<Vec<Value>> {
-    let (mut objects, mut page_token) = (Vec::new(), None::<String>);
+    let mut objects = Vec::new();
+    let mut page_token = None::<String>;
     let enough = args.limit.unwrap_or(usize::MAX);
+
     loop {
         let limit = enough.clamp(1, PAGE).to_string();
         let mut pairs = vec![("limit", limit.as_str())];
         pairs.extend(args.labels.iter().map(|label| ("label", label.as_str())));
         pairs.extend(args.sort.iter().map(|sort| ("sort", sort.as_str())));
         pairs.extend(page_token.iter().map(|token| ("page_token", token.as_str())));
+
         let page = Page::fetch(session, &format!("{collection}{}", query(pairs))).await?;
         objects.extend(page.items.into_iter().filter(|item| keep(item)));
         for Unreadable { name, reason } in page.unreadable {
             output::note(format!("\"{name}\": {reason}"));
         }
+
         page_token = page.next_token;
         if objects.len() >= enough || page_token.is_none() {
             objects.truncate(enough);

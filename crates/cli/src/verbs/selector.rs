@@ -39,6 +39,7 @@ impl Selector {
         if !self.names.is_empty() {
             return Ok(self.names.clone());
         }
+
         let args = ListArgs { labels: self.labels.clone(), ..ListArgs::default() };
         let collection = noun.collection(&session.project);
         let found = list::objects(session, &collection, &args, |_| true).await?;

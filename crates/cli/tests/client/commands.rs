@@ -158,7 +158,8 @@ async fn rejected_descriptor_falls_back_to_upload() {
 
 #[tokio::test]
 async fn an_image_is_sent_whole_and_waited_for() {
-    let (placed, taken) = (AtomicBool::new(false), AtomicBool::new(false));
+    let placed = AtomicBool::new(false);
+    let taken = AtomicBool::new(false);
     let server = Server::start(move |seen| match (seen.method.as_str(), seen.path.as_str()) {
         ("GET", path) if path.contains("/tasks/") => ok(task("succeeded", Value::Null)),
         ("GET", path) if path.ends_with("/content") => ok(json!({"offset": 0, "complete": false})),

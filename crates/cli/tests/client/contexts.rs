@@ -53,10 +53,12 @@ async fn remote() -> Remote {
     });
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("https://{}", listener.local_addr().unwrap());
-    let (serving, acceptor) = (shared.clone(), TlsAcceptor::from(Arc::new(config)));
+    let serving = shared.clone();
+    let acceptor = TlsAcceptor::from(Arc::new(config));
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            let (serving, acceptor) = (serving.clone(), acceptor.clone());
+            let serving = serving.clone();
+            let acceptor = acceptor.clone();
             tokio::spawn(async move {
                 if let Ok(stream) = acceptor.accept(stream).await {
                     serving.serve(stream).await;
@@ -85,7 +87,8 @@ fn home() -> TempDir {
 
 #[tokio::test]
 async fn a_context_is_added_by_its_fingerprint_and_used_with_its_token() {
-    let (home, remote) = (home(), remote().await);
+    let home = home();
+    let remote = remote().await;
     let plain = remote.fingerprint.replace(':', "").to_lowercase();
     let line = format!("prod {} --fingerprint {plain} --project team", remote.url);
     let result = add(home.path(), &line, "s3cret\n").await;
@@ -111,7 +114,8 @@ async fn a_context_is_added_by_its_fingerprint_and_used_with_its_token() {
 
 #[tokio::test]
 async fn a_wrong_fingerprint_is_refused_before_the_token_is_sent() {
-    let (home, remote) = (home(), remote().await);
+    let home = home();
+    let remote = remote().await;
     let line = format!("prod {} --fingerprint AA:BB", remote.url);
     let result = add(home.path(), &line, "s3cret\n").await;
     assert_eq!(result.code, 5, "{result:?}");
@@ -122,7 +126,8 @@ async fn a_wrong_fingerprint_is_refused_before_the_token_is_sent() {
 
 #[tokio::test]
 async fn without_a_terminal_the_fingerprint_must_be_given() {
-    let (home, remote) = (home(), remote().await);
+    let home = home();
+    let remote = remote().await;
     let result = add(home.path(), &format!("prod {}", remote.url), "s3cret\n").await;
     assert_eq!(result.code, 2, "{result:?}");
     assert!(result.err.contains(&remote.fingerprint) && result.err.contains("--fingerprint"));
@@ -130,7 +135,8 @@ async fn without_a_terminal_the_fingerprint_must_be_given() {
 
 #[tokio::test]
 async fn a_wrong_token_is_refused_and_a_missing_one_remarked_on() {
-    let (home, remote) = (home(), remote().await);
+    let home = home();
+    let remote = remote().await;
     let line = format!("prod {} --fingerprint {}", remote.url, remote.fingerprint);
     assert_eq!(add(home.path(), &line, "guess\n").await.code, 5);
     let result = run(home.path(), &format!("context add {line}")).await;
@@ -140,7 +146,9 @@ async fn a_wrong_token_is_refused_and_a_missing_one_remarked_on() {
 
 #[tokio::test]
 async fn another_authority_is_not_trusted() {
-    let (home, first, second) = (home(), remote().await, remote().await);
+    let home = home();
+    let first = remote().await;
+    let second = remote().await;
     let line = format!("prod {} --fingerprint {}", first.url, first.fingerprint);
     assert_eq!(add(home.path(), &line, "s3cret\n").await.code, 0);
     let file = home.path().join(".config/novacron/contexts.toml");
@@ -196,7 +204,8 @@ async fn cluster() -> (Shared, String) {
 
 #[tokio::test]
 async fn a_session_is_kept_renewed_and_ended() {
-    let (home, (shared, url)) = (home(), cluster().await);
+    let home = home();
+    let (shared, url) = cluster().await;
     let login = async |password: &str| {
         let mut command = program(home.path());
         command.args(["login", &url, "--user", "ana"]);

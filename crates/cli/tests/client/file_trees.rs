@@ -15,7 +15,8 @@ async fn a_pull_writes_only_below_its_target() {
         let entries = names.map(|name| json!({"name": name, "kind": "file"}));
         ok(json!({"kind": "directory", "real_path": "/tree", "entries": entries}))
     });
-    let (tree, outside) = (server.home().join("tree"), server.home().join("outside"));
+    let tree = server.home().join("tree");
+    let outside = server.home().join("outside");
     std::fs::create_dir(&tree).unwrap();
     std::os::unix::fs::symlink(&outside, tree.join("link")).unwrap();
     let result = run(&server, "file pull -r web:/tree").await;
