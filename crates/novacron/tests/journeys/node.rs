@@ -5,6 +5,7 @@ pub mod clock;
 pub mod crash_steps;
 pub mod daemon_crash;
 pub mod damaged_store;
+mod decision_log;
 pub mod disk_full;
 pub mod node_logs;
 pub mod proxy;

@@ -44,6 +44,13 @@ fn a_cut_link_degrades_the_volume_and_only_the_changes_are_resynced() {
             assert!(received < 4096, "{received} KiB were resynced");
         }
         assert_eq!(site.verify(VOLUME)?, 0);
+
+        let log = site.host(primary)?.daemon_log()?;
+        for message in ["a resync has started", "a resync has finished"] {
+            let parts = [" INFO ", VOLUME, message];
+            let is_logged = log.lines().any(|line| parts.iter().all(|part| line.contains(part)));
+            assert!(is_logged, "the log lacks \"{message}\"");
+        }
         Ok(())
     });
 }

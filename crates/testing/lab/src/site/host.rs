@@ -214,7 +214,7 @@ impl Host {
         Ok(self.daemon_log()?.matches(RESUMED).count())
     }
 
-    fn daemon_log(&self) -> Result<String> {
+    pub fn daemon_log(&self) -> Result<String> {
         fs::read_to_string(self.machine.shared_dir().join("daemon.log"))
     }
 
