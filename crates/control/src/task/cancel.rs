@@ -66,8 +66,11 @@ fn undo(request: &mut Request<'_>, txn: &mut Txn, task: &Object<Task>) -> Result
             delete_target::<Volume>(request, txn, task)
         }
         (Action::Create, Vm::KIND) => {
-            if let Some(vm) = find_target::<Vm>(request, task)? {
-                Subject::vm(request.state, &vm)?.check_no(Activity::Migration)?;
+            if let Some(vm) = find_target::<Vm>(request, task)?
+                && vm.meta.deleting.is_none()
+            {
+                txn.merge(conflict::admit_vm(request.state, Operation::DeleteVm, &vm)?);
+                check_not_protected(&vm)?;
             }
             delete_target::<Vm>(request, txn, task)
         }
@@ -107,6 +110,18 @@ fn undo(request: &mut Request<'_>, txn: &mut Txn, task: &Object<Task>) -> Result
             Err(Error::conflict(format!("the {noun} cannot be cancelled any more")))
         }
     }
+}
+
+fn check_not_protected(vm: &Object<Vm>) -> Result<()> {
+    if !vm.spec.protected {
+        return Ok(());
+    }
+
+    let name = vm.name();
+    Err(Error::conflict(format!(
+        "cancelling the creation would delete the protected VM \"{name}\""
+    ))
+    .hint(format!("to delete it anyway, run `novacron delete {name} --unprotect`")))
 }
 
 /// Deletes the object that the task was creating.

@@ -189,6 +189,21 @@ fn a_cancelled_start_leaves_the_vm_stopped() {
 }
 
 #[test]
+fn a_cancelled_creation_deletes_only_an_unprotected_vm() {
+    let mut world = World::single();
+    let creation = world.create::<Vm>("a", json!({"protected": true})).unwrap();
+    let open = world.task(creation);
+
+    let refused = error_text(world.submit(|request| task::cancel(request, &open)));
+    assert!(refused.contains("would delete the protected VM"), "{refused}");
+
+    world.set::<Vm>("a", &json!({"protected": false})).unwrap();
+    world.submit(|request| task::cancel(request, &open)).unwrap();
+    world.run();
+    assert!(world.find::<Vm>("a").is_none());
+}
+
+#[test]
 fn a_deletion_cannot_be_cancelled() {
     let mut world = World::single();
     world.create::<Vm>("a", json!({})).unwrap();
