@@ -78,21 +78,23 @@ impl<'a> Subject<'a> {
         self.require_no_marker(&mut txn, &self.volumes, Marker::Section(ATTACHMENT));
 
         for activity in operation.activities(Decision::Refuse) {
-            self.check_no(activity)
+            self.require_no(&mut txn, activity)
                 .map_err(|error| with_specific_hint(error, operation, activity))?;
-
-            match activity.detection() {
-                Detection::Vm(_, marker) => {
-                    self.require_no_marker(&mut txn, self.vm.as_slice(), marker);
-                }
-                Detection::Volume(_, marker) => {
-                    self.require_no_marker(&mut txn, &self.volumes, marker);
-                }
-            }
         }
 
         txn.preconditions.dedup();
         Ok(txn)
+    }
+
+    /// Fails during an activity, and makes the commit fail if it begins in the meantime.
+    pub fn require_no(&self, txn: &mut Txn, activity: Activity) -> Result<()> {
+        self.check_no(activity)?;
+
+        match activity.detection() {
+            Detection::Vm(_, marker) => self.require_no_marker(txn, self.vm.as_slice(), marker),
+            Detection::Volume(_, marker) => self.require_no_marker(txn, &self.volumes, marker),
+        }
+        Ok(())
     }
 
     /// Makes the commit fail if the marker is written for one of these objects in the meantime.

@@ -152,7 +152,7 @@ fn revert_run_state(
         return Ok(());
     }
 
-    Subject::vm(request.state, &target)?.check_no(Activity::Migration)?;
+    Subject::vm(request.state, &target)?.require_no(txn, Activity::Migration)?;
     vm::set_run_state(request, txn, &target, run)
 }
 

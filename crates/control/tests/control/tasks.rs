@@ -4,7 +4,7 @@ use expect_test::expect;
 use novacron_control::compute::vm;
 use novacron_control::{Resource, object_keys, plan_object, task};
 use novacron_model::compute::vm::{Run, VmState};
-use novacron_model::request::StopRequest;
+use novacron_model::request::{MigrateRequest, StopRequest};
 use novacron_model::{Bytes, Image, Snapshot, Task, Vm, Volume};
 use novacron_store::{Key, Put, Txn};
 use serde_json::value::to_raw_value;
@@ -201,6 +201,23 @@ fn a_cancelled_creation_deletes_only_an_unprotected_vm() {
     world.submit(|request| task::cancel(request, &open)).unwrap();
     world.run();
     assert!(world.find::<Vm>("a").is_none());
+}
+
+#[test]
+fn a_cancelled_start_does_not_stop_a_vm_that_has_begun_to_migrate() {
+    let mut world = World::new(&[("n1", 8, 33), ("n2", 8, 17)]);
+    world.create::<Vm>("a", json!({})).unwrap();
+    world.run();
+    let start = world.vm_action("a", vm::start).unwrap();
+    let open = world.task(start);
+    let cancellation = world.admit(|request| task::cancel(request, &open)).unwrap();
+
+    // The planners do not run, so the start's task stays open.
+    super::agent::work(&mut world);
+    let body = MigrateRequest::default();
+    world.vm_action("a", |request, vm| vm::migrate(request, vm, &body)).unwrap();
+
+    assert!(world.commit(&cancellation.txn).is_err());
 }
 
 #[test]
