@@ -16,7 +16,7 @@ use novacron_model::task::Action;
 use novacron_model::tenancy::project;
 use novacron_model::{Error, Kind, Model, Object, Project, Result, Seconds, Task, Time, key};
 use novacron_store::version::LEARNED_MODELS;
-use novacron_store::{Snapshot, Txn, object};
+use novacron_store::{Precondition, Snapshot, Txn, object};
 use uuid::Uuid;
 
 use crate::admission::{Admitted, Request, Resource, require_unchanged_record};
@@ -88,7 +88,14 @@ pub fn train(request: &mut Request<'_>, model: &Object<Model>) -> Result<Admitte
         return Ok(Admitted::task(Txn::new(), open));
     }
 
+    // A concurrent request must run again and find this task. A task that is about to end still has
+    // its row, which would fail the precondition; the model is then at worst trained twice.
     let mut txn = Txn::new();
+    let model_key = key::object::<Model>(None, model.name());
+    if request.state.indexed(index::WAITS_ON, &model_key, "").is_empty() {
+        txn.preconditions.push(Precondition::NoIndex(index::WAITS_ON.to_owned(), model_key));
+    }
+
     let created = task::start(request, &mut txn, Action::Train, model, 0)?;
     Ok(Admitted::task(txn, created))
 }

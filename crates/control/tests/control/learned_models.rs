@@ -56,6 +56,18 @@ fn a_training_adds_a_version_and_a_failed_one_keeps_the_last() {
 }
 
 #[test]
+fn only_one_of_two_concurrent_trainings_commits() {
+    let mut world = World::single();
+    install(&mut world);
+    let model = world.get::<Model>(LOAD);
+    let first = world.admit(|request| learned_model::train(request, &model)).unwrap();
+    let second = world.admit(|request| learned_model::train(request, &model)).unwrap();
+
+    world.commit(&first.txn).unwrap();
+    assert!(world.commit(&second.txn).is_err());
+}
+
+#[test]
 fn a_model_is_scheduled_once_per_interval_and_only_with_input() {
     let mut world = World::single();
     install(&mut world);
