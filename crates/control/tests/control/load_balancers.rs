@@ -222,6 +222,17 @@ fn a_spec_that_the_node_refuses_is_reverted() {
 }
 
 #[test]
+fn a_refused_spec_stays_if_its_earlier_port_has_another_user() {
+    let mut world = shop();
+    report(&mut world, false, None);
+    world.set::<LoadBalancer>("shop", &spec(9090)).unwrap();
+    world.create::<LoadBalancer>("other", spec(8080)).unwrap();
+
+    report(&mut world, false, Some(&Error::conflict("port 9090 is in use")));
+    assert_eq!(world.get::<LoadBalancer>("shop").spec.listeners[0].port, 9090);
+}
+
+#[test]
 fn a_route_that_cannot_work_is_refused() {
     let mut world = shop();
     let mut set = |path: &str, location: &str| {

@@ -11,7 +11,9 @@ use novacron_model::{Level, LoadBalancer, Member, Name, Node, Object, Result, Ti
 use novacron_store::{Snapshot, Txn, object};
 
 use super::{acme_key, claimed_ports, hold_address, host_ports, release_address, targets};
-use crate::admission::{ProjectRef, require_unchanged, require_unchanged_record, rewrite};
+use crate::admission::{
+    ProjectRef, commit_error, require_unchanged, require_unchanged_record, rewrite,
+};
 use crate::cluster::data_key;
 use crate::compute::vm::ports;
 use crate::events::{self, CONTROL, EventDraft};
@@ -197,17 +199,32 @@ fn revert(
     let project = context.project.uid;
     let reverted = Object { spec, ..balancer.clone() };
 
-    // The earlier address may have another user by now. The refused spec then stays.
-    let Ok(address) = hold_address(txn, state, project, &reverted, balancer.status.node()) else {
+    // The earlier address or ports may have another user by now. The refused spec then stays.
+    let mut changes = Txn::new();
+    let node = balancer.status.node();
+    let Ok(address) = hold_address(&mut changes, state, project, &reverted, node) else {
         return Ok(());
     };
-    release_address(txn, state, project, balancer, reverted.spec.floating_ip.as_ref())?;
+    release_address(&mut changes, state, project, balancer, reverted.spec.floating_ip.as_ref())?;
 
-    let mut rows: Vec<_> =
-        claimed_ports(&reverted.spec, address).iter().flat_map(ports::port_rows).collect();
+    let claimed = claimed_ports(&reverted.spec, address);
+    let mut rows: Vec<_> = claimed.iter().flat_map(ports::port_rows).collect();
     rows.sort();
     rows.dedup();
-    rewrite(txn, state, Some(project), balancer, &reverted, Some(rows))?;
+    rewrite(&mut changes, state, Some(project), balancer, &reverted, Some(rows))?;
+
+    // In the resulting state the load balancer has these ports, so only another user refuses the
+    // claim, and not a port policy that has changed since.
+    let after = state.after(&changes).map_err(|error| commit_error(&error))?;
+    let owner = &context.project;
+    for port in &claimed {
+        let claim =
+            ports::claim_port(&after, &mut changes, owner, port, &mut Vec::new(), Some(key));
+        if claim.is_err() {
+            return Ok(());
+        }
+    }
+    txn.merge(changes);
 
     // The node may meanwhile report that it has applied the spec after all.
     require_unchanged_record(txn, state, &key::section(key, PROXY));
