@@ -187,6 +187,30 @@ fn a_relabelled_vm_is_drained_and_then_removed() {
 }
 
 #[test]
+fn a_vm_beyond_the_limit_of_targets_displaces_no_other() {
+    let mut world = shop();
+    let backend =
+        |number: u32| json!({"name": format!("b{number}"), "labels": {"tier": "web"}, "port": 80});
+    let backends: Vec<_> = (0..16).map(backend).collect();
+    world.set::<LoadBalancer>("shop", &json!({"backends": backends})).unwrap();
+    world.run_control_loop();
+
+    // These sort before `web`, and would alone fill all slots.
+    for number in 0..16 {
+        let name = format!("app{number}");
+        world.create::<Vm>(&name, json!({})).unwrap();
+        let old = world.get::<Vm>(&name);
+        let mut new = old.clone();
+        new.meta.labels.insert("tier".to_owned(), "web".to_owned());
+        world.submit(|request| Vm::update(request, &old, new)).unwrap();
+    }
+    world.plan(&novacron_store::Key::from(world.key::<LoadBalancer>("shop")));
+
+    assert_eq!(world.get::<LoadBalancer>("shop").status.selection.unwrap().targets.len(), 256);
+    assert_eq!(is_serving(&world), Some(true));
+}
+
+#[test]
 fn deleting_a_load_balancer_releases_its_vms_and_ports() {
     let mut world = shop();
     let taken = error_text(world.create::<LoadBalancer>("other", spec(8080)));

@@ -54,9 +54,11 @@ pub(super) fn select(context: &Context<'_>, txn: &mut Txn) -> Result<()> {
     let previous = balancer.status.selection.clone().unwrap_or_default();
     let section = section_name(balancer.name());
 
+    let vms = candidate_vms(context);
+    let mut free_slots = count_free_slots(context, &previous, &vms);
     let mut targets = Vec::new();
     let mut candidates = Vec::new();
-    for (key, vm) in candidate_vms(context) {
+    for (key, vm) in vms {
         let stored = object::section::<Membership>(state, key.as_str(), &section)?;
         let was_serving = stored.as_ref().is_some_and(|stored| stored.serving);
 
@@ -64,13 +66,21 @@ pub(super) fn select(context: &Context<'_>, txn: &mut Txn) -> Result<()> {
         let mut ports = Vec::new();
         for backend in &balancer.spec.backends {
             // A VM whose labels no longer match stays a target until it is drained.
-            let is_listed =
+            let is_same =
                 |target: &Target| target.uid == vm.meta.uid && target.backend == backend.name;
-            let may_have_traffic = was_serving && previous.targets.iter().any(is_listed);
-            let is_target = backend.selects(&vm.meta.labels) || may_have_traffic;
-            if is_target && targets.len() < TARGETS_MAX {
-                targets.push(build_target(context, &key, &vm, backend, &mut ports));
+            let is_listed = previous.targets.iter().any(is_same);
+            let may_have_traffic = was_serving && is_listed;
+            if !backend.selects(&vm.meta.labels) && !may_have_traffic {
+                continue;
             }
+
+            if !is_listed {
+                if free_slots == 0 {
+                    continue;
+                }
+                free_slots -= 1;
+            }
+            targets.push(build_target(context, &key, &vm, backend, &mut ports));
         }
 
         let positions = first..targets.len();
@@ -89,6 +99,20 @@ pub(super) fn select(context: &Context<'_>, txn: &mut Txn) -> Result<()> {
 
     let version = if is_unchanged { previous.version } else { previous.version + 1 };
     write_selection(context, txn, &TargetSet { version, targets })
+}
+
+/// How many targets may be added. Previous targets keep their slots, because a displaced one would
+/// not be drained.
+fn count_free_slots(
+    context: &Context<'_>,
+    previous: &TargetSet,
+    vms: &BTreeMap<Key, Object<Vm>>,
+) -> usize {
+    let uids: BTreeSet<_> = vms.values().map(|vm| vm.meta.uid).collect();
+    let remaining = previous.targets.iter().filter(|target| {
+        uids.contains(&target.uid) && context.balancer.spec.backend(&target.backend).is_some()
+    });
+    TARGETS_MAX.saturating_sub(remaining.count())
 }
 
 /// Whether no proxy needs these targets any longer. `stored_version` is the version of their
