@@ -77,6 +77,7 @@ impl fmt::Display for CpuSet {
             while let Some(next) = rest.next_if_eq(&(last + 1)) {
                 last = next;
             }
+
             write!(f, "{separator}{first}")?;
             if last > first {
                 write!(f, "-{last}")?;
@@ -97,13 +98,14 @@ impl FromStr for CpuSet {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self> {
-        let bad = || {
+        let invalid = || {
             Error::new(Code::Invalid, format!("\"{text}\" is not a CPU list"))
                 .hint("write numbers and ranges, such as 0-3,8")
         };
         let number = |text: &str| {
-            text.parse::<u32>().ok().filter(|number| *number <= NUMBER_MAX).ok_or_else(bad)
+            text.parse::<u32>().ok().filter(|number| *number <= NUMBER_MAX).ok_or_else(invalid)
         };
+
         let mut cpus = BTreeSet::new();
         for range in text.trim().split(',').filter(|_| !text.trim().is_empty()) {
             let (first, last) = range.split_once('-').unwrap_or((range, range));

@@ -66,6 +66,7 @@ impl DeviceClassSpec {
             let message = format!("a device class has between 1 and {PATTERNS_MAX} patterns");
             return Err(Error::invalid("spec.match", message).hint(PATTERN_HINT));
         }
+
         for (n, pattern) in self.patterns.iter_mut().enumerate() {
             let Some(canonical) = canonical(pattern) else {
                 let message = format!("\"{pattern}\" is not a device pattern");
@@ -73,6 +74,7 @@ impl DeviceClassSpec {
             };
             *pattern = canonical;
         }
+
         if self.patterns.iter().any(|pattern| pattern.starts_with("usb:") != self.is_usb()) {
             return Err(Error::invalid("spec.match", "a class cannot mix USB and other devices"));
         }
@@ -103,9 +105,11 @@ fn canonical(pattern: &str) -> Option<String> {
             && kind.bytes().all(|byte| byte.is_ascii_graphic());
         return is_valid.then(|| pattern.to_owned());
     }
+
     let text = pattern.trim_matches(['[', ']']).to_ascii_lowercase().replace("0x", "");
     let text = text.strip_prefix("pci:").unwrap_or(&text);
     let (prefix, text) = text.strip_prefix("usb:").map_or(("", text), |id| ("usb:", id));
+
     let shape: String = text.chars().map(|c| if c.is_ascii_hexdigit() { '0' } else { c }).collect();
     match (prefix, shape.as_str()) {
         (_, "0000:0000") => Some(format!("{prefix}{text}")),

@@ -79,7 +79,7 @@ impl Driver {
     }
 
     pub fn unsupported(self) -> Vec<Capability> {
-        Capability::ALL.iter().copied().filter(|it| !self.supports(*it)).collect()
+        Capability::ALL.iter().copied().filter(|capability| !self.supports(*capability)).collect()
     }
 }
 

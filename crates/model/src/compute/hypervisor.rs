@@ -52,7 +52,10 @@ impl Kind for Hypervisor {
     type Status = HypervisorStatus;
 
     fn summarize(meta: &Meta, _spec: &HypervisorSpec, status: &mut HypervisorStatus) {
-        let current = status.connection.as_ref().filter(|it| it.generation >= meta.generation);
+        let current = status
+            .connection
+            .as_ref()
+            .filter(|connection| connection.generation >= meta.generation);
         (status.state, status.reason) = match current.map(|connection| &connection.error) {
             None => (HypervisorState::Connecting, None),
             Some(Some(error)) => (HypervisorState::Unreachable, Some(error.with_hint())),

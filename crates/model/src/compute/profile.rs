@@ -136,6 +136,7 @@ impl ProfileSpec {
                 return Err(Error::invalid(format!("spec.{field}"), message));
             }
         }
+
         if self.huge_pages && self.ksm {
             return Err(Error::invalid("spec.ksm", "KSM cannot merge huge pages")
                 .hint("turn off ksm or huge_pages"));

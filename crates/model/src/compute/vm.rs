@@ -125,10 +125,13 @@ impl Kind for Vm {
         status.pending = hardware::pending(spec, status.runtime.as_ref());
         status.unsupported =
             if spec.driver.is_qemu() { Vec::new() } else { spec.driver.unsupported() };
+
         let user_data = spec.cloud_init.as_ref().and_then(|settings| settings.user_data.as_deref());
         status.warning = user_data.and_then(cloud_init::user_data::header_warning).map(Into::into);
+
         // Why the VM is unscheduled, or what is wrong with its node.
-        let placed = status.placement.as_ref().and_then(|placement| placement.reason.clone());
+        let placement_reason =
+            status.placement.as_ref().and_then(|placement| placement.reason.clone());
         (status.state, status.reason) = match (&status.runtime, &status.placement) {
             _ if meta.deleting.is_some() => (VmState::Deleting, None),
             (Some(runtime), Some(placement))
@@ -136,9 +139,13 @@ impl Kind for Vm {
             {
                 (VmState::Starting, None)
             }
-            (Some(runtime), _) => (runtime.state, placed.or_else(|| runtime.reason.clone())),
-            (None, Some(placement)) if placement.node.is_some() => (VmState::Creating, placed),
-            (None, _) => (VmState::Pending, placed),
+            (Some(runtime), _) => {
+                (runtime.state, placement_reason.or_else(|| runtime.reason.clone()))
+            }
+            (None, Some(placement)) if placement.node.is_some() => {
+                (VmState::Creating, placement_reason)
+            }
+            (None, _) => (VmState::Pending, placement_reason),
         };
     }
 }
@@ -557,7 +564,9 @@ impl VmStatus {
     /// Whether a running guest was live-migrated to the current placement, so that the runtime
     /// status from the previous node is still valid.
     pub fn is_switched_over(&self) -> bool {
-        self.migration.as_ref().is_some_and(|it| it.step == MigrationStep::Resume && !it.still)
+        self.migration
+            .as_ref()
+            .is_some_and(|migration| migration.step == MigrationStep::Resume && !migration.still)
     }
 }
 

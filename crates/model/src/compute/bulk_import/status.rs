@@ -31,12 +31,15 @@ pub struct BulkImportStatus {
 }
 
 impl BulkImportStatus {
+    /// Derives the state of each VM, and from those the plan's state and reason.
     pub(super) fn summarize(&mut self, is_deleting: bool) {
         use ImportState as State;
+
         self.vms.sort_by_key(|vm| vm.order);
         for vm in &mut self.vms {
             vm.state = vm.derive_state();
         }
+
         let by_precedence = [
             State::RollingBack,
             State::CuttingOver,
@@ -51,6 +54,7 @@ impl BulkImportStatus {
         let is_present = |state: &State| self.vms.iter().any(|vm| vm.state == *state);
         let state = by_precedence.into_iter().find(is_present).unwrap_or_default();
         self.state = if is_deleting { State::Deleting } else { state };
+
         let mut failed = self.vms.iter().filter_map(|vm| Some((&vm.name, vm.error.as_ref()?)));
         self.reason = failed.next().map(|(name, error)| match failed.count() {
             0 => format!("VM \"{name}\": {error}"),

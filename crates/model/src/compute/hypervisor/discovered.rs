@@ -72,7 +72,9 @@ pub fn object_name(hypervisor: &str, id: &str) -> String {
 pub fn find<'a>(vms: &'a [VmInfo], hypervisor: &str, text: &str) -> Result<&'a VmInfo> {
     let keys: [fn(&VmInfo) -> String; 3] =
         [|vm| vm.id.clone(), |vm| vm.name.clone(), |vm| to_label(&vm.name)];
-    let (shown, hint) = (excerpt(text), format!("see `novacron hypervisor vms {hypervisor}`"));
+    let shown = excerpt(text);
+    let hint = format!("see `novacron hypervisor vms {hypervisor}`");
+
     for key in keys {
         let found: Vec<&VmInfo> = vms.iter().filter(|vm| key(vm) == text).collect();
         if found.len() > 1 {
@@ -83,6 +85,7 @@ pub fn find<'a>(vms: &'a [VmInfo], hypervisor: &str, text: &str) -> Result<&'a V
             return Ok(vm);
         }
     }
+
     let message = format!("hypervisor \"{hypervisor}\" has no VM \"{shown}\"");
     Err(Error::new(Code::NotFound, message).hint(hint))
 }

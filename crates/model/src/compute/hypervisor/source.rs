@@ -103,10 +103,12 @@ impl SourceVm {
                     .hint("check the host's connection in vSphere"),
             ),
         }
+
         if let Some(name) = self.snapshots.iter().find(|name| Some(name.as_str()) != own_snapshot) {
             let message = format!("the source has the snapshot \"{}\"", excerpt(name));
             errors.push(Error::conflict(message).hint("delete its snapshots in vSphere"));
         }
+
         let has_snapshots = !self.snapshots.is_empty();
         errors.extend(self.disks.iter().filter_map(|disk| disk.obstacle(warm, has_snapshots)));
         errors
@@ -141,6 +143,7 @@ impl SourceVm {
 }
 
 impl SourceDisk {
+    /// Why this disk cannot be read. A `warm` copy reads while the VM runs.
     fn obstacle(&self, warm: bool, has_snapshots: bool) -> Option<Error> {
         let (problem, hint) = match self.access {
             DiskAccess::RawDeviceMapping => (
@@ -164,6 +167,7 @@ impl SourceDisk {
             }
             DiskAccess::FlatFile | DiskAccess::Export => return None,
         };
+
         Some(Error::conflict(format!("disk \"{}\" {problem}", excerpt(&self.path))).hint(hint))
     }
 }

@@ -121,7 +121,8 @@ impl VmSpec {
             && is_stale
             && new.username == old.username
         {
-            (new.username, new.password) = (None, None);
+            new.username = None;
+            new.password = None;
         }
     }
 

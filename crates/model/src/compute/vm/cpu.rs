@@ -76,6 +76,7 @@ impl Cpu {
         let extra = all
             .into_iter()
             .filter(|feature| !features_up_to(levels).any(|known| known == *feature));
+
         Self {
             vendor: vendor.to_owned(),
             level: u8::try_from(levels + 1).unwrap_or(1),
@@ -106,7 +107,8 @@ impl Cpu {
     /// The features common to this CPU and all `others` of the same vendor. Running guests never
     /// migrate between vendors.
     pub fn in_common<'a>(&self, others: impl IntoIterator<Item = &'a Self>) -> Self {
-        let (mut common, mut kvm) = (self.all(), self.kvm.clone());
+        let mut common = self.all();
+        let mut kvm = self.kvm.clone();
         for other in others.into_iter().filter(|other| other.vendor == self.vendor) {
             let other_features = other.all();
             common.retain(|feature| other_features.contains(feature));

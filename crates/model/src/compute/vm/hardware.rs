@@ -201,18 +201,27 @@ impl VmSpec {
     /// Reverts the spec to the guest's current hardware, except for disks and CD-ROMs, which can
     /// change while it runs.
     pub fn revert_to(&mut self, running: &Hardware) {
-        (self.cpus, self.memory, self.preset) = (running.cpus, running.memory, running.preset);
-        (self.firmware, self.tpm, self.cpu_model) =
-            (running.firmware, running.tpm, running.cpu_model);
-        (self.max_cpus, self.max_memory) = (running.max_cpus, running.max_memory);
+        self.cpus = running.cpus;
+        self.memory = running.memory;
+        self.preset = running.preset;
+        self.firmware = running.firmware;
+        self.tpm = running.tpm;
+        self.cpu_model = running.cpu_model;
+        self.max_cpus = running.max_cpus;
+        self.max_memory = running.max_memory;
         self.hardware_version = running.hardware_version;
         self.machine_type.clone_from(&running.machine_type);
-        (self.profile, self.tuning) = (running.profile.clone(), running.tuning);
-        let (disks, cdroms) = (&self.disks, &self.cdroms);
+        self.profile.clone_from(&running.profile);
+        self.tuning = running.tuning;
+
+        // The drives are not reverted, so the old boot order may name one that is gone.
+        let disks = &self.disks;
+        let cdroms = &self.cdroms;
         let drives = disks.iter().map(|disk| disk.name.as_str());
         let drives: Vec<_> = drives.chain(cdroms.iter().map(|cdrom| cdrom.name.as_str())).collect();
         let exists = |name: &&String| drives.contains(&name.as_str());
         self.boot = running.boot.iter().filter(exists).cloned().collect();
+
         self.nics = Some(running.nics.clone());
         self.devices.clone_from(&running.devices);
     }
@@ -222,14 +231,18 @@ impl VmSpec {
 /// that can be applied live is pending only if it was refused.
 pub(super) fn pending(spec: &VmSpec, runtime: Option<&Runtime>) -> Vec<Pending> {
     let Some(runtime) = runtime else { return Vec::new() };
-    let live = matches!(runtime.state, VmState::Running | VmState::Paused | VmState::Stopping);
-    let Some(current) = runtime.hardware.as_ref().filter(|_| live) else { return Vec::new() };
-    let (mut converged, wanted) = (current.clone(), spec.hardware());
+    let is_live = matches!(runtime.state, VmState::Running | VmState::Paused | VmState::Stopping);
+    let Some(current) = runtime.hardware.as_ref().filter(|_| is_live) else { return Vec::new() };
+
+    // What still differs after every live change that was not refused needs a restart.
+    let mut converged = current.clone();
+    let wanted = spec.hardware();
     let refused = |device: &str| runtime.refused.iter().find(|refused| refused.device == device);
     let is_accepted = |change: &LiveChange| refused(&change.device()).is_none();
     while let Some(change) = converged.live_changes(&wanted).into_iter().find(is_accepted) {
         converged.apply_change(&change);
     }
+
     let refused_size = |device: &str| {
         refused(layout::SIZE).filter(|_| [layout::CPUS, layout::MEMORY].contains(&device))
     };
@@ -239,6 +252,7 @@ pub(super) fn pending(spec: &VmSpec, runtime: Option<&Runtime>) -> Vec<Pending> 
         None if device == layout::MEMORY => converged.memory_obstacle(wanted.memory),
         None => None,
     };
+
     let with_reason = |difference: Difference| Pending {
         field: format!("spec.{}", difference.field),
         reason: difference.device.and_then(reason),
@@ -270,6 +284,7 @@ impl Hardware {
             };
             all.push(Difference { field, device, text });
         };
+
         if self.cpus != wanted.cpus {
             note("cpus", format!("CPUs {} → {}", self.cpus, wanted.cpus));
         }
@@ -284,6 +299,7 @@ impl Hardware {
         if self.memory != wanted.memory {
             note("memory", format!("memory {}", from_to(self.memory, wanted.memory)));
         }
+
         if let Some(max) = wanted.max_cpus.filter(|max| Some(*max) != self.max_cpus) {
             note(
                 "max_cpus",
@@ -294,6 +310,7 @@ impl Hardware {
             let change = from_to(self.max_memory.unwrap_or(self.memory), max);
             note("max_memory", format!("maximum memory {change}"));
         }
+
         for (field, text) in self.machine_changes(wanted) {
             note(field, text);
         }
@@ -306,6 +323,7 @@ impl Hardware {
         if self.boot != wanted.boot {
             note("boot", "boot order changed".to_owned());
         }
+
         // Volume ownership is not visible to the guest.
         let guest_view = |disk: &Disk| Disk { owned: false, ..disk.clone() };
         let [current, wants] = [&self.disks, &wanted.disks]
@@ -327,6 +345,7 @@ impl Hardware {
                 changes.push((field, format!("{noun} {from} → {to}")));
             }
         };
+
         compare("hardware_version", "hardware version", |hardware| {
             hardware.hardware_version.unwrap_or(hardware_version::FIRST).to_string()
         });
@@ -381,6 +400,7 @@ fn devices<T: PartialEq>(
         device: Some(name(item).to_string()),
         text: format!("{noun} \"{}\" {how}", name(item)),
     };
+
     let removed = current.iter().filter(|item| find(wants, name(item)).is_none());
     let mut all: Vec<_> = removed.map(|item| differs(item, "removed")).collect();
     all.extend(wants.iter().filter_map(|item| match find(current, name(item)) {
@@ -388,6 +408,7 @@ fn devices<T: PartialEq>(
         Some(index) if current[index] != *item => Some(differs(item, "changed")),
         Some(_) => None,
     }));
+
     if all.is_empty() && current != wants {
         all.push(Difference { field, device: None, text: format!("order of the {noun}s") });
     }
@@ -401,7 +422,8 @@ fn profile_change(from: Option<&Name>, to: Option<&Name>) -> String {
 
 /// `4 → 8 GiB`, or `512 MiB → 4 GiB`.
 fn from_to(from: Bytes, to: Bytes) -> String {
-    let (from, to) = (from.to_string(), to.to_string());
+    let from = from.to_string();
+    let to = to.to_string();
     match (from.split_once(' '), to.split_once(' ')) {
         (Some((amount, unit)), Some((_, same))) if unit == same => format!("{amount} → {to}"),
         _ => format!("{from} → {to}"),

@@ -169,24 +169,35 @@ impl Hardware {
     /// interrupted and is no longer wanted is undone.
     pub(super) fn resize_steps(&self, wanted: &Self) -> Vec<LiveChange> {
         let Some(layout) = &self.layout else { return Vec::new() };
-        let undo = |device: &str| layout.changing.iter().any(|changing| changing == device);
-        let cpus = self.next_cpus(wanted.cpus).or_else(|| undo(CPUS).then_some(self.cpus));
+        let was_interrupted =
+            |device: &str| layout.changing.iter().any(|changing| changing == device);
+
+        let cpus =
+            self.next_cpus(wanted.cpus).or_else(|| was_interrupted(CPUS).then_some(self.cpus));
         let dimms = self.next_dimms(wanted.memory);
-        let dimms = dimms.or_else(|| undo(MEMORY).then(|| layout.dimms.clone()));
-        let kept = self.nics.iter().zip(&wanted.nics).all(|(old, new)| same_nic(old, new));
+        let dimms = dimms.or_else(|| was_interrupted(MEMORY).then(|| layout.dimms.clone()));
+
+        let common_nics_match =
+            self.nics.iter().zip(&wanted.nics).all(|(old, new)| same_nic(old, new));
         // The root port of a NIC with a slot cannot come or go.
         let is_pluggable = |nic: Option<&Nic>| nic.is_some_and(|nic| nic.pci_slot.is_none());
         let nics = match self.nics.len() {
-            count if kept && is_pluggable(wanted.nics.get(count)) => {
+            count if common_nics_match && is_pluggable(wanted.nics.get(count)) => {
                 Some([&self.nics[..], &wanted.nics[count..=count]].concat())
             }
-            count if kept && count > wanted.nics.len() && is_pluggable(self.nics.last()) => {
+            count
+                if common_nics_match
+                    && count > wanted.nics.len()
+                    && is_pluggable(self.nics.last()) =>
+            {
                 Some(self.nics[..count - 1].to_vec())
             }
-            _ => undo(NICS).then(|| self.nics.clone()),
+            _ => was_interrupted(NICS).then(|| self.nics.clone()),
         };
-        let devices = (self.devices != wanted.devices || undo(HOST_DEVICES))
+
+        let devices = (self.devices != wanted.devices || was_interrupted(HOST_DEVICES))
             .then(|| LiveChange::HostDevices(wanted.devices.clone()));
+
         let steps = [
             cpus.map(LiveChange::Cpus),
             dimms.map(LiveChange::Memory),
@@ -217,7 +228,8 @@ impl Hardware {
 
     /// Why a guest with a layout cannot get this CPU count while it runs.
     pub(super) fn cpus_obstacle(&self, wanted: u32) -> Option<String> {
-        let (layout, max) = (self.layout.as_ref()?, self.max_cpus.unwrap_or(self.cpus));
+        let layout = self.layout.as_ref()?;
+        let max = self.max_cpus.unwrap_or(self.cpus);
         if layout.fixed_size {
             return Some(SEVERAL_NODES.to_owned());
         }
@@ -226,8 +238,10 @@ impl Hardware {
 
     /// Why a guest with a layout cannot get this memory size while it runs.
     pub(super) fn memory_obstacle(&self, wanted: Bytes) -> Option<String> {
-        let (layout, max) = (self.layout.as_ref()?, self.max_memory.unwrap_or(self.memory));
+        let layout = self.layout.as_ref()?;
+        let max = self.max_memory.unwrap_or(self.memory);
         let boot = layout.boot_memory;
+
         Some(if layout.fixed_size {
             SEVERAL_NODES.to_owned()
         } else if wanted > max {

@@ -134,13 +134,16 @@ impl Hardware {
     pub fn live_changes(&self, wanted: &Self) -> Vec<LiveChange> {
         let removed = self.disks.iter().filter(|disk| !has_disk(&wanted.disks, disk));
         let mut changes: Vec<_> = removed.cloned().map(LiveChange::Detach).collect();
-        let free = |disk: &&Disk| self.disks.iter().all(|old| old.name != disk.name);
-        let new = wanted.disks.iter().filter(|disk| !has_disk(&self.disks, disk)).filter(free);
+        let has_free_name = |disk: &&Disk| self.disks.iter().all(|old| old.name != disk.name);
+        let new =
+            wanted.disks.iter().filter(|disk| !has_disk(&self.disks, disk)).filter(has_free_name);
         changes.extend(new.cloned().map(LiveChange::Attach));
+
         changes.extend(self.cdroms.iter().filter_map(|old| {
             let drive = wanted.cdroms.iter().find(|cdrom| cdrom.name == old.name)?;
             (drive.image != old.image).then(|| LiveChange::Medium(drive.clone()))
         }));
+
         if self.nics.len() == wanted.nics.len() {
             let pairs = self.nics.iter().zip(&wanted.nics).enumerate();
             changes.extend(pairs.filter_map(|(index, (old, desired))| ports(index, old, desired)));
@@ -149,10 +152,13 @@ impl Hardware {
         changes.extend(pairs.filter_map(|(nic, (old, desired))| port_settings(nic, old, desired)));
         let pairs = self.nics.iter().zip(&wanted.nics).enumerate();
         changes.extend(pairs.filter_map(|(nic, (old, desired))| link(nic, old, desired)));
+
         changes.extend(self.resize_steps(wanted));
-        let (cpus, memory) = (wanted.cpus, wanted.memory);
+        let cpus = wanted.cpus;
+        let memory = wanted.memory;
         if !self.driver.supports(Capability::Hotplug) {
-            changes.retain(|it| !matches!(it, LiveChange::Attach(_) | LiveChange::Detach(_)));
+            changes
+                .retain(|change| !matches!(change, LiveChange::Attach(_) | LiveChange::Detach(_)));
             let differs = (self.cpus, self.memory) != (cpus, memory);
             if differs && self.driver.supports(Capability::LiveResize) {
                 changes.push(LiveChange::Size { cpus, memory });
@@ -197,10 +203,12 @@ impl Hardware {
                 let desired =
                     wanted.nics.get(*nic).filter(|_| self.nics.len() == wanted.nics.len());
                 let ports = &desired.filter(|desired| same_nic(old, desired)).unwrap_or(old).ports;
-                let maybe = [without(to_add, &old.ports), old.ports.clone()].concat();
+
+                // The interrupted change may have added or removed any of its forwards.
+                let possibly_open = [without(to_add, &old.ports), old.ports.clone()].concat();
                 Some(LiveChange::Ports {
                     nic: *nic,
-                    to_remove: without(&maybe, ports),
+                    to_remove: without(&possibly_open, ports),
                     to_add: without(ports, &without(&old.ports, to_remove)),
                     ports: ports.clone(),
                 })
@@ -214,9 +222,13 @@ impl Hardware {
             layout.complete(change);
             self.memory = layout.memory();
         }
+
         match change {
             LiveChange::Cpus(cpus) => self.cpus = *cpus,
-            LiveChange::Size { cpus, memory } => (self.cpus, self.memory) = (*cpus, *memory),
+            LiveChange::Size { cpus, memory } => {
+                self.cpus = *cpus;
+                self.memory = *memory;
+            }
             LiveChange::Nics(nics) => {
                 self.nics.clone_from(nics);
                 if let Some(platform) = &mut self.platform {
@@ -271,8 +283,8 @@ fn ports(index: usize, old: &Nic, desired: &Nic) -> Option<LiveChange> {
     if !same_nic(old, desired) || old.ports == desired.ports {
         return None;
     }
-    let (to_remove, to_add) =
-        (without(&old.ports, &desired.ports), without(&desired.ports, &old.ports));
+    let to_remove = without(&old.ports, &desired.ports);
+    let to_add = without(&desired.ports, &old.ports);
     Some(LiveChange::Ports { nic: index, to_remove, to_add, ports: desired.ports.clone() })
 }
 

@@ -58,6 +58,7 @@ impl Platform {
                 self.machine_type
             ));
         }
+
         // A node that reports no machine types always adds the PCI device.
         let fits = if self.pvpanic_pci {
             target.has(PVPANIC_PCI)

@@ -31,11 +31,13 @@ pub fn parse(text: &str) -> Result<Vec<String>, KeyError> {
     // Concatenated files have a byte order mark each.
     let trimmed = text.lines().map(|line| line.trim_start_matches('\u{feff}').trim());
     let mut lines = trimmed.zip(1..);
+
     let mut keys = Vec::new();
     while let Some((first, line)) = lines.next() {
         if first.is_empty() || first.starts_with('#') {
             continue;
         }
+
         let mut rest = lines.by_ref().map(|(text, _)| text);
         let key = match first {
             "---- BEGIN SSH2 PUBLIC KEY ----" => rfc4716(&mut rest),
@@ -56,16 +58,19 @@ fn openssh(line: &str) -> Parsed {
     let (kind, rest) = key.split_once(char::is_whitespace).ok_or(NOT_A_KEY)?;
     let rest = rest.trim_start();
     let (data, comment) = rest.split_once(char::is_whitespace).unwrap_or((rest, ""));
+
     if !is_key_type(kind) || !data.starts_with("AAAA") {
         return Err(NOT_A_KEY);
     }
     if !STANDARD.decode(data).is_ok_and(|blob| wire::is_intact(kind, &blob)) {
         return Err(DAMAGED);
     }
+
     // `cat a.pub b.pub` does this if the first file lacks its final line break.
     if comment.split_whitespace().any(|word| word.len() >= 68 && word.starts_with("AAAA")) {
         return Err("has two keys; put each on its own line");
     }
+
     join(&[options, kind, data, comment.trim()])
 }
 
@@ -78,12 +83,15 @@ fn split_options(line: &str) -> Option<(&str, &str)> {
     if is_key_type(line) {
         return Some(("", line));
     }
-    let (mut quoted, mut escaped) = (false, false);
+
+    let mut quoted = false;
+    let mut escaped = false;
     let (end, _) = line.char_indices().find(|&(_, c)| {
         quoted ^= c == '"' && !escaped;
         escaped = c == '\\';
         c.is_whitespace() && !quoted
     })?;
+
     // Anything else is the host of a `known_hosts` line, which sshd would not accept.
     let options = line[..end].to_ascii_lowercase();
     let flags = ["no-", "restrict", "cert-authority", "pty", "user-rc", "verify-required"];
@@ -94,16 +102,19 @@ fn split_options(line: &str) -> Option<(&str, &str)> {
 }
 
 fn rfc4716<'a>(lines: &mut impl Iterator<Item = &'a str>) -> Parsed {
-    let (mut data, mut comment) = (String::new(), String::new());
+    let mut data = String::new();
+    let mut comment = String::new();
     loop {
         let mut line = lines.next().ok_or(DAMAGED_BLOCK)?.to_owned();
         if line == "---- END SSH2 PUBLIC KEY ----" {
             return from_blob(STANDARD.decode(data).ok(), &comment);
         }
+
         while line.ends_with('\\') {
             line.pop();
             line.push_str(lines.next().ok_or(DAMAGED_BLOCK)?);
         }
+
         match line.split_once(':') {
             Some((name, value)) if name.eq_ignore_ascii_case("comment") => {
                 value.trim().trim_matches('"').clone_into(&mut comment);
@@ -123,7 +134,8 @@ fn pem<'a>(
 }
 
 fn putty<'a>(lines: &mut impl Iterator<Item = &'a str>) -> Parsed {
-    let (mut data, mut comment) = (String::new(), "");
+    let mut data = String::new();
+    let mut comment = "";
     loop {
         match lines.next().ok_or(DAMAGED_BLOCK)?.split_once(':') {
             Some(("Comment", value)) => comment = value.trim(),

@@ -44,11 +44,13 @@ pub fn header_warning(text: &str) -> Option<&'static str> {
     if body.is_empty() || HEADERS.iter().any(|header| has_header(body, header)) {
         return None;
     }
+
     // cloud-init looks this far for a MIME header.
     let mut start = text.as_bytes()[..text.len().min(4096)].windows(13);
     if start.any(|window| window.eq_ignore_ascii_case(b"mime-version:")) {
         return None;
     }
+
     Some(if has_header(body, "content-type:") {
         "cloud-init will ignore the user data: a MIME archive needs a MIME-Version header"
     } else {
@@ -65,6 +67,7 @@ pub fn warning(text: &str) -> Option<String> {
     if has_header(text, "#!") && text.contains("\r\n") {
         return Some("some lines of the user data script end in a carriage return".to_owned());
     }
+
     // `#cloud-config-archive` and `#cloud-config-jsonp` are lists.
     if !has_header(text, CLOUD_CONFIG) || has_header(text, "#cloud-config-") {
         return None;

@@ -37,12 +37,15 @@ impl FromStr for ImageReference {
         if text.len() > BYTES_MAX {
             return Err(invalid("length"));
         }
-        let (name, digest) = text.split_once('@').map_or((text, None), |it| (it.0, Some(it.1)));
+
+        let (name, digest) =
+            text.split_once('@').map_or((text, None), |(name, digest)| (name, Some(digest)));
         let (registry, path) = match name.split_once('/') {
             Some((host, path)) if host.contains(['.', ':']) || host == "localhost" => (host, path),
             _ => (DOCKER_HUB, name),
         };
         let (repository, tag) = path.split_once(':').unwrap_or((path, "latest"));
+
         let checks = [
             ("registry", is_registry(registry)),
             ("repository", repository.split('/').all(is_component)),
@@ -52,6 +55,7 @@ impl FromStr for ImageReference {
         if let Some((part, _)) = checks.into_iter().find(|(_, is_valid)| !is_valid) {
             return Err(invalid(part));
         }
+
         let registry = if registry == "index.docker.io" { DOCKER_HUB } else { registry };
         let is_official = registry == DOCKER_HUB && !repository.contains('/');
         Ok(Self {

@@ -29,6 +29,7 @@ pub fn is_intact(kind: &str, blob: &[u8]) -> bool {
         "ssh-dss" => 5,
         _ => return true,
     };
+
     (0..fields).try_fold(blob, |rest, _| Some(field(rest)?.1)).is_some_and(<[u8]>::is_empty)
 }
 
