@@ -78,6 +78,7 @@ impl Kind for Backup {
     fn summarize(meta: &Meta, spec: &BackupSpec, status: &mut BackupStatus) {
         let message = |error: &Error| error.message.clone();
         let is_damaged = status.verification.is_some_and(|verification| !verification.intact);
+
         (status.state, status.reason) = match (&status.data, &status.error) {
             _ if meta.deleting.is_some() => {
                 (BackupState::Deleting, status.delete_error.as_ref().map(message))

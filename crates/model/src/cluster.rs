@@ -172,6 +172,7 @@ pub fn summary(members: &[MemberView]) -> String {
     if let [_] = members {
         return "one node; add two more (or one and a witness) to survive the loss of one".into();
     }
+
     let text = match (quorum.lost.as_slice(), tolerated) {
         ([], 0) => no_tolerance_summary(&quorum.voters, members.len()),
         ([], tolerated) => format!(
@@ -190,6 +191,7 @@ pub fn summary(members: &[MemberView]) -> String {
             quorum.reachable(),
         ),
     };
+
     let unreachable =
         members.iter().filter(|member| !member.voter && member.reachable == Some(false));
     let unreachable: Vec<&str> = unreachable.map(|member| member.name.as_str()).collect();
@@ -222,10 +224,13 @@ fn full_disk_summary(members: &[MemberView]) -> Option<String> {
 
 /// The summary when quorum is lost.
 fn no_quorum_summary(quorum: &Quorum<'_>) -> String {
-    let (reachable, all, needed) = (quorum.reachable(), quorum.voters.len(), quorum.needed());
+    let reachable = quorum.reachable();
+    let all = quorum.voters.len();
+    let needed = quorum.needed();
     if all == 0 {
         return "no quorum: the cluster has no voters, so nothing can be changed".into();
     }
+
     let back = match needed - reachable {
         1 => format!("{} is back", nodes(&quorum.lost, "or")),
         more => format!("{} of {} are back", spell_number(more), nodes(&quorum.lost, "and")),

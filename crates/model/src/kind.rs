@@ -242,6 +242,7 @@ impl KindInfo {
                 ),
             "a project-scoped kind is visible only with a permission in its project"
         );
+
         Self {
             name: K::KIND,
             plural: K::PLURAL,

@@ -155,12 +155,13 @@ pub fn check_labels(labels: &BTreeMap<String, String>) -> Result<()> {
     if labels.len() > LABELS_MAX {
         return Err(Error::invalid("meta.labels", format!("more than {LABELS_MAX} labels")));
     }
-    let plain = |text: &str| {
+
+    let is_valid = |text: &str| {
         text.len() <= 63 && text.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b))
     };
     for (key, value) in labels {
         let (prefix, rest) = key.split_once('/').unwrap_or(("", key));
-        if rest.is_empty() || !plain(rest) || !plain(prefix) || !plain(value) {
+        if rest.is_empty() || !is_valid(rest) || !is_valid(prefix) || !is_valid(value) {
             let shown: String = key.chars().filter(|c| !c.is_control()).take(64).collect();
             return Err(Error::invalid(format!("meta.labels.{shown}"), "not a label")
                 .hint("keys and values are up to 63 letters, digits, '-', '_' and '.'"));

@@ -110,11 +110,14 @@ impl Kind for Network {
 
     fn summarize(_meta: &Meta, spec: &NetworkSpec, status: &mut NetworkStatus) {
         if spec.kind == NetworkKind::User {
-            (status.state, status.reason) = (NetworkState::Ready, None);
+            status.state = NetworkState::Ready;
+            status.reason = None;
             return;
         }
+
         status.reason = status.nodes.iter().find_map(|node| node.reason.clone());
         status.mtu = (spec.kind == NetworkKind::Managed).then(|| status.effective_mtu(spec));
+
         let impaired = status.nodes.iter().find(|node| node.ready && node.reason.is_some());
         status.state = if status.nodes.is_empty() {
             NetworkState::Pending

@@ -331,22 +331,26 @@ impl std::str::FromStr for PortText {
     type Err = crate::Error;
 
     fn from_str(text: &str) -> crate::Result<Self> {
-        let bad = || {
+        let invalid = || {
             crate::Error::new(crate::Code::Invalid, format!("\"{text}\" is not a port forward"))
                 .hint("write [ADDRESS:]HOST_PORT:GUEST_PORT[/udp], such as 8080:80")
         };
+
         let (ports, protocol) = match text.rsplit_once('/') {
             None => (text, Protocol::Tcp),
             Some((ports, "tcp")) => (ports, Protocol::Tcp),
             Some((ports, "udp")) => (ports, Protocol::Udp),
-            Some(_) => return Err(bad()),
+            Some(_) => return Err(invalid()),
         };
-        let (rest, guest) = ports.rsplit_once(':').ok_or_else(bad)?;
+
+        let (rest, guest) = ports.rsplit_once(':').ok_or_else(invalid)?;
         let (address, host) = rest.rsplit_once(':').unwrap_or(("127.0.0.1", rest));
         let address = address.trim_start_matches('[').trim_end_matches(']');
-        let port = |text: &str| text.parse::<u16>().ok().filter(|port| *port > 0).ok_or_else(bad);
+        let port =
+            |text: &str| text.parse::<u16>().ok().filter(|port| *port > 0).ok_or_else(invalid);
+
         Ok(Self(crate::compute::vm::PortForward {
-            address: address.parse().map_err(|_| bad())?,
+            address: address.parse().map_err(|_| invalid())?,
             host: port(host)?,
             guest: port(guest)?,
             protocol,

@@ -48,11 +48,13 @@ pub const NESTED_SCHEMAS: &[(&str, &str, &str)] = &[
 pub fn use_released(schema: &str, path: &str, value: &mut Value) -> Result<()> {
     let child =
         |name: &str| if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") };
+
     if let Value::Array(items) = value {
         let mut objects = items.iter_mut().enumerate().filter(|(_, item)| item.is_object());
         return objects
             .try_for_each(|(index, item)| use_released(schema, &format!("{path}[{index}]"), item));
     }
+
     let Value::Object(fields) = value else { return Ok(()) };
     for (_, released, standard) in STANDARD_NAMES.iter().filter(|row| row.0 == schema) {
         let Some(given) = fields.remove(*standard) else { continue };
@@ -65,6 +67,7 @@ pub fn use_released(schema: &str, path: &str, value: &mut Value) -> Result<()> {
             return Err(Error::invalid(field, message).hint(format!("remove {other}")));
         }
     }
+
     for (_, field, inner) in NESTED_SCHEMAS.iter().filter(|row| row.0 == schema) {
         if let Some(value) = fields.get_mut(*field) {
             use_released(inner, &child(field), value)?;

@@ -323,6 +323,7 @@ impl TaskSpec {
             step::FETCH_MEMORY => step::SWITCHOVER,
             other => other,
         };
+
         let steps = self.steps();
         if let Some(index) = steps.iter().position(|step| *step == known) {
             live.number = u32::try_from(index + 1).unwrap_or(0);

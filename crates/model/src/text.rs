@@ -39,7 +39,8 @@ fn declared_encoding(bytes: &[u8]) -> Option<&'static encoding_rs::Encoding> {
         let label = rest.trim_start().strip_prefix('=')?.split(['"', '\'']).nth(1)?;
         // VMware calls the Korean code page `windows-949-2000`.
         let label = label.trim_end_matches("-2000");
-        encoding_rs::Encoding::for_label(label.as_bytes()).filter(|it| it.is_ascii_compatible())
+        encoding_rs::Encoding::for_label(label.as_bytes())
+            .filter(|encoding| encoding.is_ascii_compatible())
     })
 }
 

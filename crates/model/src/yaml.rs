@@ -94,6 +94,7 @@ pub fn to_quoted(document: &Value) -> String {
         }),
         None => format!("{document}\n"),
     };
+
     let mut yaml = String::with_capacity(json.len());
     for c in json.chars() {
         // JSON allows these in a string; YAML 1.1 refuses them or reads a line break.

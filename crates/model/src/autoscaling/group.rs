@@ -61,11 +61,13 @@ impl Kind for ScalingGroup {
     type Status = ScalingGroupStatus;
 
     fn summarize(meta: &Meta, spec: &ScalingGroupSpec, status: &mut ScalingGroupStatus) {
-        let (policy, fleet) = (&spec.policy, &status.fleet);
+        let policy = &spec.policy;
+        let fleet = &status.fleet;
         let decided = status.autoscaler.as_ref().map(|autoscaler| autoscaler.desired);
         status.desired = decided.map_or(policy.initial_size(), |size| policy.bounded(size));
         status.serving = fleet.count(MemberPhase::Serving);
         status.warm = fleet.count(MemberPhase::Warm);
+
         let failure = fleet.failure.as_ref();
         let halted = failure.filter(|failure| failure.halted);
         let waiting = failure.filter(|_| status.serving < status.desired);
@@ -74,6 +76,7 @@ impl Kind for ScalingGroup {
         let is_steady = status.serving == status.desired
             && status.warm == spec.warm
             && fleet.members.len() == (status.serving + status.warm) as usize;
+
         status.state = if meta.deleting.is_some() {
             ScalingGroupState::Deleting
         } else if halted.is_some() {
@@ -87,6 +90,7 @@ impl Kind for ScalingGroup {
         } else {
             ScalingGroupState::Scaling
         };
+
         status.reason = halted
             .map(MemberFailure::describe)
             .or_else(|| fleet.blocked.clone())

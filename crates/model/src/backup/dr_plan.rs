@@ -47,8 +47,10 @@ impl Kind for DrPlan {
         let last = runs().max_by_key(|run| run.started);
         let failure = last.and_then(|run| run.error.clone());
         let is_failover = last.is_some_and(|run| run.mode == DrMode::Failover);
-        let readiness = status.readiness.as_ref().filter(|it| it.scanned.is_some());
+
+        let readiness = status.readiness.as_ref().filter(|readiness| readiness.scanned.is_some());
         let problem = readiness.and_then(DrReadiness::problem);
+
         (status.state, status.reason) = match (&status.run, failure) {
             (Some(run), _) if run.mode == DrMode::Test => (DrPlanState::Testing, None),
             (Some(_), _) => (DrPlanState::FailingOver, None),

@@ -55,6 +55,7 @@ impl Kind for BackupPolicy {
     fn summarize(_meta: &Meta, spec: &BackupPolicySpec, status: &mut BackupPolicyStatus) {
         let overdue = status.vms().iter().filter(|vm| vm.overdue).count();
         let error = status.last_run.as_ref().and_then(|run| run.errors.first().cloned());
+
         (status.state, status.reason) = if status.run.is_some() {
             (BackupPolicyState::Running, None)
         } else if spec.paused {
@@ -65,7 +66,7 @@ impl Kind for BackupPolicy {
         } else if error.is_some() {
             (BackupPolicyState::Failed, error)
         } else {
-            let is_empty = status.coverage.as_ref().is_some_and(|it| it.vms.is_empty());
+            let is_empty = status.coverage.as_ref().is_some_and(|coverage| coverage.vms.is_empty());
             (BackupPolicyState::Scheduled, is_empty.then(|| "it selects no VM".to_owned()))
         };
     }

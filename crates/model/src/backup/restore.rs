@@ -207,7 +207,8 @@ impl crate::storage::volume::VolumeStatus {
     pub(crate) fn restore_reason(&self) -> Option<String> {
         let restore = self.unfinished_restore()?;
         let what = if self.is_read_only() { "read-only view of" } else { "being restored from" };
-        let error = self.restore_progress(restore.request).and_then(|it| it.error.as_ref());
+        let error =
+            self.restore_progress(restore.request).and_then(|progress| progress.error.as_ref());
         let error = error.map(|error| format!(": {}", error.message)).unwrap_or_default();
         Some(format!("{what} {}{error}", self.describe_source(restore)))
     }

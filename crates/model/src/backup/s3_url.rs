@@ -27,22 +27,24 @@ impl S3Url {
     pub fn parse(url: &str, region: Option<&str>, virtual_hosted: bool) -> Result<Self> {
         let (scheme, rest) = url.split_once("://").ok_or_else(invalid)?;
         let (host, path) = rest.split_once('/').unwrap_or((rest, ""));
-        let only = |text: &str, extra: &str| {
+        let has_only = |text: &str, extra: &str| {
             text.chars().all(|c| c.is_ascii_alphanumeric() || extra.contains(c))
         };
         let is_valid = url.len() <= 1024
             && ["https", "http", "s3"].contains(&scheme)
             && !host.is_empty()
-            && only(host, if scheme == "s3" { ".-_" } else { ".-_:[]" })
-            && only(path, ".-_/")
+            && has_only(host, if scheme == "s3" { ".-_" } else { ".-_:[]" })
+            && has_only(path, ".-_/")
             && !path.split('/').any(|part| part == "." || part == "..");
         if !is_valid {
             return Err(invalid());
         }
+
         if scheme == "s3" {
             let region = region.unwrap_or(DEFAULT_REGION);
             return Self::parse(&format!("https://s3.{region}{AWS}/{rest}"), None, false);
         }
+
         let (known_bucket, known_region) = split_provider_host(host).unwrap_or_default();
         let first_label = host
             .split_once('.')
@@ -53,6 +55,7 @@ impl S3Url {
         if bucket.is_empty() || (virtual_hosted && in_host.is_none()) {
             return Err(invalid());
         }
+
         Ok(Self {
             endpoint: format!("{scheme}://{host}"),
             bucket: bucket.to_owned(),

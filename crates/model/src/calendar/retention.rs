@@ -83,11 +83,14 @@ impl Retention {
         time_of: impl Fn(&T) -> Time,
         now: Time,
     ) -> Vec<(T, Vec<&'static str>)> {
+        // Items dated in the future sort first, so that they displace no others under a rule.
         items.sort_by_key(|item| (time_of(item) <= now, time_of(item)));
         let times: Vec<Time> = items.iter().map(time_of).collect();
+
         let exempt = if self.keeps_future { times.partition_point(|time| *time > now) } else { 0 };
         let mut reasons = vec![vec![IN_THE_FUTURE]; exempt];
         reasons.resize(times.len(), Vec::new());
+
         for &(period, count) in &self.rules {
             let mut seen = BTreeSet::new();
             let newest_of_each_period = (exempt..times.len()).rev().filter(|index| {
@@ -98,6 +101,7 @@ impl Retention {
                 reasons[index].push(period.rule_name());
             }
         }
+
         items.into_iter().zip(reasons).collect()
     }
 }

@@ -35,15 +35,16 @@ impl FromStr for TimeOfDay {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self> {
-        let two = |part: &str| {
-            let digits = part.len() == 2 && part.bytes().all(|byte| byte.is_ascii_digit());
-            part.parse::<u16>().ok().filter(|_| digits)
+        let two_digits = |part: &str| {
+            let is_valid = part.len() == 2 && part.bytes().all(|byte| byte.is_ascii_digit());
+            part.parse::<u16>().ok().filter(|_| is_valid)
         };
         let time = text.split_once(':').and_then(|(hour, minute)| {
-            let hour = two(hour)?;
-            let minute = two(minute)?;
+            let hour = two_digits(hour)?;
+            let minute = two_digits(minute)?;
             (hour < 24 && minute < 60).then_some(Self(hour * 60 + minute))
         });
+
         time.ok_or_else(|| {
             let shown: String = text.chars().filter(|c| !c.is_control()).take(16).collect();
             Error::new(crate::Code::Invalid, format!("\"{shown}\" is not a time of day"))

@@ -83,23 +83,26 @@ impl FromStr for JoinString {
             Error::new(Code::Invalid, "the join token is truncated or mistyped")
                 .hint("copy the whole line that `novacron cluster token create` has printed")
         };
+
         let bytes = URL_SAFE_NO_PAD.decode(body).map_err(|_| damaged())?;
         let split = bytes.len().checked_sub(CHECKSUM_BYTES).ok_or_else(damaged)?;
         let (content, sum) = bytes.split_at(split);
         if checksum(content) != sum {
             return Err(damaged());
         }
+
         let (version, content) = content.split_first().ok_or_else(damaged)?;
         if *version != VERSION {
             let message = format!("the join token has unsupported format version {version}");
             return Err(Error::unsupported(message)
                 .hint("run the version of NovaCron that the cluster runs"));
         }
+
         let (fingerprint, content) = content.split_at_checked(HASH_BYTES).ok_or_else(damaged)?;
         let (length, content) = content.split_first().ok_or_else(damaged)?;
         let parts = content.split_at_checked(usize::from(*length)).ok_or_else(damaged)?;
-        let plain = |part| std::str::from_utf8(part).map_err(|_| damaged());
-        Self::new(plain(parts.1)?, &hex(fingerprint), plain(parts.0)?)
+        let utf8 = |part| std::str::from_utf8(part).map_err(|_| damaged());
+        Self::new(utf8(parts.1)?, &hex(fingerprint), utf8(parts.0)?)
     }
 }
 

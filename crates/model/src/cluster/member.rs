@@ -147,12 +147,14 @@ pub fn check_address(field: &str, text: &str) -> Result<()> {
         Error::invalid(field, format!("\"{shown}\" is not a valid node address: {why}"))
             .hint("write HOST:PORT, such as 10.0.0.1:7601 or [2001:db8::1]:7601")
     };
+
     let (host, port) = text.rsplit_once(':').ok_or_else(|| invalid("the port is missing"))?;
-    let digits = !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit());
-    if !digits || port.parse::<u16>().unwrap_or(0) == 0 {
+    let is_numeric = !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit());
+    if !is_numeric || port.parse::<u16>().unwrap_or(0) == 0 {
         return Err(invalid("the port is not a number from 1 to 65535"));
     }
-    let unspecified = if let Some(inner) = host.strip_prefix('[') {
+
+    let is_wildcard = if let Some(inner) = host.strip_prefix('[') {
         let inner = inner.strip_suffix(']').ok_or_else(|| invalid("a bracket is missing"))?;
         inner.parse::<Ipv6Addr>().map_err(|_| invalid("not an IPv6 address"))?.is_unspecified()
     } else if let Ok(address) = host.parse::<Ipv4Addr>() {
@@ -162,7 +164,7 @@ pub fn check_address(field: &str, text: &str) -> Result<()> {
     } else {
         return Err(invalid("not a name and not an IP address"));
     };
-    if unspecified {
+    if is_wildcard {
         return Err(invalid("it is a wildcard address"));
     }
     Ok(())

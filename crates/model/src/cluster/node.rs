@@ -51,6 +51,7 @@ impl Kind for Node {
             status.state = remote.node_state();
             return;
         }
+
         let health = status.health.as_ref().map_or(NodeState::Ready, |health| health.state);
         status.state = match health {
             _ if status.report.is_none() => NodeState::Unknown,

@@ -63,22 +63,26 @@ pub struct LdapUrl {
 }
 
 impl LdapUrl {
+    /// Parses `ldaps://HOST[:PORT]`, or `ldap://HOST[:PORT]` for StartTLS.
     pub fn parse(url: &str) -> Result<Self> {
         let invalid = |reason: &str| {
             Error::invalid("spec.ldap.urls", format!("{url:?} {reason}"))
                 .hint("write ldaps://HOST[:PORT], or ldap://HOST[:PORT] for StartTLS")
         };
+
         let lower_case = url.to_ascii_lowercase();
         let (start_tls, rest) = match lower_case.split_once("://") {
             Some(("ldap", rest)) => (true, rest),
             Some(("ldaps", rest)) => (false, rest),
             _ => return Err(invalid("is not an LDAP URL")),
         };
+
         let authority = rest.strip_suffix('/').unwrap_or(rest);
         let bracketed = authority.strip_prefix('[').and_then(|rest| rest.split(']').next());
         if bracketed.is_some_and(|address| address.parse::<Ipv6Addr>().is_ok()) {
             return Err(invalid("has an IPv6 address; use the server's host name"));
         }
+
         let (host, port) = match authority.split_once(':') {
             Some((host, port)) => (host, port.parse().ok().filter(|port| *port != 0)),
             None => (authority, Some(if start_tls { LDAP_PORT } else { LDAPS_PORT })),
@@ -114,6 +118,7 @@ pub fn canonical_group(group: &str) -> String {
     if !group.contains('=') {
         return group.trim_matches(' ').to_lowercase();
     }
+
     let mut canonical = String::new();
     let mut part = Vec::new();
     let mut rest = group.as_bytes();

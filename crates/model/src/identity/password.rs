@@ -34,11 +34,12 @@ pub fn check(field: &str, password: &str, user: &str) -> Result<()> {
     if password.len() > BYTES_MAX {
         return Err(Error::invalid(field, format!("a password has at most {BYTES_MAX} bytes")));
     }
-    let plain = password.to_lowercase();
-    let normalized = SUBSTITUTIONS.iter().fold(plain.clone(), |text, (symbol, letter)| {
+
+    let lower_case = password.to_lowercase();
+    let normalized = SUBSTITUTIONS.iter().fold(lower_case.clone(), |text, (symbol, letter)| {
         text.replace(*symbol, letter.encode_utf8(&mut [0; 4]))
     });
-    if distinct_chars(&plain, user).min(distinct_chars(&normalized, user)) < DISTINCT_MIN {
+    if distinct_chars(&lower_case, user).min(distinct_chars(&normalized, user)) < DISTINCT_MIN {
         let message = "this password is too common: it consists of common words, keyboard \
             sequences or the user name";
         return Err(Error::invalid(field, message).hint("add some less common words"));

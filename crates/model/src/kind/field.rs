@@ -74,6 +74,7 @@ impl FieldRule {
         let segments = || self.path.split('.').filter(|segment| !segment.is_empty());
         let [before, after] =
             [old, new].map(|spec| segments().fold(spec, |value, key| &value[key]));
+
         let is_allowed = match self.mutability {
             Mutability::Allowed | Mutability::AllowedThroughout => true,
             Mutability::Immutable | Mutability::ByVerbs(_) => false,
@@ -85,6 +86,7 @@ impl FieldRule {
         if is_allowed || before == after {
             return Ok(());
         }
+
         let field = std::iter::once("spec").chain(segments()).collect::<Vec<_>>().join(".");
         let message = format!("{field} cannot be changed");
         let hint = self.hint.map(|hint| hint.replace("{name}", name));

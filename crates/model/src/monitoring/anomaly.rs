@@ -107,7 +107,9 @@ impl Anomaly {
         let direction = if self.value > self.upper { "rose" } else { "fell" };
         let [value, lower, upper] =
             [self.value, self.lower, self.upper].map(|value| self.unit.format(value));
-        let cause = self.causes.first().map(|it| format!(" when {}", it.text)).unwrap_or_default();
+        let cause =
+            self.causes.first().map(|cause| format!(" when {}", cause.text)).unwrap_or_default();
+
         self.summary = format!(
             "{} of {node}{} {direction}{cause} ({value}; expected {lower} to {upper})",
             self.metric.display_name(),
@@ -122,13 +124,15 @@ impl Anomaly {
         let mut has_hidden = false;
         self.causes.retain_mut(|cause| {
             let project = cause.object.as_ref().and_then(|object| object.project.as_ref());
-            if project.is_some_and(|name| visible.iter().any(|it| it == name.as_str())) {
+            if project.is_some_and(|name| visible.iter().any(|allowed| allowed == name.as_str())) {
                 return true;
             }
+
             cause.object = None;
             "the load outside this project changed".clone_into(&mut cause.text);
             !std::mem::replace(&mut has_hidden, true)
         });
+
         self.summarized()
     }
 }

@@ -200,11 +200,13 @@ impl Verifier {
         }
     }
 
+    /// Checks the next entry against its predecessor, its own hash and the expected checkpoints.
     pub fn check_entry(&mut self, chained: &ChainEntry) {
         let ChainEntry { sequence, former, hash, entry } = chained;
         let before = self.result.head.filter(|before| before.sequence + 1 == *sequence);
         let start = (*sequence == 1).then(Hash::default);
-        let known = former.or(before.map(|before| before.hash)).or(start);
+        let previous_hash = former.or(before.map(|before| before.hash)).or(start);
+
         match (self.result.head, before) {
             (Some(last), None) if last.sequence < *sequence => {
                 self.record_fault(FaultKind::Missing, last.sequence + 1, sequence - 1);
@@ -212,17 +214,24 @@ impl Verifier {
             (Some(_), None) => self.record_fault(FaultKind::Unlinked, *sequence, *sequence),
             _ => {}
         }
-        if known.is_some_and(|known| known.then(entry.get()) != *hash) {
+
+        if previous_hash.is_some_and(|previous_hash| previous_hash.then(entry.get()) != *hash) {
             self.record_fault(FaultKind::Altered, *sequence, *sequence);
-        } else if let Some(before) = before.filter(|it| known != Some(it.hash))
+        } else if let Some(before) = before.filter(|before| previous_hash != Some(before.hash))
             && self.result.faults.last().is_none_or(|fault| fault.last < before.sequence)
         {
             self.record_fault(FaultKind::Unlinked, before.sequence, *sequence);
         }
-        if self.expected.iter().any(|it| it.sequence == *sequence && it.hash != *hash) {
+
+        if self
+            .expected
+            .iter()
+            .any(|checkpoint| checkpoint.sequence == *sequence && checkpoint.hash != *hash)
+        {
             self.record_fault(FaultKind::Replaced, *sequence, *sequence);
         }
-        self.expected.retain(|it| it.sequence != *sequence);
+        self.expected.retain(|checkpoint| checkpoint.sequence != *sequence);
+
         self.result.entries += 1;
         self.result.first.get_or_insert(*sequence);
         self.result.head = Some(Head { sequence: *sequence, hash: *hash });

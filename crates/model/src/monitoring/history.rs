@@ -79,13 +79,15 @@ fn of_event(event: Event) -> EntryAttributes {
 }
 
 fn of_task(task: &Object<Task>) -> EntryAttributes {
-    let (target, outcome) = (&task.spec.target, &task.status.outcome);
+    let target = &task.spec.target;
+    let outcome = &task.status.outcome;
     let action = serde_json::to_value(task.spec.action).unwrap_or_default();
     let level = match outcome.as_ref().map(|outcome| outcome.state) {
         Some(TaskState::Failed) => Level::Error,
         Some(TaskState::Cancelled) => Level::Warning,
         _ => Level::Info,
     };
+
     EntryAttributes {
         time: outcome.as_ref().map_or(task.meta.created, |outcome| outcome.finished),
         level,
@@ -96,9 +98,11 @@ fn of_task(task: &Object<Task>) -> EntryAttributes {
 }
 
 fn of_meter(MeterEntry { time, project, uid, .. }: MeterEntry) -> EntryAttributes {
-    let (kind, name) = (Project::KIND.to_owned(), project.to_string());
+    let kind = Project::KIND.to_owned();
+    let name = project.to_string();
     let object = Some(ObjectRef { kind, project: Some(project), name, uid });
-    let (actor, action) = ("control".to_owned(), "project.metered".to_owned());
+    let actor = "control".to_owned();
+    let action = "project.metered".to_owned();
     EntryAttributes { time, level: Level::Info, actor, action, object }
 }
 
@@ -122,8 +126,9 @@ pub struct Filter {
 impl Filter {
     pub fn matches(&self, attributes: &EntryAttributes) -> bool {
         let subject = attributes.object.as_ref();
-        let is =
-            |wanted: &Option<String>, actual: &str| wanted.as_ref().is_none_or(|it| it == actual);
+        let accepts = |wanted: &Option<String>, actual: &str| {
+            wanted.as_ref().is_none_or(|wanted| wanted == actual)
+        };
         let of_project = self.project.as_ref().is_none_or(|wanted| {
             subject
                 .and_then(|subject| subject.project.as_ref())
@@ -132,10 +137,11 @@ impl Filter {
         let of_object = self.object.as_ref().is_none_or(|(kind, name)| {
             subject.is_some_and(|subject| subject.kind == *kind && subject.name == *name)
         });
+
         of_project
             && of_object
-            && is(&self.actor, &attributes.actor)
-            && is(&self.action, &attributes.action)
+            && accepts(&self.actor, &attributes.actor)
+            && accepts(&self.action, &attributes.action)
             && self.level.is_none_or(|level| attributes.level >= level)
             && self.since.is_none_or(|since| attributes.time >= since)
             && self.until.is_none_or(|until| attributes.time < until)

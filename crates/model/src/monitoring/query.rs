@@ -118,7 +118,8 @@ pub struct Query {
 
 impl Query {
     pub fn instant(expression: impl Into<String>, time: Time) -> Self {
-        let (expression, projects) = (expression.into(), Projects::All);
+        let expression = expression.into();
+        let projects = Projects::All;
         Self {
             expression,
             start: time,

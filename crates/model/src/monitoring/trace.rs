@@ -48,8 +48,11 @@ pub fn arrange(mut spans: Vec<TraceSpan>, root: Option<&str>) -> Vec<TraceSpan> 
     spans.sort_by(|a, b| a.id.cmp(&b.id));
     spans.dedup_by(|a, b| a.id == b.id);
     let ids: Vec<String> = spans.iter().map(|span| span.id.clone()).collect();
+
+    // Latest first, so that the stack yields siblings in the order in which they started.
     spans.sort_by_key(|span| std::cmp::Reverse(span.start_micros));
-    let (mut stack, mut children) = (Vec::new(), BTreeMap::<String, Vec<TraceSpan>>::new());
+    let mut stack = Vec::new();
+    let mut children = BTreeMap::<String, Vec<TraceSpan>>::new();
     for span in spans {
         let parent = span.parent.clone().filter(|parent| ids.binary_search(parent).is_ok());
         let is_orphan = parent.is_none() && (root.is_none() || span.parent.as_deref() == root);
@@ -59,6 +62,7 @@ pub fn arrange(mut spans: Vec<TraceSpan>, root: Option<&str>) -> Vec<TraceSpan> 
             children.entry(parent).or_default().push(span);
         }
     }
+
     let mut ordered = Vec::new();
     while let Some(span) = stack.pop() {
         let below = children.remove(&span.id).unwrap_or_default();

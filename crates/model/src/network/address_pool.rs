@@ -58,12 +58,14 @@ impl AddressPoolSpec {
             let message = format!("an address pool has 1 to {RANGES_MAX} ranges");
             return Err(Error::invalid("spec.ranges", message));
         }
+
         for (index, range) in self.ranges.iter().enumerate() {
             let field = format!("spec.ranges[{index}]");
             if range.last < range.first || range.size() > RANGE_SIZE_MAX {
                 let message = format!("range {range} must have 1 to {RANGE_SIZE_MAX} addresses");
                 return Err(Error::invalid(field, message));
             }
+
             let reserved = RESERVED.into_iter().map(AddressRange::of);
             let mut taken = reserved.chain(self.ranges[..index].iter().copied());
             if let Some(other) = taken.find(|other| other.overlaps(*range)) {

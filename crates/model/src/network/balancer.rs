@@ -137,6 +137,7 @@ impl LoadBalancerStatus {
         if let Some(error) = &report.error {
             return (LoadBalancerState::Failed, Some(error.message.clone()));
         }
+
         let serves = |target: &TargetStatus| {
             matches!(target.state, TargetState::Healthy | TargetState::Migrating)
         };
@@ -147,6 +148,7 @@ impl LoadBalancerStatus {
             let reason = format!("backend \"{}\" has no healthy target", backend.name);
             return (LoadBalancerState::Unavailable, problem.or(Some(reason)));
         }
+
         let unhealthy = self.targets.iter().find(|target| target.state == TargetState::Unhealthy);
         let unhealthy = unhealthy.map(|target| format!("VM \"{}\" is unhealthy", target.vm));
         match problem.or(unhealthy).or_else(|| report.acme_error.clone()) {

@@ -100,6 +100,7 @@ impl FromStr for Cidr {
             Error::invalid("", format!("\"{shown}\" is not an address block"))
                 .hint("write it as 10.0.0.0/24 or fd00::/64")
         };
+
         let text = text.trim();
         let Some((address, prefix)) = text.split_once('/') else {
             return text.parse::<IpAddr>().map(Self::host).map_err(|_| invalid());
@@ -111,6 +112,8 @@ impl FromStr for Cidr {
         if block.bits() & block.host_mask() == 0 {
             return Ok(block);
         }
+
+        // Host bits are set. The hint names the block that contains the address.
         let first = block.bits() & !block.host_mask();
         let address = match u32::try_from(first) {
             Ok(first) if block.is_ipv4() => IpAddr::V4(Ipv4Addr::from_bits(first)),

@@ -87,6 +87,7 @@ impl FloatingIpSpec {
             let message = "a floating IP leads either to a VM or to a virtual address";
             return Err(Error::invalid("spec.virtual_address", message));
         }
+
         if self.forwards.len() > FORWARDS_MAX {
             let message = format!("a floating IP forwards at most {FORWARDS_MAX} ports");
             return Err(Error::invalid("spec.forwards", message));
@@ -96,6 +97,7 @@ impl FloatingIpSpec {
             if forward.port == 0 || forward.guest_port == 0 {
                 return Err(Error::invalid(field, "a port must be between 1 and 65535"));
             }
+
             let listens = (forward.port, forward.protocol);
             if self.forwards[..index].iter().any(|other| (other.port, other.protocol) == listens) {
                 let message = format!("port {} is forwarded twice", forward.port);
@@ -164,16 +166,19 @@ impl FromStr for FloatingIpForward {
             Error::invalid("spec.forwards", "a forward has the form PORT:VM:GUEST_PORT[/udp]")
                 .hint("for example 2222:web:22")
         };
+
         let (ports, protocol) = match text.trim().split_once('/') {
             None => (text.trim(), Protocol::Tcp),
             Some((ports, word)) if word.eq_ignore_ascii_case("tcp") => (ports, Protocol::Tcp),
             Some((ports, word)) if word.eq_ignore_ascii_case("udp") => (ports, Protocol::Udp),
             Some(_) => return Err(invalid()),
         };
+
         let fields: Vec<&str> = ports.split(':').collect();
         let [port, vm, guest_port] = fields[..] else { return Err(invalid()) };
         let number = |text: &str| text.parse::<u16>().map_err(|_| invalid());
-        let (port, guest_port) = (number(port)?, number(guest_port)?);
+        let port = number(port)?;
+        let guest_port = number(guest_port)?;
         Ok(Self { protocol, port, vm: Name::new(vm)?, guest_port })
     }
 }

@@ -52,6 +52,7 @@ impl Kind for Uplink {
         let undone = status.undone(meta.generation);
         let impaired = used.clone().find(|node| node.reason.is_some());
         let reason = undone.or(impaired).and_then(|node| node.reason.clone());
+
         let is_changing =
             |node: &UplinkNode| node.generation < meta.generation || node.phase.is_unfinished();
         status.state = if undone.is_some() {
@@ -124,6 +125,7 @@ impl UplinkSpec {
 
     pub fn check(&self) -> Result<()> {
         check_nics("spec.nics", &self.nics)?;
+
         if self.overrides.len() > OVERRIDES_MAX {
             let message = format!("an uplink has at most {OVERRIDES_MAX} overrides");
             return Err(Error::invalid("spec.overrides", message));
@@ -136,10 +138,12 @@ impl UplinkSpec {
                 return Err(Error::invalid("spec.overrides", message));
             }
         }
+
         if self.nics.is_empty() && self.overrides.iter().all(|entry| entry.nics.is_empty()) {
             return Err(Error::invalid("spec.nics", "an uplink needs at least one NIC")
                 .hint("`novacron node nics` lists the NICs of all nodes"));
         }
+
         if self.mtu.is_some_and(|mtu| !MTU.contains(&mtu)) {
             let message = format!("the MTU must be between {} and {}", MTU.start(), MTU.end());
             return Err(Error::invalid("spec.mtu", message));

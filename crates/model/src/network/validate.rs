@@ -31,6 +31,7 @@ impl NetworkSpec {
             return Err(Error::invalid(format!("spec.{field}"), message)
                 .hint(format!("set spec.kind to {}", kind.as_str())));
         }
+
         match self.kind {
             NetworkKind::User => Ok(()),
             NetworkKind::Bridge => self.check_bridge(),
@@ -43,6 +44,7 @@ impl NetworkSpec {
             return Err(Error::invalid("spec.vlan", "a VLAN tag must be between 1 and 4094"));
         }
         self.check_guest_addresses()?;
+
         let message = match &self.bridge {
             None if self.uplink.is_some() => return Ok(()),
             Some(_) if self.uplink.is_some() => {
@@ -64,7 +66,8 @@ impl NetworkSpec {
     }
 
     fn check_guest_addresses(&self) -> Result<()> {
-        let (blocks, field) = (&self.guest_addresses, "spec.guest_addresses");
+        let blocks = &self.guest_addresses;
+        let field = "spec.guest_addresses";
         if self.filter && !blocks.iter().any(|block| block.is_ipv4()) {
             let message = "a filtered network needs the IPv4 addresses that its guests may use";
             return Err(Error::invalid(field, message)
@@ -91,10 +94,12 @@ impl NetworkSpec {
             let message = format!("subnet {subnet} overlaps the reserved block {reserved}");
             return Err(Error::invalid("spec.subnet", message));
         }
+
         if self.subnet6.is_some_and(|subnet| !is_unicast_64(subnet)) {
             let message = "an IPv6 subnet must be a global or unique local /64";
             return Err(Error::invalid("spec.subnet6", message).hint("for example fd10::/64"));
         }
+
         if self.mtu.is_some_and(|mtu| !(1280..=MTU_MAX).contains(&mtu)) {
             return Err(Error::invalid("spec.mtu", "the MTU must be between 1280 and 8950"));
         }

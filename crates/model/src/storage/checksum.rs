@@ -15,6 +15,7 @@ pub fn parse(text: &str) -> Result<String> {
     if line.contains('\n') {
         return Err(invalid("the checksum has several lines").hint("give only this image's line"));
     }
+
     // `sha256sum` starts a line with a backslash if it has escaped the file name.
     let line = line.trim_start_matches('\\');
     let first = line.split_whitespace().next().unwrap_or_default();
@@ -24,6 +25,7 @@ pub fn parse(text: &str) -> Result<String> {
         _ => line.split_once([':', '=']).unwrap_or(("", "")),
     };
     let digest = digest.split_whitespace().next().unwrap_or_default();
+
     let is_supported = matches!(
         (algorithm.trim(), digest.len()),
         ("" | "sha256" | "sha-256" | "sha2-256", SHA256_DIGITS)

@@ -81,6 +81,7 @@ impl Kind for Pool {
         if !status.nodes.is_empty() {
             status.usage = Some(PoolUsage::of_all(&status.nodes, spec.shared));
         }
+
         let failed = status.usage.iter().find_map(|usage| usage.error.clone());
         let works = |node: &PoolNode| node.usage.error.is_none();
         status.state = match &status.usage {
@@ -89,6 +90,7 @@ impl Kind for Pool {
             Some(_) if status.nodes.iter().any(works) => PoolState::Ready,
             Some(_) => PoolState::Failed,
         };
+
         let no_ha = status.ha_problem().filter(|_| spec.shared);
         let no_ha = no_ha.map(|problem| format!("VMs cannot fail over: {problem}"));
         status.reason = failed
@@ -320,11 +322,17 @@ impl PoolUsage {
         // A node that has never accessed the directory reports no path.
         let mut paths = nodes.iter().map(|node| &node.usage.path).filter(|path| !path.is_empty());
         let path = paths.next().cloned().unwrap_or_default();
-        let agree = paths.all(|other| *other == path);
+        let paths_agree = paths.all(|other| *other == path);
+
+        // All nodes report the same space of a shared pool, so it is counted once.
         let works = |node: &&PoolNode| node.usage.error.is_none();
-        let one = nodes.iter().find(works).or(nodes.first());
-        let counted =
-            if shared { one.map(std::slice::from_ref).unwrap_or_default() } else { nodes };
+        let representative = nodes.iter().find(works).or(nodes.first());
+        let counted = if shared {
+            representative.map(std::slice::from_ref).unwrap_or_default()
+        } else {
+            nodes
+        };
+
         let failed = nodes.iter().find_map(|node| {
             let error = node.usage.error.as_ref()?;
             Some(if nodes.len() == 1 {
@@ -333,8 +341,9 @@ impl PoolUsage {
                 format!("node \"{}\": {error}", node.node)
             })
         });
+
         Self {
-            path: if agree { path } else { String::new() },
+            path: if paths_agree { path } else { String::new() },
             total: Bytes(counted.iter().map(|node| node.usage.total.0).sum()),
             free: Bytes(counted.iter().map(|node| node.usage.free.0).sum()),
             error: failed,

@@ -98,6 +98,7 @@ impl Kind for Volume {
 
         status.replicas = status.summarize_replicas();
         status.verification = status.replica_set.as_ref().and_then(|set| set.verification);
+
         (status.state, status.reason) = match &status.data {
             _ if meta.deleting.is_some() => (VolumeState::Deleting, None),
             _ if status.search_error().is_some() => {
@@ -116,8 +117,10 @@ impl Kind for Volume {
                 let error = data.limit_error.as_ref();
                 let reason =
                     error.map(|error| error.message.clone()).or_else(|| status.archive_reason());
-                let moving =
-                    status.moving.as_ref().map(|it| format!("moving to pool \"{}\"", it.to));
+                let moving = status
+                    .moving
+                    .as_ref()
+                    .map(|moving| format!("moving to pool \"{}\"", moving.to));
                 let reason = reason.or_else(|| status.restore_reason()).or(moving);
                 (VolumeState::Ready, reason.or_else(|| status.degradation()))
             }

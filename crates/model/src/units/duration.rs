@@ -16,6 +16,7 @@ pub fn parse_millis(text: &str) -> Result<u64> {
         let millis = rest.parse::<u64>().ok().and_then(|seconds| seconds.checked_mul(1000));
         return millis.ok_or_else(|| not_a_duration(text));
     }
+
     let mut total = 0_u64;
     while !rest.is_empty() {
         let (number, tail) = split_number(rest);
@@ -24,6 +25,7 @@ pub fn parse_millis(text: &str) -> Result<u64> {
         if unit == "M" || unit.to_ascii_lowercase().starts_with("mo") {
             return Err(not_a_duration(text).hint("write m for minutes, and a month as 30d"));
         }
+
         let millis = unit_millis(unit).and_then(|factor| scale(number, factor));
         let sum = millis.and_then(|millis| total.checked_add(u64::try_from(millis).ok()?));
         total = sum.ok_or_else(|| not_a_duration(text))?;
@@ -82,6 +84,7 @@ impl Time {
             digits if digits.len() >= 8 && digits.bytes().all(|byte| byte.is_ascii_digit()) => None,
             other => before(other, now).or_else(|| absolute(text)),
         };
+
         time.ok_or_else(|| {
             Error::new(Code::Invalid, format!("\"{}\" is not a time", excerpt(text)))
                 .hint("write 7d, yesterday, 2026-01-31, 2026-01-31T12:00:00Z or @UNIXTIME")

@@ -40,6 +40,7 @@ impl Bytes {
             }
             text = size;
         }
+
         if let Ok(number) = text.parse::<u64>() {
             measure.check_unitless(number)?;
         }
@@ -65,6 +66,7 @@ impl FromStr for Bytes {
         if text.starts_with(['+', '-']) {
             return Err(not_a_size(text).hint("write the total size, without a sign"));
         }
+
         let (number, unit) = split_number(text);
         let factor = factor(&unit.to_ascii_lowercase());
         let factor = factor.filter(|factor| *factor > 1 || !number.contains('.'));

@@ -53,6 +53,7 @@ impl<'text> Events<'text> {
                 unsafe_yaml::yaml_event_delete(raw.as_mut_ptr());
                 read
             };
+
             if event.is_some()
                 || matches!(kind, unsafe_yaml::YAML_STREAM_END_EVENT | unsafe_yaml::YAML_NO_EVENT)
             {

@@ -38,6 +38,7 @@ impl BmcAddress {
             "ipmi" => (BmcProtocol::Ipmi, 623),
             _ => return None,
         };
+
         let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
         let mut authority = authority.to_ascii_lowercase();
         if authority.ends_with(']') || !authority.contains(':') {
@@ -45,12 +46,14 @@ impl BmcAddress {
         }
         check_address("spec.url", &authority).ok()?;
         let (host, port) = authority.rsplit_once(':')?;
+
         let system = match path.trim_end_matches('/') {
             "" => None,
             "redfish/v1" if protocol == BmcProtocol::Redfish => None,
             path if protocol == BmcProtocol::Redfish && is_plain(path) => Some(format!("/{path}")),
             _ => return None,
         };
+
         Some(Self { protocol, host: host.to_owned(), port: port.parse().ok()?, system })
     }
 }

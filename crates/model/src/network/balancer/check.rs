@@ -18,6 +18,7 @@ const DAY: u64 = 86_400;
 const TEXT_MAX: usize = 512;
 
 impl LoadBalancerSpec {
+    /// Validates the sizes of the lists, each of their items, the address and the timeouts.
     pub fn check(&self) -> Result<()> {
         check_count("spec.listeners", self.listeners.len(), 1..=16)?;
         check_count("spec.backends", self.backends.len(), 1..=16)?;
@@ -28,18 +29,21 @@ impl LoadBalancerSpec {
         check_count("spec.xff_trusted_cidrs", self.xff_trusted_cidrs.len(), 0..=64)?;
         let has_valid_threads = self.threads.is_none_or(|threads| (1..=16).contains(&threads));
         require(has_valid_threads, "spec.threads", "a load balancer can have 1 to 16 threads")?;
+
         let mut names = BTreeSet::new();
         check_each("spec.backends", &self.backends, |backend| {
             let twice = format!("two backends are named \"{}\"", backend.name);
             require(names.insert(backend.name.clone()), ".name", &twice)?;
             check_backend(backend)
         })?;
+
         let mut ports = BTreeSet::new();
         check_each("spec.listeners", &self.listeners, |listener| {
             let is_new = ports.insert((listener.port, listener.protocol == ListenerProtocol::Udp));
             require(is_new, ".port", &format!("two listeners use port {}", listener.port))?;
             self.check_listener(listener)
         })?;
+
         check_each("spec.routes", &self.routes, |route| self.check_route(route))?;
         check_each("spec.deny", &self.deny, |denied| check_source(".source", &denied.source))?;
         check_each("spec.allow", &self.allow, |source| check_source("", source))?;
@@ -47,10 +51,12 @@ impl LoadBalancerSpec {
             check_source("", source)
         })?;
         self.acme.iter().try_for_each(|acme| self.check_acme(acme))?;
+
         let is_multicast = self.address.is_some_and(|address| address.is_multicast());
         require(!is_multicast, "spec.address", "a listener cannot use a multicast address")?;
         let has_both = self.address.is_some() && self.floating_ip.is_some();
         require(!has_both, "spec.address", "set either an address or a floating IP")?;
+
         let limits = &self.protection;
         check_seconds("spec.drain_timeout", self.drain_timeout, 0..=3600)?;
         check_seconds("spec.protection.header_timeout", limits.header_timeout, 1..=3600)?;
@@ -63,8 +69,10 @@ impl LoadBalancerSpec {
         self.listeners.iter().any(|listener| listener.protocol == protocol)
     }
 
+    /// Checks that a listener's backend, certificates and options suit its protocol.
     fn check_listener(&self, listener: &Listener) -> Result<()> {
         require(listener.port != 0, ".port", "a port must be between 1 and 65535")?;
+
         let backend = self.default_backend(listener).ok_or_else(unknown_backend)?;
         let is_udp = listener.protocol == ListenerProtocol::Udp;
         let is_compatible = match backend.protocol {
@@ -80,43 +88,50 @@ impl LoadBalancerSpec {
             return Err(Error::invalid(".backend", message)
                 .hint("change the backend's protocol, or name another backend"));
         }
+
         let is_passthrough = listener.protocol == ListenerProtocol::TlsPassthrough;
         let message = "a tls_passthrough listener needs a backend without TLS of its own";
         require(!is_passthrough || backend.tls.is_none(), ".backend", message)?;
-        let terminates =
+        let terminates_tls =
             matches!(listener.protocol, ListenerProtocol::Https | ListenerProtocol::Tls);
-        if terminates && self.certificates.is_empty() && self.acme.is_none() {
+        if terminates_tls && self.certificates.is_empty() && self.acme.is_none() {
             let message = format!("the listener on port {} needs a certificate", listener.port);
             return Err(Error::invalid(".protocol", message)
                 .hint("add one with --certificate and --key, or use --acme DOMAIN"));
         }
+
         let can_redirect = listener.protocol == ListenerProtocol::Http
             && self.has_listener(ListenerProtocol::Https);
         let message = "only an http listener can redirect, and it needs an https listener";
         require(!listener.redirect_https || can_redirect, ".redirect_https", message)?;
+
         check_count(".trusted_proxies", listener.trusted_proxies.len(), 0..=16)?;
         let message = "a udp listener cannot accept the PROXY protocol";
         require(!is_udp || listener.trusted_proxies.is_empty(), ".trusted_proxies", message)?;
-        check_each(".trusted_proxies", &listener.trusted_proxies, |it| check_source("", it))
+        check_each(".trusted_proxies", &listener.trusted_proxies, |source| check_source("", source))
     }
 
+    /// Checks a route's conditions, and that it has either a suitable backend or a redirect.
     fn check_route(&self, route: &HttpRoute) -> Result<()> {
         if let Some(host) = &route.host {
             let is_valid = is_domain(host.strip_prefix("*.").unwrap_or(host));
             require(is_valid, ".host", "write a host name without a port, or *.DOMAIN")?;
         }
         route.path.iter().try_for_each(|path| check_path(".path", path))?;
+
         check_count(".headers", route.headers.len(), 0..=8)?;
         for (name, value) in &route.headers {
             let is_printable = value.bytes().all(|byte| byte == b' ' || byte.is_ascii_graphic());
             let is_valid = is_token(name) && is_printable && value.len() <= TEXT_MAX;
             require(is_valid, ".headers", "a header needs a valid name and a printable value")?;
         }
+
         match (&route.backend, &route.redirect) {
             (Some(name), None) => {
                 let backend = self.backend(name).ok_or_else(unknown_backend)?;
                 let message = "a route cannot lead to a udp backend";
                 require(backend.protocol != BackendProtocol::Udp, ".backend", message)?;
+
                 let by_host = route.path.is_none() && route.headers.is_empty();
                 let message = "a route to a tcp backend can match only the host";
                 require(by_host || backend.protocol != BackendProtocol::Tcp, ".backend", message)
@@ -125,6 +140,7 @@ impl LoadBalancerSpec {
                 let is_status = matches!(redirect.status, 301..=303 | 307 | 308);
                 let message = "the status must be 301, 302, 303, 307 or 308";
                 require(is_status, ".redirect.status", message)?;
+
                 let message = "write a URL or a path without spaces";
                 require(is_url_text(&redirect.location), ".redirect.location", message)
             }
@@ -146,12 +162,14 @@ impl LoadBalancerSpec {
     }
 }
 
+/// Checks the ranges of a backend's settings, and that its options suit its protocol.
 fn check_backend(backend: &Backend) -> Result<()> {
     if backend.labels.is_empty() {
         return Err(Error::invalid(".labels", "a backend needs at least one label")
             .hint("label the VMs, and name the label with --target-label KEY=VALUE"));
     }
     check_labels(&backend.labels).map_err(|error| error.at(".labels"))?;
+
     let health = &backend.health;
     require(backend.port != 0, ".port", "a port must be between 1 and 65535")?;
     require(health.port != Some(0), ".health.port", "a port must be between 1 and 65535")?;
@@ -161,16 +179,19 @@ fn check_backend(backend: &Backend) -> Result<()> {
     check_path(".health.path", &health.path)?;
     let message = "write a host name, optionally with a port";
     require(health.host.as_deref().is_none_or(is_host), ".health.host", message)?;
+
     if let Some(tls) = &backend.tls {
         require(backend.protocol != BackendProtocol::Udp, ".tls", "a udp backend cannot use TLS")?;
         check_target_tls(tls)?;
     }
+
     check_seconds(".health.interval", health.interval, 1..=3600)?;
     check_seconds(".health.timeout", health.timeout, 1..=60)?;
     check_seconds(".slow_start", backend.slow_start, 0..=3600)?;
     check_seconds(".connect_timeout", backend.connect_timeout, 1..=300)?;
     check_seconds(".response_timeout", backend.response_timeout, 1..=DAY)?;
     check_seconds(".eject_for", backend.eject_for, 1..=3600)?;
+
     let is_http = matches!(backend.protocol, BackendProtocol::Http | BackendProtocol::Http2);
     if let Some(cookie) = &backend.sticky_cookie {
         require(is_http, ".sticky_cookie", "sticky sessions need an HTTP backend")?;
@@ -187,10 +208,12 @@ fn check_target_tls(tls: &BackendTls) -> Result<()> {
     let is_name = |name: &str| is_domain(name) || name.parse::<IpAddr>().is_ok();
     let message = "write a host name without a port or wildcard";
     require(tls.server_name.as_deref().is_none_or(is_name), ".tls.server_name", message)?;
+
     if tls.insecure_skip_verify {
         let message = "a CA certificate has no effect while verification is skipped";
         return require(tls.ca_certificate.is_none(), ".tls.ca_certificate", message);
     }
+
     if tls.server_name.is_none() && tls.ca_certificate.is_none() {
         let message = "verifying the targets needs their server name or their CA certificate";
         return Err(Error::invalid(".tls.server_name", message)

@@ -148,14 +148,18 @@ pub struct TargetStatus {
 
 impl TargetStatus {
     pub(super) fn of(target: &Target, proxy: Option<&ProxyReport>) -> Self {
-        let report = proxy.and_then(|proxy| proxy.targets.iter().find(|it| it.id == target.id));
+        let report =
+            proxy.and_then(|proxy| proxy.targets.iter().find(|report| report.id == target.id));
         let state = match target.mode {
             TargetMode::Active => report.map_or(TargetState::Pending, |report| report.health),
             TargetMode::Migrating | TargetMode::Switching => TargetState::Migrating,
             TargetMode::Starting => TargetState::Pending,
-            TargetMode::Draining if report.is_none_or(|it| it.drained) => TargetState::Drained,
+            TargetMode::Draining if report.is_none_or(|report| report.drained) => {
+                TargetState::Drained
+            }
             TargetMode::Draining => TargetState::Draining,
         };
+
         Self {
             vm: target.vm.clone(),
             backend: target.backend.clone(),

@@ -40,14 +40,17 @@ impl std::str::FromStr for RuleList {
         if text.ends_with(':') && !text.ends_with("::") {
             return Err(malformed());
         }
+
         let (protocol, rest) = text.split_once(':').unwrap_or((text, ""));
         let (first, tail) = rest.split_once(':').unwrap_or((rest, ""));
         let has_list = !rest.is_empty() && !first.contains('=');
         let peer = if has_list { tail } else { rest };
+
         let mut common = parse_protocol(protocol)?;
         if !peer.is_empty() {
             parse_peer(&mut common, peer)?;
         }
+
         let mut rules = Vec::new();
         if has_list {
             for item in first.split(',').take(RULES_MAX + 1) {
@@ -56,6 +59,7 @@ impl std::str::FromStr for RuleList {
         } else {
             rules.push(common);
         }
+
         if rules.len() > RULES_MAX {
             return Err(Error::invalid("", format!("a list has at most {RULES_MAX} items")));
         }
@@ -128,22 +132,26 @@ fn with_type(common: &SecurityRule, item: &str) -> Result<Vec<SecurityRule>> {
     let kind = parts.next().unwrap_or_default();
     let icmp_code = parts.next().map(|code| byte(code, "an ICMP code")).transpose()?;
     let named = ICMP_TYPES.iter().find(|(name, ..)| name.eq_ignore_ascii_case(kind));
+
     let rule = |is_ipv4: bool, kind: u8| SecurityRule {
         protocol: if is_ipv4 { IpProtocol::Icmpv4 } else { IpProtocol::Icmpv6 },
         icmp_type: Some(kind),
         icmp_code,
         ..common.clone()
     };
+
     let is_ipv4 = common.protocol != IpProtocol::Icmpv6;
     let Some(&(_, v4, v6)) = named else {
         let hint = format!("or one of {}", ICMP_TYPES.map(|(name, ..)| name).join(", "));
         let kind = byte(kind, "an ICMP type").map_err(|error| error.hint(hint))?;
         return Ok(vec![rule(is_ipv4, kind)]);
     };
+
     // The two versions number their codes differently.
     if common.protocol != IpProtocol::Icmp || icmp_code.is_some() {
         return Ok(vec![rule(is_ipv4, if is_ipv4 { v4 } else { v6 })]);
     }
+
     let mut rules = vec![rule(true, v4), rule(false, v6)];
     rules.retain(|rule| rule.cidr.is_none_or(|cidr| rule.applies_to(cidr.is_ipv4())));
     Ok(rules)
@@ -160,16 +168,19 @@ impl fmt::Display for SecurityRule {
             }
             (None, None) => f.write_str(self.protocol.as_str())?,
         }
+
         match self.ports() {
             Some((first, last)) if first == last => write!(f, ":{first}")?,
             Some((first, last)) => write!(f, ":{first}-{last}")?,
             None => {}
         }
+
         match (self.icmp_type, self.icmp_code) {
             (Some(kind), Some(code)) => write!(f, ":{kind}/{code}")?,
             (Some(kind), None) => write!(f, ":{kind}")?,
             (None, _) => {}
         }
+
         let is_egress = self.direction == TrafficDirection::Egress;
         let word = if is_egress { "to" } else { "from" };
         match (&self.group, self.cidr) {

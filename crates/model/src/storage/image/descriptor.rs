@@ -126,6 +126,7 @@ pub fn vmdk_parent(content: &[u8]) -> Result<Option<Parent>> {
 pub fn referenced_files(content: &[u8]) -> Result<Vec<String>> {
     let head = &content[..content.len().min(4096)];
     let parent = || Ok::<_, Error>(vmdk_parent(content)?.map(|parent| parent.file));
+
     let mut files = if head.starts_with(SPARSE_MAGIC) {
         parent()?.into_iter().collect()
     } else if is_vmdk(head) {
@@ -139,6 +140,7 @@ pub fn referenced_files(content: &[u8]) -> Result<Vec<String>> {
     } else {
         Vec::new()
     };
+
     files.sort();
     files.dedup();
     Ok(files)
@@ -162,17 +164,21 @@ pub fn vmdk_extents(content: &[u8]) -> Result<Vec<Extent>> {
 /// Parses `ACCESS SECTORS TYPE ["FILE" [OFFSET]]`.
 fn parse_extent(line: &str) -> Result<Extent> {
     let invalid = || descriptor_error(&format!("has an invalid extent: {}", printable(line)));
+
     let mut parts = line.splitn(3, '"');
     let mut fields = parts.next().unwrap_or_default().split_whitespace().skip(1);
     let sectors = fields.next().and_then(|text| text.parse().ok()).filter(|sectors| *sectors > 0);
     let sectors: u64 = sectors.ok_or_else(invalid)?;
+
     let kind = fields.next().ok_or_else(invalid)?.to_ascii_uppercase();
     if kind == "ZERO" {
         return Ok(Extent { sectors, data: ExtentData::Zero });
     }
+
     let file = sibling_name(parts.next().ok_or_else(invalid)?)?;
     let offset = parts.next().ok_or_else(invalid)?.split_whitespace().next();
     let offset = offset.map_or(Ok(0), str::parse::<u64>).map_err(|_| invalid())?;
+
     let data = match kind.as_str() {
         "FLAT" | "VMFS" => ExtentData::Flat { file, offset },
         "SPARSE" => ExtentData::Sparse { file, format: SparseFormat::Hosted },
@@ -211,11 +217,12 @@ pub fn candidate_paths(reference: &str) -> Vec<String> {
     let mut parts = reference.split('%');
     let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
     for part in parts {
-        let digits = part.get(..2).filter(|it| it.bytes().all(|digit| digit.is_ascii_hexdigit()));
-        let byte = digits.and_then(|it| u8::from_str_radix(it, 16).ok());
+        let digits = part.get(..2).filter(|hex| hex.bytes().all(|digit| digit.is_ascii_hexdigit()));
+        let byte = digits.and_then(|hex| u8::from_str_radix(hex, 16).ok());
         bytes.push(byte.unwrap_or(b'%'));
         bytes.extend(part.bytes().skip(if byte.is_some() { 2 } else { 0 }));
     }
+
     let decoded = String::from_utf8_lossy(&bytes).into_owned();
     [reference, decoded.as_str()].into_iter().filter_map(|path| inner_path(path).ok()).collect()
 }

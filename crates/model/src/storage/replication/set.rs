@@ -78,9 +78,11 @@ impl ReplicaSet {
     pub fn with_current(&self, nodes: &[&Name], now: Time) -> Self {
         let mut current: Vec<Name> = nodes.iter().copied().cloned().collect();
         current.sort();
+
         let leaving =
             self.current.iter().map(|node| StaleReplica { node: node.clone(), outdated_at: now });
         let all = self.stale.iter().cloned().chain(leaving);
+
         Self {
             stale: all.filter(|stale| !current.contains(&stale.node)).collect(),
             is_forced: self.is_forced && current == self.current,
