@@ -88,6 +88,7 @@ impl Plan {
             let message = "a range query needs an instant vector or a scalar";
             return Err(Error::Invalid(message.to_owned()));
         }
+
         let grid = Grid::new(start, end, step)?;
         if grid.steps > STEPS_MAX + 1 {
             let message = format!("the range has more than {STEPS_MAX} steps; use a larger step");

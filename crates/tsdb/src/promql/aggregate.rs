@@ -47,17 +47,24 @@ pub fn grouping_labels(labels: &Labels, modifier: &LabelModifier) -> Labels {
 }
 
 impl Evaluator<'_> {
+    /// Evaluates an aggregation, such as `sum by (vm)`, for each group of series at each step.
     pub fn aggregate(&self, aggregate: &AggregateExpr, grid: Grid) -> Result<Vec<Column>> {
         let AggregateExpr { op, expr, param, modifier } = aggregate;
         let label = param.as_deref().and_then(string_literal);
         let scalar = param.as_deref().filter(|_| label.is_none());
-        let parameter = scalar.map(|it| self.scalar(it, grid)).transpose()?.unwrap_or_default();
+        let parameter =
+            scalar.map(|scalar| self.scalar(scalar, grid)).transpose()?.unwrap_or_default();
         let groups = group_by(self.evaluate(expr, grid)?, |column| {
-            modifier.as_ref().map(|it| grouping_labels(&column.labels, it)).unwrap_or_default()
+            modifier
+                .as_ref()
+                .map(|modifier| grouping_labels(&column.labels, modifier))
+                .unwrap_or_default()
         });
+
         if let Some(label) = label {
             return self.count_values(label, &groups, grid);
         }
+
         if matches!(op.id(), T_TOPK | T_BOTTOMK) {
             if parameter.iter().any(|limit| limit.is_nan()) {
                 return Err(Error::Evaluation(format!("the parameter of {op} is NaN")));
@@ -65,14 +72,21 @@ impl Evaluator<'_> {
             let best = |(_, group)| keep_best(group, &parameter, op.id() == T_TOPK);
             return Ok(groups.into_iter().flat_map(best).collect());
         }
-        let (function, mut values) = (simple(*op), Vec::new());
+
+        let function = simple(*op);
+        let mut values = Vec::new();
         let mut columns = Vec::new();
         for (labels, group) in groups {
             let mut column =
-                self.empty_column(labels, group.iter().any(|it| it.drop_name), grid)?;
+                self.empty_column(labels, group.iter().any(|series| series.drop_name), grid)?;
             for (step, result) in column.values.iter_mut().enumerate() {
                 values.clear();
-                values.extend(group.iter().map(|it| it.values[step]).filter(|it| is_present(*it)));
+                values.extend(
+                    group
+                        .iter()
+                        .map(|series| series.values[step])
+                        .filter(|value| is_present(*value)),
+                );
                 *result = match function {
                     _ if values.is_empty() => ABSENT,
                     Some(function) => function(&values),
@@ -84,6 +98,7 @@ impl Evaluator<'_> {
         Ok(columns)
     }
 
+    /// Counts the series of each group that have the same value, which becomes the label `label`.
     fn count_values(
         &self,
         label: &str,
@@ -91,11 +106,14 @@ impl Evaluator<'_> {
         grid: Grid,
     ) -> Result<Vec<Column>> {
         check_label_name(label)?;
+
         let mut counts = BTreeMap::<Labels, Column>::new();
-        for (labels, column) in
-            groups.iter().flat_map(|(it, all)| all.iter().map(move |one| (it, one)))
+        for (labels, column) in groups
+            .iter()
+            .flat_map(|(labels, group)| group.iter().map(move |column| (labels, column)))
         {
-            for (step, value) in column.values.iter().enumerate().filter(|(_, it)| is_present(**it))
+            for (step, value) in
+                column.values.iter().enumerate().filter(|(_, value)| is_present(**value))
             {
                 let text = match value {
                     _ if value.is_infinite() => format!("{value:+}").replace("inf", "Inf"),
@@ -103,11 +121,13 @@ impl Evaluator<'_> {
                 };
                 let labels = labels.with(label, &text);
                 self.spend(labels.size())?;
+
                 if !counts.contains_key(&labels) {
                     self.reserve(labels.size() / 8)?;
                     counts.insert(labels.clone(), self.empty_column(labels.clone(), false, grid)?);
                 }
-                if let Some(count) = counts.get_mut(&labels).map(|it| &mut it.values[step]) {
+                if let Some(count) = counts.get_mut(&labels).map(|column| &mut column.values[step])
+                {
                     *count = if is_present(*count) { *count + 1.0 } else { 1.0 };
                 }
             }
@@ -125,11 +145,13 @@ fn keep_best(mut group: Vec<Column>, limits: &[f64], largest: bool) -> Vec<Colum
         let rank = |value: f64| (!is_present(value), value.is_nan());
         rank(left).cmp(&rank(right)).then(if largest { by_value.reverse() } else { by_value })
     };
+
     let mut ranking: Vec<(f64, usize)> = Vec::new();
     for (step, limit) in limits.iter().map(|limit| cast::index(*limit)).enumerate() {
         if limit >= group.len() {
             continue;
         }
+
         ranking.clear();
         ranking.extend(group.iter().map(|column| column.values[step]).zip(0..));
         ranking.select_nth_unstable_by(limit, |one, other| {
@@ -139,6 +161,7 @@ fn keep_best(mut group: Vec<Column>, limits: &[f64], largest: bool) -> Vec<Colum
             group[*index].values[step] = ABSENT;
         }
     }
+
     group.retain(|column| !column.is_empty());
     let last = |column: &Column| column.values.last().copied().unwrap_or(ABSENT);
     group.sort_by(|left, right| order(last(left), last(right)));

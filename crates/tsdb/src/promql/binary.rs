@@ -71,15 +71,18 @@ fn signature(binary: &BinaryExpr, column: &Column) -> Labels {
 
 impl Evaluator<'_> {
     pub fn binary(&self, binary: &BinaryExpr, grid: Grid) -> Result<Vec<Column>> {
-        let (left, right) = (self.evaluate(&binary.lhs, grid)?, self.evaluate(&binary.rhs, grid)?);
+        let left = self.evaluate(&binary.lhs, grid)?;
+        let right = self.evaluate(&binary.rhs, grid)?;
         if binary.op.is_set_operator() {
             return set_operation(binary, left, right);
         }
+
         let operator = Operator::of(binary)?;
         let scalar_on_right = syntax::value_type(&binary.rhs) == ValueType::Scalar;
         if !scalar_on_right && syntax::value_type(&binary.lhs) != ValueType::Scalar {
             return self.match_vectors(binary, operator, (&left, &right), grid);
         }
+
         let (mut columns, scalar) = if scalar_on_right { (left, right) } else { (right, left) };
         for column in &mut columns {
             column.drop_name |= operator.drops_name();
@@ -92,6 +95,8 @@ impl Evaluator<'_> {
         Ok(columns)
     }
 
+    /// Applies an operator to the pairs of series whose labels match. An ambiguous match is an
+    /// error.
     fn match_vectors(
         &self,
         binary: &BinaryExpr,
@@ -103,7 +108,10 @@ impl Evaluator<'_> {
         let swapped = matches!(cardinality, Some(VectorMatchCardinality::OneToMany(_)));
         let included = cardinality.and_then(VectorMatchCardinality::labels);
         let (many, one) = if swapped { (right, left) } else { (left, right) };
-        let one: HashMap<_, _> = group_by(one, |it| signature(binary, it)).into_iter().collect();
+        let one: HashMap<_, _> =
+            group_by(one, |column| signature(binary, column)).into_iter().collect();
+
+        // Series with the same signature conflict only at a step at which both have a value.
         let any_at = |step: usize| many.iter().any(|column| is_present(column.values[step]));
         for (labels, group) in &one {
             if overlapping_steps(group, grid).any(any_at) {
@@ -112,16 +120,20 @@ impl Evaluator<'_> {
                 return Err(Error::Evaluation(format!("{problem}; one side must be unique")));
             }
         }
+
         let mut columns = Vec::new();
         for (labels, group) in group_by(many, |column| signature(binary, column)) {
             let Some(partners) = one.get(&labels) else { continue };
-            let is_matched = |step: usize| partners.iter().any(|it| is_present(it.values[step]));
+            let is_matched =
+                |step: usize| partners.iter().any(|partner| is_present(partner.values[step]));
             if included.is_none() && overlapping_steps(&group, grid).any(is_matched) {
                 let problem = format!("several series on the left side match {labels}");
                 return Err(Error::Evaluation(format!("{problem}; use group_left or group_right")));
             }
-            for (column, partner) in
-                group.iter().flat_map(|it| partners.iter().map(move |p| (it, p)))
+
+            for (column, partner) in group
+                .iter()
+                .flat_map(|column| partners.iter().map(move |partner| (column, partner)))
             {
                 let labels = result_labels(binary, operator, column, partner);
                 let drop_name = column.drop_name || matches!(operator, Operator::Bool(_));
@@ -136,6 +148,7 @@ impl Evaluator<'_> {
                 self.keep_unless_empty(result, &mut columns);
             }
         }
+
         merge_equal_labels(columns, DUPLICATE)
     }
 }
@@ -143,7 +156,8 @@ impl Evaluator<'_> {
 /// The steps at which more than one column has a value.
 fn overlapping_steps(group: &[&Column], grid: Grid) -> impl Iterator<Item = usize> {
     let steps = if group.len() > 1 { grid.steps } else { 0 };
-    (0..steps).filter(|step| group.iter().filter(|it| is_present(it.values[*step])).count() > 1)
+    (0..steps)
+        .filter(|step| group.iter().filter(|column| is_present(column.values[*step])).count() > 1)
 }
 
 fn result_labels(binary: &BinaryExpr, operator: Operator, many: &Column, one: &Column) -> Labels {
@@ -162,13 +176,16 @@ fn result_labels(binary: &BinaryExpr, operator: Operator, many: &Column, one: &C
     }
 }
 
+/// Evaluates `and`, `or` or `unless`.
 fn set_operation(
     binary: &BinaryExpr,
     left: Vec<Column>,
     right: Vec<Column>,
 ) -> Result<Vec<Column>> {
+    // `left or right` is all of `left`, followed by `right unless left`.
     let is_union = binary.op.id() == T_LOR;
     let (mut filtered, mut other) = if is_union { (right, left) } else { (left, right) };
+
     let mut presence = HashMap::<Labels, Vec<bool>>::new();
     for column in &other {
         let steps = presence.entry(signature(binary, column)).or_default();
@@ -177,13 +194,15 @@ fn set_operation(
             *present |= is_present(*value);
         }
     }
-    let wanted = binary.op.id() == T_LAND;
+
+    let keeps_matches = binary.op.id() == T_LAND;
     for column in &mut filtered {
         let steps = presence.get(&signature(binary, column));
         column.update(|step, value| {
-            if steps.is_some_and(|steps| steps[step]) == wanted { value } else { ABSENT }
+            if steps.is_some_and(|steps| steps[step]) == keeps_matches { value } else { ABSENT }
         });
     }
+
     if is_union {
         other.append(&mut filtered);
         filtered = other;

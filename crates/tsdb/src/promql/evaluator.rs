@@ -37,6 +37,7 @@ impl<'a> Evaluator<'a> {
                 vec![Series { samples: vec![Sample::new(grid.start, 0.0)], ..Series::default() }]
             }
         };
+
         if value_type == ValueType::Matrix {
             series.sort_by(|left, right| left.labels.cmp(&right.labels));
         }
@@ -49,6 +50,7 @@ impl<'a> Evaluator<'a> {
         for column in columns.iter_mut().filter(|column| column.drop_name) {
             column.labels = column.labels.without_name();
         }
+
         let mut all = Vec::new();
         self.points.set(0);
         for Column { labels, values, .. } in merge_equal_labels(columns, DUPLICATE)? {
@@ -65,6 +67,7 @@ impl<'a> Evaluator<'a> {
         let grid = self.plan.grid;
         let windows = self.windows(&self.plan.expression, Aggregate::Mean, grid)?;
         let end = windows.shift.apply(grid.start);
+
         let mut all = Vec::new();
         windows.for_each(|labels, drop_name, samples| {
             let within = |sample: &&Sample| end - windows.range < sample.time && sample.time <= end;
@@ -74,6 +77,7 @@ impl<'a> Evaluator<'a> {
             all.extend((!samples.is_empty()).then_some(Series { labels, samples }));
             Ok(())
         })?;
+
         let groups = group_by(&all, |series| series.labels.clone());
         if let Some((labels, _)) = groups.iter().find(|(_, series)| series.len() > 1) {
             return Err(Error::Evaluation(format!("{DUPLICATE}: {labels}")));
@@ -83,12 +87,13 @@ impl<'a> Evaluator<'a> {
 
     fn warnings(&self) -> Vec<String> {
         let mut warnings: Vec<String> =
-            self.data.iter().flat_map(|it| it.warnings.clone()).collect();
+            self.data.iter().flat_map(|selected| selected.warnings.clone()).collect();
         let read = self.data.iter().filter(|selected| !selected.series.is_empty());
         if let Some(resolution) = read.flat_map(|selected| selected.downsampled.keys()).max() {
             let minutes = resolution / crate::store::MINUTE;
             warnings.push(format!("older data has one point per {minutes} minutes"));
         }
+
         warnings.sort();
         warnings.dedup();
         warnings
@@ -117,6 +122,8 @@ impl<'a> Evaluator<'a> {
                 return Err(Error::Invalid("expected an instant vector or a scalar".to_owned()));
             }
         };
+
+        // The operands have been dropped, so only the result still counts against the memory limit.
         self.points.set(before + columns.len() * grid.steps);
         self.spend(columns.len() * grid.steps)?;
         Ok(columns)

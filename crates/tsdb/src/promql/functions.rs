@@ -26,9 +26,12 @@ const OTHERS: &str = "absent clamp clamp_max clamp_min end histogram_fraction hi
     sort_by_label sort_by_label_desc sort_desc start step time timestamp vector";
 
 pub fn exists(name: &str) -> bool {
-    math(name).is_some() || calendar::find(name).is_some() || OTHERS.split(' ').any(|it| it == name)
+    math(name).is_some()
+        || calendar::find(name).is_some()
+        || OTHERS.split(' ').any(|other| other == name)
 }
 
+/// The mathematical function of one value that has this name.
 fn math(name: &str) -> Option<fn(f64) -> f64> {
     Some(match name {
         "abs" => f64::abs,
@@ -59,12 +62,15 @@ fn math(name: &str) -> Option<fn(f64) -> f64> {
 }
 
 impl Evaluator<'_> {
-    /// The parser has checked the number and types of the arguments.
+    /// Evaluates a function that takes no range vector. The parser has checked the number and types
+    /// of the arguments.
     pub fn function(&self, call: &Call, grid: Grid) -> Result<Vec<Column>> {
         let name = call.func.name;
         let arguments: Vec<&Expr> = call.args.args.iter().map(|argument| &**argument).collect();
-        let strings: Vec<&str> = arguments.iter().filter_map(|it| string_literal(it)).collect();
+        let strings: Vec<&str> =
+            arguments.iter().filter_map(|argument| string_literal(argument)).collect();
         let constant = |value: f64| Ok(vec![self.column(Labels::default(), grid, value)?]);
+
         if let Some(function) = math(name) {
             return self.map(arguments[0], grid, |_, value| function(value));
         }
@@ -75,6 +81,7 @@ impl Evaluator<'_> {
                 None => self.of_time(grid, part),
             };
         }
+
         let (start, end) = grid.query;
         match name {
             "pi" => constant(std::f64::consts::PI),
@@ -103,6 +110,7 @@ impl Evaluator<'_> {
     fn with_scalars(&self, name: &str, arguments: &[&Expr], grid: Grid) -> Result<Vec<Column>> {
         let scalars = arguments[1..].iter().map(|scalar| self.scalar(scalar, grid));
         let scalars: Vec<Vec<f64>> = scalars.collect::<Result<_>>()?;
+
         let function: fn(f64, f64, f64) -> f64 = match name {
             "round" => |value, unit, _| (value * unit.recip() + 0.5).floor() / unit.recip(),
             "clamp" => {
@@ -112,10 +120,12 @@ impl Evaluator<'_> {
             "clamp_max" | "min_of" => |value, high, _| value.min(high),
             _ => return Err(Error::Unsupported(format!("function {name}()"))),
         };
+
         self.map(arguments[0], grid, |step, value| {
-            let [first, second] = [0, 1].map(|index| scalars.get(index).map_or(1.0, |it| it[step]));
+            let [first, second] =
+                [0, 1].map(|index| scalars.get(index).map_or(1.0, |scalar| scalar[step]));
             let result = function(value, first, second);
-            let any_nan = [value, first, second].iter().any(|it| it.is_nan());
+            let any_nan = [value, first, second].iter().any(|operand| operand.is_nan());
             if any_nan && is_present(result) { f64::NAN } else { result }
         })
     }
@@ -132,8 +142,12 @@ impl Evaluator<'_> {
     fn timestamp(&self, input: &Expr, grid: Grid) -> Result<Vec<Column>> {
         if let Expr::VectorSelector(selector) = without_parentheses(input) {
             let columns = self.select(selector, grid, |sample| cast::seconds(sample.time))?;
-            return Ok(columns.into_iter().map(|it| Column { drop_name: true, ..it }).collect());
+            return Ok(columns
+                .into_iter()
+                .map(|column| Column { drop_name: true, ..column })
+                .collect());
         }
+
         let times = self.of_time(grid, |seconds| seconds)?;
         self.map(input, grid, |step, _| times[0].values[step])
     }
@@ -142,7 +156,8 @@ impl Evaluator<'_> {
         let columns = self.evaluate(input, grid)?;
         let mut result = self.column(Labels::default(), grid, f64::NAN)?;
         for (step, value) in result.values.iter_mut().enumerate() {
-            let mut present = columns.iter().map(|it| it.values[step]).filter(|it| is_present(*it));
+            let mut present =
+                columns.iter().map(|column| column.values[step]).filter(|value| is_present(*value));
             if let (Some(only), None) = (present.next(), present.next()) {
                 *value = only;
             }
@@ -163,6 +178,7 @@ impl Evaluator<'_> {
                 fixed.extend(is_first.then_some(&matcher.name));
             }
         }
+
         let mut result = self.column(labels, grid, 1.0)?;
         result.update(|step, one| {
             if columns.iter().any(|column| is_present(column.values[step])) { ABSENT } else { one }
@@ -171,7 +187,9 @@ impl Evaluator<'_> {
     }
 
     fn label_replace(&self, input: &Expr, strings: &[&str], grid: Grid) -> Result<Vec<Column>> {
-        let (target, replacement, source) = (strings[0], strings[1], strings[2]);
+        let target = strings[0];
+        let replacement = strings[1];
+        let source = strings[2];
         let regex = anchored_regex(&re2::translate(strings[3]))?;
         self.relabel(input, target, grid, |labels| {
             let mut value = String::new();
@@ -196,11 +214,13 @@ impl Evaluator<'_> {
                 let message = format!("label {target:?} is longer than {LABEL_VALUE_MAX} bytes");
                 return Err(Error::Limit(message));
             }
+
             column.labels = column.labels.with(target, &value);
             column.drop_name &= target != NAME;
             self.reserve(column.labels.size() / 8)?;
             self.spend(column.labels.size())?;
         }
+
         merge_equal_labels(columns, DUPLICATE)
     }
 
@@ -210,6 +230,7 @@ impl Evaluator<'_> {
         let direction =
             |order: Ordering| if name.ends_with("_desc") { order.reverse() } else { order };
         let value = |column: &Column| column.values.first().copied().unwrap_or_default();
+
         if name.starts_with("sort_by_label") {
             columns.sort_by(|left, right| {
                 let keys = |column: &Column| -> Vec<_> {

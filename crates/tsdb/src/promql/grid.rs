@@ -64,6 +64,7 @@ impl Grid {
         if step == 0 {
             return Err(Error::Invalid("the step of a subquery must be at least 1ms".to_owned()));
         }
+
         let first = (shift.apply(self.start) - millis(subquery.range)?).div_euclid(step) + 1;
         let last = shift.apply(self.last()).div_euclid(step);
         let steps = usize::try_from(last - first + 1).unwrap_or(0);
@@ -140,7 +141,8 @@ pub fn group_by<T>(
     items: impl IntoIterator<Item = T>,
     key: impl Fn(&T) -> Labels,
 ) -> Vec<(Labels, Vec<T>)> {
-    let (mut groups, mut positions) = (Vec::<(Labels, Vec<T>)>::new(), HashMap::new());
+    let mut groups = Vec::<(Labels, Vec<T>)>::new();
+    let mut positions = HashMap::new();
     for item in items {
         let position = *positions.entry(key(&item)).or_insert_with_key(|key| {
             groups.push((key.clone(), Vec::new()));

@@ -29,19 +29,22 @@ impl Evaluator<'_> {
         if name == "histogram_quantiles" {
             return self.quantiles(arguments, grid);
         }
+
         let first = self.scalar(arguments[0], grid)?;
         if name == "histogram_quantile" {
             let input = self.evaluate(arguments[1], grid)?;
             return self
                 .per_histogram(&input, grid, |step, buckets| quantile(first[step], buckets));
         }
-        let (upper, input) = (self.scalar(arguments[1], grid)?, self.evaluate(arguments[2], grid)?);
+
+        let upper = self.scalar(arguments[1], grid)?;
+        let input = self.evaluate(arguments[2], grid)?;
         self.per_histogram(&input, grid, |step, buckets| {
             fraction(first[step], upper[step], buckets)
         })
     }
 
-    /// Several quantiles, distinguished by a label.
+    /// Evaluates `histogram_quantiles()`: several quantiles, distinguished by a label.
     fn quantiles(&self, arguments: &[&Expr], grid: Grid) -> Result<Vec<Column>> {
         let label = string_literal(arguments[1]).unwrap_or_default();
         check_label_name(label)?;
@@ -49,6 +52,7 @@ impl Evaluator<'_> {
         if input.iter().any(|column| !column.labels.get(label).is_empty()) {
             return Err(Error::Evaluation(format!("the histogram already has a label {label:?}")));
         }
+
         let mut all = Vec::new();
         for argument in &arguments[2..] {
             let wanted = self.scalar(argument, grid)?;
@@ -58,6 +62,7 @@ impl Evaluator<'_> {
                     "a varying quantile in histogram_quantiles()".into(),
                 ));
             }
+
             for column in
                 self.per_histogram(&input, grid, |_, buckets| quantile(*first, buckets))?
             {
@@ -78,8 +83,11 @@ impl Evaluator<'_> {
         let bounded = input.iter().filter_map(|column| {
             Some((column.labels.get(UPPER_BOUND).parse::<f64>().ok()?, column))
         });
-        let histograms = group_by(bounded, |(_, it)| it.labels.filter(|name| name != UPPER_BOUND));
-        let (mut columns, mut buckets) = (Vec::new(), Vec::<Bucket>::new());
+        let histograms =
+            group_by(bounded, |(_, column)| column.labels.filter(|name| name != UPPER_BOUND));
+
+        let mut columns = Vec::new();
+        let mut buckets = Vec::<Bucket>::new();
         for (labels, mut series) in histograms {
             series.sort_by(|left, right| statistics::compare(left.0, right.0));
             let mut column = self.empty_column(labels, true, grid)?;
@@ -87,15 +95,17 @@ impl Evaluator<'_> {
                 buckets.clear();
                 let all = series
                     .iter()
-                    .map(|(upper, it)| Bucket { upper: *upper, count: it.values[step] });
+                    .map(|(upper, column)| Bucket { upper: *upper, count: column.values[step] });
                 for bucket in all.filter(|bucket| is_present(bucket.count)) {
                     match buckets.last_mut() {
+                        // Different labels, such as `1` and `1.0`, can name the same bound.
                         Some(last) if statistics::compare(last.upper, bucket.upper).is_eq() => {
                             last.count += bucket.count;
                         }
                         _ => buckets.push(bucket),
                     }
                 }
+
                 if !buckets.is_empty() {
                     *value = function(step, &mut buckets);
                 }
@@ -112,10 +122,13 @@ fn total(buckets: &[Bucket]) -> Option<f64> {
     last.map(|last| last.count).filter(|count| *count != 0.0)
 }
 
+/// Estimates a quantile by linear interpolation within the bucket that holds its rank.
 fn quantile(quantile: f64, buckets: &mut [Bucket]) -> f64 {
     if let Some(result) = statistics::out_of_range(quantile) {
         return result;
     }
+
+    // The search for the rank needs cumulative counts that never decrease.
     let mut previous = buckets[0].count;
     for bucket in &mut buckets[1..] {
         let is_noise =
@@ -125,11 +138,13 @@ fn quantile(quantile: f64, buckets: &mut [Bucket]) -> f64 {
         }
         previous = bucket.count;
     }
+
     let (Some(total), [finite @ .., _]) = (total(buckets), &*buckets) else { return f64::NAN };
     let rank = quantile * total;
     let Some(index) = finite.iter().position(|bucket| bucket.count >= rank) else {
         return finite.last().map_or(f64::NAN, |highest| highest.upper);
     };
+
     let bucket = finite[index];
     let below = match finite[..index].last() {
         Some(below) => *below,

@@ -75,6 +75,7 @@ fn named_class(rest: &mut &str) -> Option<String> {
         take(rest, 2);
         return Some((*class).to_owned());
     }
+
     let name = rest.strip_prefix(r"\p").or_else(|| rest.strip_prefix(r"\P"))?;
     let class = if name.starts_with('{') { take_through(rest, "}") } else { take(rest, 3) };
     let negated = |from: &str, to: &str| Some(format!("{to}{}", class.strip_prefix(from)?));
@@ -90,6 +91,7 @@ fn escape(rest: &mut &str) -> String {
         let code = u32::from_str_radix(&take(rest, 1 + digits)[1..], 8).unwrap_or_default();
         return format!("\\x{{{code:x}}}");
     }
+
     match rest[1..].chars().next() {
         Some('x') if rest.starts_with(r"\x{") => take_through(rest, "}").to_owned(),
         Some('x') => take(rest, 4).to_owned(),
@@ -104,6 +106,7 @@ fn bracketed_class(rest: &mut &str) -> String {
     if rest.starts_with('^') {
         out += take(rest, 1);
     }
+
     let member = |rest: &mut &str| {
         if rest.starts_with('\\') {
             escape(rest)
@@ -111,6 +114,7 @@ fn bracketed_class(rest: &mut &str) -> String {
             take(rest, 1).chars().map(literal).collect()
         }
     };
+
     // The first member may be a `]`.
     while !rest.is_empty() {
         if rest.strip_prefix("[:").is_some_and(|name| name.contains(":]")) {
@@ -124,6 +128,7 @@ fn bracketed_class(rest: &mut &str) -> String {
                 out += &member(rest);
             }
         }
+
         if rest.starts_with(']') {
             out += take(rest, 1);
             break;

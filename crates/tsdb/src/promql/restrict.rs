@@ -13,13 +13,15 @@ pub fn restrict(query: &str, label: &str, values: &[String]) -> Result<String> {
     let pattern = if values.is_empty() { "a^".to_owned() } else { alternatives.join("|") };
     let regex = regex::Regex::new(&format!("^(?:{pattern})$"));
     let regex = regex.map_err(|error| Error::Invalid(error.to_string()))?;
+
     let mut expression = syntax::parse(query)?;
     add_matcher(&mut expression, &Matcher::new(MatchOp::Re(regex), label, &pattern));
     let text = expression.to_string();
+
     // The other server sees only the text, so the text must mean what was built.
     let mut reread = promql_parser::parser::parse(&text).map_err(Error::Invalid)?;
-    for it in [&mut expression, &mut reread] {
-        normalize(it);
+    for tree in [&mut expression, &mut reread] {
+        normalize(tree);
     }
     if reread != expression {
         return Err(Error::Unsupported("this form of query on an external server".to_owned()));
@@ -41,12 +43,14 @@ fn for_each_selector(expression: &mut Expr, change: &mut impl FnMut(&mut Vec<Mat
         Expr::VectorSelector(vs) | Expr::MatrixSelector(MatrixSelector { vs, .. }) => {
             return change(&mut vs.matchers.matchers);
         }
-        Expr::Aggregate(it) => it.param.iter_mut().chain([&mut it.expr]).collect(),
-        Expr::Unary(it) => vec![&mut it.expr],
-        Expr::Binary(it) => vec![&mut it.lhs, &mut it.rhs],
-        Expr::Paren(it) => vec![&mut it.expr],
-        Expr::Subquery(it) => vec![&mut it.expr],
-        Expr::Call(it) => it.args.args.iter_mut().collect(),
+        Expr::Aggregate(aggregate) => {
+            aggregate.param.iter_mut().chain([&mut aggregate.expr]).collect()
+        }
+        Expr::Unary(unary) => vec![&mut unary.expr],
+        Expr::Binary(binary) => vec![&mut binary.lhs, &mut binary.rhs],
+        Expr::Paren(paren) => vec![&mut paren.expr],
+        Expr::Subquery(subquery) => vec![&mut subquery.expr],
+        Expr::Call(call) => call.args.args.iter_mut().collect(),
         Expr::NumberLiteral(_) | Expr::StringLiteral(_) | Expr::Extension(_) => Vec::new(),
     };
     for child in children {

@@ -24,6 +24,7 @@ pub fn collect(expression: &Expr, grid: Grid, out: &mut Vec<Selection>) -> Resul
         }
         _ => {
             for child in children(expression) {
+                // The function decides which aggregate of downsampled data its range reads.
                 if let (Expr::Call(call), Expr::MatrixSelector(matrix)) =
                     (expression, without_parentheses(child))
                 {
@@ -141,10 +142,13 @@ impl<'a> Evaluator<'a> {
         let selected =
             self.data_for(&selection(selector, grid.lookback, Aggregate::Mean, grid)?)?;
         let shift = Shift::new(selector.at.as_ref(), selector.offset.as_ref(), grid)?;
-        let (mut columns, mut samples) = (Vec::new(), Vec::new());
+
+        let mut columns = Vec::new();
+        let mut samples = Vec::new();
         for (labels, series) in &selected.series {
             series.decompress(&mut samples)?;
             self.spend(samples.len())?;
+
             let mut column = self.column(labels.clone(), grid, ABSENT)?;
             let mut next = 0;
             for (value, time) in column.values.iter_mut().zip(grid.times()) {
@@ -152,6 +156,8 @@ impl<'a> Evaluator<'a> {
                 while samples.get(next).is_some_and(|sample| sample.time <= time) {
                     next += 1;
                 }
+
+                // Downsampled points are further apart, so the lookback grows by their interval.
                 if let Some(latest) = samples[..next].last()
                     && is_present(latest.value)
                     && time - grid.lookback - selected.resolution_at(latest.time) < latest.time

@@ -6,7 +6,8 @@ use crate::cast;
 
 /// Neumaier's compensated sum, which keeps small terms next to large ones.
 pub fn sum_of(values: impl Iterator<Item = f64>) -> f64 {
-    let (mut sum, mut lost) = (0.0_f64, 0.0);
+    let mut sum = 0.0_f64;
+    let mut lost = 0.0;
     for value in values {
         let next = sum + value;
         lost += if sum.abs() >= value.abs() { (sum - next) + value } else { (value - next) + sum };
@@ -24,7 +25,8 @@ pub fn count(values: &[f64]) -> f64 {
 }
 
 pub fn mean(values: &[f64]) -> f64 {
-    let (total, count) = (sum(values), count(values));
+    let total = sum(values);
+    let count = count(values);
     if total.is_finite() {
         return total / count;
     }
@@ -67,8 +69,10 @@ pub fn quantile(quantile: f64, values: &mut [f64]) -> f64 {
     if let Some(result) = out_of_range(quantile) {
         return result;
     }
+
     values.sort_unstable_by(|left, right| compare(*left, *right));
     let rank = quantile * (count(values) - 1.0);
-    let (lower, weight) = (cast::index(rank), rank.fract());
+    let lower = cast::index(rank);
+    let weight = rank.fract();
     values[lower] * (1.0 - weight) + values[(lower + 1).min(values.len() - 1)] * weight
 }

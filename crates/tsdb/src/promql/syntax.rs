@@ -32,10 +32,12 @@ pub fn parse(query: &str) -> Result<Expr> {
     let query = &quote_raw_strings(query);
     check_size(query)?;
     let query = &translate_patterns(query);
+
     // The parser panics on some numbers that are too large for a duration.
     let parsed = std::panic::catch_unwind(|| parser::parse(query));
     let parsed = parsed.unwrap_or_else(|_| Err("a number is out of range".to_owned()));
     let expression = parsed.map_err(|message| Error::Invalid(format!("parse error: {message}")))?;
+
     check_supported(&expression)?;
     Ok(expression)
 }
@@ -65,12 +67,14 @@ pub fn string_literal(expression: &Expr) -> Option<&str> {
 
 pub fn children(expression: &Expr) -> Vec<&Expr> {
     match expression {
-        Expr::Aggregate(it) => it.param.as_deref().into_iter().chain([&*it.expr]).collect(),
-        Expr::Unary(it) => vec![&it.expr],
-        Expr::Binary(it) => vec![&it.lhs, &it.rhs],
-        Expr::Paren(it) => vec![&it.expr],
-        Expr::Subquery(it) => vec![&it.expr],
-        Expr::Call(it) => it.args.args.iter().map(|argument| &**argument).collect(),
+        Expr::Aggregate(aggregate) => {
+            aggregate.param.as_deref().into_iter().chain([&*aggregate.expr]).collect()
+        }
+        Expr::Unary(unary) => vec![&unary.expr],
+        Expr::Binary(binary) => vec![&binary.lhs, &binary.rhs],
+        Expr::Paren(paren) => vec![&paren.expr],
+        Expr::Subquery(subquery) => vec![&subquery.expr],
+        Expr::Call(call) => call.args.args.iter().map(|argument| &**argument).collect(),
         Expr::NumberLiteral(_)
         | Expr::StringLiteral(_)
         | Expr::VectorSelector(_)
@@ -86,12 +90,15 @@ fn check_size(query: &str) -> Result<()> {
     if query.len() > LENGTH_MAX {
         return too_many(LENGTH_MAX, "bytes");
     }
+
     let code = without_strings_and_comments(query).to_ascii_lowercase();
     let words = code.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
     // A number may directly precede an operator, as in `1or`.
-    let is_operator = |word: &&str| ["and", "or", "unless"].iter().any(|it| word.ends_with(it));
+    let is_operator =
+        |word: &&str| ["and", "or", "unless"].iter().any(|operator| word.ends_with(operator));
     let symbols = code.matches(['(', '[', '+', '-', '*', '/', '%', '^', '<', '>']).count();
-    let others: usize = ["==", "!=", "atan2"].iter().map(|it| code.matches(it).count()).sum();
+    let others: usize =
+        ["==", "!=", "atan2"].iter().map(|operator| code.matches(operator).count()).sum();
     if symbols + others + words.filter(is_operator).count() > OPERATORS_MAX {
         return too_many(OPERATORS_MAX, "operators and parentheses");
     }
@@ -115,6 +122,7 @@ fn pieces(mut query: &str) -> impl Iterator<Item = &str> {
                 _ => {}
             }
         }
+
         let (piece, rest) = query.split_at(query.len() - letters.as_str().len());
         query = rest;
         Some(piece)
@@ -122,7 +130,9 @@ fn pieces(mut query: &str) -> impl Iterator<Item = &str> {
 }
 
 fn without_strings_and_comments(query: &str) -> String {
-    pieces(query).map(|it| if it.starts_with(['"', '\'', '`', '#']) { " " } else { it }).collect()
+    pieces(query)
+        .map(|piece| if piece.starts_with(['"', '\'', '`', '#']) { " " } else { piece })
+        .collect()
 }
 
 /// The parser reads escape sequences in raw strings, so they become ordinary strings first.
@@ -151,6 +161,7 @@ fn translate_patterns(query: &str) -> String {
     pieces(query).map(translate).collect()
 }
 
+/// Rejects an expression with any part that the parser accepts but the engine cannot evaluate.
 fn check_supported(expression: &Expr) -> Result<()> {
     let unsupported = |what: String| Err(Error::Unsupported(what));
     match expression {
@@ -161,14 +172,16 @@ fn check_supported(expression: &Expr) -> Result<()> {
             }
             // The parser lets some scalars pass as vectors.
             let mut arguments = call.args.args.iter().zip(&call.func.arg_types);
-            if let Some((_, wanted)) = arguments.find(|(given, it)| given.value_type() != **it) {
+            if let Some((_, wanted)) =
+                arguments.find(|(given, wanted)| given.value_type() != **wanted)
+            {
                 return Err(Error::Invalid(format!(
                     "{name}() expects an argument of type {wanted}"
                 )));
             }
         }
-        Expr::Aggregate(it) if !aggregate::exists(it.op) => {
-            return unsupported(format!("aggregation {}", it.op));
+        Expr::Aggregate(aggregation) if !aggregate::exists(aggregation.op) => {
+            return unsupported(format!("aggregation {}", aggregation.op));
         }
         Expr::Binary(binary) => {
             let fill = binary.modifier.as_ref().map(|modifier| &modifier.fill_values);
@@ -183,5 +196,6 @@ fn check_supported(expression: &Expr) -> Result<()> {
         }
         _ => {}
     }
+
     children(expression).into_iter().try_for_each(check_supported)
 }
