@@ -126,12 +126,17 @@ impl Disk {
     /// The last part of the source's path or volume ID, which never names another directory.
     pub fn file_name(&self) -> Option<&str> {
         let source = self.source.as_deref()?;
-        let path =
-            source.rsplit_once("] ").filter(|_| source.starts_with('[')).map_or(source, |it| it.1);
+        // A vSphere path starts with `[DATASTORE] `.
+        let path = source
+            .rsplit_once("] ")
+            .filter(|_| source.starts_with('['))
+            .map_or(source, |(_, path)| path);
         let name = path.rsplit(['/', '\\']).next()?;
+
         // A Proxmox volume ID is STORAGE:VOLUME.
         let is_volume = name.len() == source.len() && !name.to_ascii_lowercase().ends_with(".vmdk");
         let name = name.split_once(':').filter(|_| is_volume).map_or(name, |(_, volume)| volume);
+
         Some(name)
             .filter(|name| !matches!(*name, "" | "." | "..") && !name.contains(char::is_control))
     }
@@ -204,6 +209,7 @@ impl Definition {
                 printable(slot)
             )));
         }
+
         self.disks.push(Disk {
             name: String::new(),
             slot: printable(slot),
@@ -228,6 +234,7 @@ impl Definition {
         if self.cdroms.len() == CDROMS_MAX {
             return self.dropped(slot, format!("a VM has at most {CDROMS_MAX} CD-ROM drives"));
         }
+
         if let Some(medium) = medium {
             let medium = printable(medium);
             self.changed(
@@ -235,10 +242,12 @@ impl Definition {
                 format!("the drive is empty; import \"{medium}\" as an image to use it"),
             );
         }
+
         let name = format!("cdrom{}", self.cdroms.len());
         self.cdroms.push(Cdrom { name, slot: printable(slot) });
     }
 
+    /// Adds a NIC. Its MAC address is kept only if it is unicast and no earlier NIC has it.
     pub(crate) fn add_nic(
         &mut self,
         slot: &str,
@@ -249,6 +258,7 @@ impl Definition {
         if self.nics.len() == NICS_MAX {
             return self.dropped(slot, format!("a VM has at most {NICS_MAX} NICs"));
         }
+
         let is_new = |mac: &String| self.nics.iter().all(|nic| nic.mac.as_ref() != Some(mac));
         let valid = mac.and_then(unicast_mac).filter(is_new);
         if let (Some(mac), None) = (mac, &valid) {
@@ -258,6 +268,7 @@ impl Definition {
                 format!("\"{mac}\" is not a unique unicast MAC address; a new one is used"),
             );
         }
+
         self.nics.push(Nic {
             slot: printable(slot),
             adapter: printable(adapter).to_ascii_lowercase(),
@@ -275,6 +286,7 @@ impl Definition {
         let slot = number.map(|number| (number & 0x3ff) + (number >> 10));
         let is_free = |slot: &u16| self.nics.iter().all(|other| other.pci_slot != Some(*slot));
         let slot = slot.filter(|slot| *slot >= FIRST_PCI_SLOT).filter(is_free);
+
         if let Some(nic) = self.nics.iter_mut().find(|known| known.slot == nic) {
             nic.pci_slot = slot;
         }
@@ -317,8 +329,10 @@ impl Definition {
         // Sources often declare terabytes that are never used, and guests have 40 address bits.
         let max_memory = self.max_memory.map(|max| max.next_multiple_of(MIB));
         self.max_memory = max_memory.filter(|max| (self.memory + 1..=896 << 30).contains(max));
+
         self.name_drives();
         self.map_devices(options);
+
         if self.firmware != Firmware::Bios {
             self.dropped(
                 "UEFI variables",
@@ -331,6 +345,7 @@ impl Definition {
                 "it starts empty; have recovery keys, such as BitLocker's, at hand",
             );
         }
+
         if self.notes.len() > NOTES_BYTES_MAX {
             self.notes.truncate(self.notes.floor_char_boundary(NOTES_BYTES_MAX));
             self.changed("description", format!("shortened to {NOTES_BYTES_MAX} bytes"));
@@ -347,9 +362,11 @@ impl Definition {
             disk.name =
                 if position == root { "root".to_owned() } else { format!("disk{position}") };
         }
+
         for slot in std::mem::take(&mut self.boot) {
             let disks = self.disks.iter().map(|disk| (&disk.slot, &disk.name));
-            let mut drives = disks.chain(self.cdroms.iter().map(|it| (&it.slot, &it.name)));
+            let mut drives =
+                disks.chain(self.cdroms.iter().map(|drive| (&drive.slot, &drive.name)));
             match drives.find(|(known, _)| **known == slot).map(|(_, name)| name.clone()) {
                 Some(name) if self.boot.contains(&name) => {}
                 Some(name) => self.boot.push(name),
@@ -363,10 +380,12 @@ impl Definition {
     fn map_devices(&mut self, options: &Options) {
         let mut changes = Vec::new();
         for disk in &mut self.disks {
-            let (controller, slot) = (disk.controller.as_str(), disk.slot.clone());
+            let controller = disk.controller.as_str();
+            let slot = disk.slot.clone();
             let has_virtio =
                 controller == "virtio" || (controller.starts_with("virtio") && !self.windows);
             disk.bus = options.bus.unwrap_or(if has_virtio { Bus::Virtio } else { Bus::Sata });
+
             let detail = match (disk.bus, controller) {
                 (Bus::Virtio, "virtio") | (Bus::Sata, "sata" | "ahci") => continue,
                 (Bus::Virtio, _) => format!("{controller} → virtio; Linux names it /dev/vdX"),
@@ -374,10 +393,12 @@ impl Definition {
             };
             changes.push((slot, detail));
         }
+
         for nic in &mut self.nics {
             let has_virtio = nic.adapter.split_whitespace().any(|name| name.starts_with("virtio"));
             let usual = if has_virtio { NicModel::Virtio } else { NicModel::E1000e };
             nic.model = options.nic_model.unwrap_or(usual);
+
             let name = if nic.model == NicModel::Virtio { "virtio" } else { "e1000e" };
             if !nic.adapter.starts_with(name) {
                 changes.push((nic.slot.clone(), format!("{} → {name}", nic.adapter)));
@@ -386,6 +407,7 @@ impl Definition {
                 changes.push((nic.slot.clone(), "Linux may give the interface a new name".into()));
             }
         }
+
         for (slot, detail) in changes {
             self.changed(&slot, detail);
         }
@@ -399,6 +421,7 @@ fn unicast_mac(text: &str) -> Option<String> {
     if !is_hex || digits[1].to_digit(16)? % 2 == 1 || digits.iter().all(|digit| *digit == '0') {
         return None;
     }
+
     let pairs: Vec<String> = digits.chunks(2).map(String::from_iter).collect();
     Some(pairs.join(":").to_ascii_lowercase())
 }

@@ -66,6 +66,7 @@ pub fn detect(text: &str) -> Option<Format> {
             .then_some(Format::Vmx)
             .or_else(|| proxmox::is_proxmox(text).then_some(Format::Proxmox));
     }
+
     match xml::root_name(text)?.as_str() {
         "Envelope" => Some(Format::Ovf),
         "domain" | "domstatus" | "domainsnapshot" => Some(Format::Libvirt),
@@ -78,18 +79,21 @@ pub fn read(text: &str, options: &Options) -> Result<Definition> {
     if text.len() > BYTES_MAX {
         return Err(Error::new(format!("the definition is larger than {} MiB", BYTES_MAX >> 20)));
     }
+
     let text = text.trim_start_matches('\u{feff}').trim_start().replace("\r\n", "\n");
     let text = text.replace('\r', "\n");
     let format = detect(&text).ok_or_else(|| {
         Error::new("this is not a VM definition")
             .hint("use an OVF descriptor, a .vmx, a libvirt domain XML or a Proxmox VM .conf")
     })?;
+
     if format != Format::Ovf && (options.system.is_some() || options.configuration.is_some()) {
         return Err(Error::new("only an OVF descriptor has systems and configurations to select"));
     }
     if matches!(format, Format::Vmx | Format::Proxmox) && text.lines().count() > LINES_MAX {
         return Err(Error::new(format!("the definition has more than {LINES_MAX} lines")));
     }
+
     let mut definition = Definition::new(format);
     match format {
         Format::Ovf => ovf::read(&xml::parse(&text)?, options, &mut definition)?,
@@ -124,11 +128,13 @@ fn bytes(setting: &str, text: &str, unit: u64) -> Result<u64> {
 
 /// Replaces each `marker` that two hexadecimal digits follow with that byte.
 fn unescape(text: &str, marker: u8) -> String {
-    let (mut rest, mut decoded) = (text.as_bytes(), Vec::new());
+    let mut rest = text.as_bytes();
+    let mut decoded = Vec::new();
     while let [first, tail @ ..] = rest {
         let digits =
-            tail.get(..2).filter(|it| *first == marker && it.iter().all(u8::is_ascii_hexdigit));
-        let byte = digits.and_then(|it| u8::from_str_radix(std::str::from_utf8(it).ok()?, 16).ok());
+            tail.get(..2).filter(|hex| *first == marker && hex.iter().all(u8::is_ascii_hexdigit));
+        let byte =
+            digits.and_then(|hex| u8::from_str_radix(std::str::from_utf8(hex).ok()?, 16).ok());
         decoded.push(byte.unwrap_or(*first));
         rest = if byte.is_some() { &tail[2..] } else { tail };
     }

@@ -9,12 +9,15 @@ use crate::{Definition, Error, Firmware, Result, bytes, number, printable};
 const KNOWN: &str = "name title description metadata memory currentMemory maxMemory vcpu vcpus cpu \
     os features clock devices uuid genid resource seclabel on_poweroff on_reboot on_crash pm";
 
+/// Fills `vm` from a `domain` element, or from the status or snapshot that contains one.
 pub fn read(root: &Element, vm: &mut Definition) -> Result<()> {
     let domain = if root.name == "domain" { Some(root) } else { root.child("domain") };
     let domain = domain.ok_or_else(|| Error::new("the XML has no domain element"))?;
+
     domain.text_of("name").unwrap_or_default().clone_into(&mut vm.name);
     let texts = ["title", "description"].into_iter().filter_map(|name| domain.text_of(name));
     vm.notes = texts.collect::<Vec<_>>().join("\n");
+
     let empty = Element::default();
     let os = domain.child("os").unwrap_or(&empty);
     check_platform(os)?;
@@ -22,18 +25,21 @@ pub fn read(root: &Element, vm: &mut Definition) -> Result<()> {
     processors(domain, vm)?;
     firmware(os, vm);
     guest_os(domain, vm);
+
     let order = devices::read(domain.child("devices").unwrap_or(&empty), vm)?;
     boot_order(os, order, vm);
+
     if let Some(text) = domain.text_of("uuid") {
         vm.set_uuid("uuid", crate::uuid::parse(text));
     }
     if domain.child("genid").is_some() {
         vm.drop_generation_id("genid");
     }
+
     let names = domain.children.iter().map(|child| child.name.as_str());
     vm.dropped_names(
         "other settings",
-        names.filter(|name| !KNOWN.split(' ').any(|it| it == *name)),
+        names.filter(|name| !KNOWN.split(' ').any(|known| known == *name)),
     );
     Ok(())
 }
@@ -68,23 +74,28 @@ fn memory(domain: &Element, vm: &mut Definition) -> Result<()> {
     let total = domain.child("memory").or_else(|| domain.child("currentMemory"));
     vm.memory = size(total.ok_or_else(|| Error::new("the domain has no memory element"))?)?;
     vm.max_memory = domain.child("maxMemory").map(size).transpose()?;
+
     let current = domain.child("currentMemory").and_then(|element| size(element).ok());
     if let Some(current) = current.filter(|current| *current < vm.memory) {
-        let (current, total) = (current >> 20, vm.memory >> 20);
+        let current = current >> 20;
+        let total = vm.memory >> 20;
         vm.changed("currentMemory", format!("ballooned to {current} MiB → the whole {total} MiB"));
     }
     Ok(())
 }
 
+/// Reads the vCPU count and the CPU model, and reports the CPU settings that are not kept.
 fn processors(domain: &Element, vm: &mut Definition) -> Result<()> {
     if let Some(vcpu) = domain.child("vcpu") {
         let total = number("vcpu", vcpu.text())?;
         let current = vcpu.attribute("current").map(|text| number("vcpu current", text));
-        (vm.cpus, vm.max_cpus) = (current.transpose()?.unwrap_or(total), Some(total));
+        vm.cpus = current.transpose()?.unwrap_or(total);
+        vm.max_cpus = Some(total);
         if vcpu.attribute("cpuset").is_some() {
             vm.dropped("vcpu cpuset", "CPU pinning; see --pinned in `novacron set --help`");
         }
     }
+
     let Some(cpu) = domain.child("cpu") else { return Ok(()) };
     match (cpu.attribute("mode"), cpu.text_of("model")) {
         (Some("host-passthrough" | "maximum"), _) => vm.host_cpu = true,
@@ -93,20 +104,23 @@ fn processors(domain: &Element, vm: &mut Definition) -> Result<()> {
         }
         _ => {}
     }
-    let count = |name| cpu.attribute_of("topology", name).and_then(|it| it.parse::<u32>().ok());
+
+    let count = |name| cpu.attribute_of("topology", name).and_then(|text| text.parse::<u32>().ok());
     let per_socket = count("cores").unwrap_or(1).saturating_mul(count("threads").unwrap_or(1));
     vm.set_topology(count("sockets").unwrap_or(1), per_socket);
     if let Some(threads) = count("threads").filter(|threads| *threads > 1) {
         vm.dropped("CPU threads", format!("{threads} threads per core"));
     }
+
     let parts = cpu.children.iter().map(|child| child.name.as_str());
     vm.dropped_names(
         "cpu options",
-        parts.filter(|it| !matches!(*it, "model" | "vendor" | "topology")),
+        parts.filter(|name| !matches!(*name, "model" | "vendor" | "topology")),
     );
     Ok(())
 }
 
+/// Chooses the firmware, and reports the boot and machine settings that are not kept.
 fn firmware(os: &Element, vm: &mut Definition) {
     let loader = os.child("loader");
     let path = loader.map_or("", Element::text).to_ascii_lowercase();
@@ -116,9 +130,10 @@ fn firmware(os: &Element, vm: &mut Definition) {
     if is_uefi {
         let features = os.descendants("feature");
         let feature = |name| {
-            let found = features.iter().find(|it| it.attribute("name") == Some(name))?;
+            let found = features.iter().find(|feature| feature.attribute("name") == Some(name))?;
             Some(found.attribute("enabled") == Some("yes"))
         };
+
         // Firmware that is capable of Secure Boot enforces it only if keys are enrolled.
         let template = os.attribute_of("nvram", "template");
         let has_keys = feature("enrolled-keys")
@@ -128,6 +143,7 @@ fn firmware(os: &Element, vm: &mut Definition) {
         let is_secure = is_capable != Some(false) && has_keys.or(is_capable) == Some(true);
         vm.firmware = if is_secure { Firmware::UefiSecure } else { Firmware::Uefi };
     }
+
     if os.text_of("kernel").is_some() || os.text_of("type").is_some_and(|kind| kind != "hvm") {
         vm.dropped("kernel", "direct kernel boot; the disk must have a boot loader");
     }
@@ -139,18 +155,22 @@ fn firmware(os: &Element, vm: &mut Definition) {
 }
 
 fn guest_os(domain: &Element, vm: &mut Definition) {
-    let described = domain.child("metadata").map(|it| it.descendants("os")).unwrap_or_default();
+    let described =
+        domain.child("metadata").map(|metadata| metadata.descendants("os")).unwrap_or_default();
     let id = described.iter().find_map(|os| os.attribute("id"));
     let features = domain.child("features").map_or(&[][..], |features| &features.children);
     let has_hyperv = features.iter().any(|feature| feature.name == "hyperv");
     vm.windows = id.map_or(has_hyperv, |id| id.contains("microsoft.com/win"));
+
     let names = features.iter().map(|feature| feature.name.as_str());
     let is_usual = |name: &str| matches!(name, "acpi" | "apic" | "pae" | "smm" | "vmport");
     let others: Vec<_> =
-        names.filter(|it| !(is_usual(it) || (*it == "hyperv" && vm.windows))).collect();
+        names.filter(|name| !(is_usual(name) || (*name == "hyperv" && vm.windows))).collect();
     vm.dropped_names("features", others.iter());
+
     let clock = domain.child("clock");
-    let offset = clock.and_then(|it| it.attribute("basis").or_else(|| it.attribute("offset")));
+    let offset =
+        clock.and_then(|clock| clock.attribute("basis").or_else(|| clock.attribute("offset")));
     let is_local = matches!(offset, Some("localtime" | "timezone"));
     if is_local != vm.windows {
         vm.changed("clock", if is_local { "local time → UTC" } else { "UTC → local time" });
@@ -163,6 +183,7 @@ fn boot_order(os: &Element, by_device: Vec<String>, vm: &mut Definition) {
         vm.boot = by_device;
         return;
     }
+
     for kind in os.named("boot").filter_map(|boot| boot.attribute("dev")) {
         let slot = match kind {
             "hd" => vm.disks.first().map(|disk| disk.slot.clone()),

@@ -45,10 +45,12 @@ pub fn valid_name(name: &str) -> Option<String> {
             None => plain.push(' '),
         }
     }
+
     let name = plain.split_whitespace().collect::<Vec<_>>().join("-");
     if name.len() <= LENGTH_MAX {
         return Some(name).filter(|name| !name.is_empty());
     }
+
     let start = name[..LENGTH_MAX - END_LENGTH - 1].trim_end_matches('-');
     let end = name[name.len() - END_LENGTH..].trim_start_matches('-');
     Some(format!("{start}-{end}"))

@@ -44,13 +44,16 @@ fn collect_first_by_key<K: Ord, V>(entries: impl Iterator<Item = (K, V)>) -> BTr
     map
 }
 
+/// Fills `vm` from the virtual system and the deployment option that `options` select.
 pub fn read(envelope: &Element, options: &Options, vm: &mut Definition) -> Result<()> {
     let mut systems = envelope.descendants("VirtualSystem");
     // OVF 0.9 and oVirt give the type in an attribute.
-    let is_system =
-        |it: &&Element| it.attribute("type").is_some_and(|it| it.contains("VirtualSystem_"));
+    let is_system = |content: &&Element| {
+        content.attribute("type").is_some_and(|kind| kind.contains("VirtualSystem_"))
+    };
     systems.extend(envelope.descendants("Content").into_iter().filter(is_system));
     let system = select_system(&systems, options.system.as_deref())?;
+
     let files = envelope.child("References").into_iter().flat_map(|list| list.descendants("File"));
     let files = files.filter_map(|element| {
         Some((element.attribute("id")?, FileReference { element, href: element.attribute("href") }))
@@ -70,26 +73,34 @@ pub fn read(envelope: &Element, options: &Options, vm: &mut Definition) -> Resul
         is_alone: systems.len() == 1,
         configuration: select_configuration(envelope, options.configuration.as_deref(), vm)?,
     };
+
     name_of(system).clone_into(&mut vm.name);
-    let annotation = section(system, "AnnotationSection").and_then(|it| it.text_of("Annotation"));
+    let annotation =
+        section(system, "AnnotationSection").and_then(|section| section.text_of("Annotation"));
     annotation.unwrap_or_default().clone_into(&mut vm.notes);
     if let Some(os) = section(system, "OperatingSystemSection") {
         vm.windows = describes_windows(os);
     }
+
     let hardware = section(system, "VirtualHardwareSection");
     let hardware = hardware.ok_or_else(|| Error::new("the VM has no VirtualHardwareSection"))?;
     hardware::read(&package, hardware, vm)?;
     vmware_settings(hardware, vm);
     virtualbox_settings(system, vm);
+
     let properties = system.descendants("Property");
-    vm.dropped_names("OVF properties", properties.iter().filter_map(|it| it.attribute("key")));
+    vm.dropped_names(
+        "OVF properties",
+        properties.iter().filter_map(|property| property.attribute("key")),
+    );
     let sections = ["EulaSection", "GuestCustomizationSection", "InstallSection"];
-    vm.dropped_names("sections", sections.into_iter().filter(|it| system.child(it).is_some()));
+    vm.dropped_names("sections", sections.into_iter().filter(|name| system.child(name).is_some()));
     Ok(())
 }
 
 fn section<'a>(system: &'a Element, name: &str) -> Option<&'a Element> {
-    let is_typed = |it: &&Element| it.attribute("type").is_some_and(|kind| kind.contains(name));
+    let is_typed =
+        |section: &&Element| section.attribute("type").is_some_and(|kind| kind.contains(name));
     system.child(name).or_else(|| system.named("Section").find(is_typed))
 }
 
@@ -98,7 +109,7 @@ fn describes_windows(os: &Element) -> bool {
     let own_type = os.attribute("osType").or_else(|| os.text_of("OSType"));
     let id = os.attribute("id").and_then(|id| id.parse::<u16>().ok());
     let by_id = id.is_some_and(|id| CIM_WINDOWS.iter().any(|ids| ids.contains(&id)));
-    let names = os.children.iter().filter(|it| it.name != "Info").map(Element::text);
+    let names = os.children.iter().filter(|child| child.name != "Info").map(Element::text);
     names.chain(own_type).any(is_windows) || (by_id && own_type.is_none())
 }
 
@@ -107,7 +118,8 @@ fn name_of(system: &Element) -> &str {
 }
 
 fn select_system<'a>(systems: &[&'a Element], wanted: Option<&str>) -> Result<&'a Element> {
-    let is_wanted = |it: &&&Element| it.attribute("id") == wanted || Some(name_of(it)) == wanted;
+    let is_wanted =
+        |system: &&&Element| system.attribute("id") == wanted || Some(name_of(system)) == wanted;
     let problem = match (systems, wanted) {
         ([], _) => return Err(Error::new("the OVF descriptor has no VirtualSystem")),
         ([only], None) => return Ok(only),
@@ -117,7 +129,8 @@ fn select_system<'a>(systems: &[&'a Element], wanted: Option<&str>) -> Result<&'
             None => format!("the OVF descriptor has no VM \"{}\"", printable(name)),
         },
     };
-    let names: Vec<_> = systems.iter().take(20).map(|it| printable(name_of(it))).collect();
+
+    let names: Vec<_> = systems.iter().take(20).map(|system| printable(name_of(system))).collect();
     Err(Error::new(problem).hint(format!("select one with --system: {}", names.join(", "))))
 }
 
@@ -128,10 +141,13 @@ fn select_configuration<'a>(
     vm: &mut Definition,
 ) -> Result<Option<&'a str>> {
     let section = envelope.child("DeploymentOptionSection");
-    let all: Vec<_> = section.into_iter().flat_map(|it| it.named("Configuration")).collect();
-    let ids: Vec<&str> = all.iter().filter_map(|it| it.attribute("id")).collect();
-    let default = all.iter().find(|it| matches!(it.attribute("default"), Some("true" | "1")));
-    let default = default.and_then(|it| it.attribute("id")).or(ids.first().copied());
+    let all: Vec<_> =
+        section.into_iter().flat_map(|section| section.named("Configuration")).collect();
+    let ids: Vec<&str> = all.iter().filter_map(|option| option.attribute("id")).collect();
+    let default =
+        all.iter().find(|option| matches!(option.attribute("default"), Some("true" | "1")));
+    let default = default.and_then(|option| option.attribute("id")).or(ids.first().copied());
+
     let chosen = match wanted {
         None => default,
         Some(wanted) => Some(ids.iter().copied().find(|id| *id == wanted).ok_or_else(|| {
@@ -139,29 +155,34 @@ fn select_configuration<'a>(
                 .hint(format!("its configurations are: {}", printable(&ids.join(", "))))
         })?),
     };
+
     vm.dropped_names("other configurations", ids.iter().filter(|id| Some(**id) != chosen));
     Ok(chosen)
 }
 
 fn vmware_settings(hardware: &Element, vm: &mut Definition) {
     let entries = hardware.named("Config").chain(hardware.named("ExtraConfig"));
-    let entries = entries.filter_map(|it| Some((it.attribute("key")?, it.attribute("value")?)));
+    let entries =
+        entries.filter_map(|entry| Some((entry.attribute("key")?, entry.attribute("value")?)));
     let mut settings: BTreeMap<String, String> = entries
         .map(|(key, value)| (key.to_ascii_lowercase(), value.to_ascii_lowercase()))
         .collect();
-    let mut is_set = |keys: [&str; 2]| {
+
+    let mut take_flag = |keys: [&str; 2]| {
         keys.map(|key| settings.remove(key)).iter().flatten().any(|value| value == "true")
     };
-    let is_secure = is_set(["bootoptions.efisecurebootenabled", "uefi.secureboot.enabled"]);
+    let is_secure = take_flag(["bootoptions.efisecurebootenabled", "uefi.secureboot.enabled"]);
     // Nested virtualization needs the host's CPU features.
-    vm.host_cpu = is_set(["nestedhvenabled", "vhv.enable"]);
+    vm.host_cpu = take_flag(["nestedhvenabled", "vhv.enable"]);
     if settings.remove("firmware").is_some_and(|name| name.starts_with("efi")) {
         vm.firmware = if is_secure { Firmware::UefiSecure } else { Firmware::Uefi };
     }
+
     if let Some(text) = ["uuid", "uuid.bios"].into_iter().find_map(|key| settings.remove(key)) {
         let version = vmware_hardware_version(hardware);
         vm.set_uuid("uuid", uuid::parse(&text).map(|uuid| uuid::of_vmware(uuid, version)));
     }
+
     let used = settings.iter().filter(|(_, value)| *value != "false");
     vm.dropped_names("other settings", used.filter_map(|(key, _)| key.split('.').next()));
 }
@@ -174,25 +195,31 @@ fn vmware_hardware_version(hardware: &Element) -> Option<u32> {
 
 /// `VirtualBox` states the firmware, the boot order and the MAC addresses only in its own section.
 fn virtualbox_settings(system: &Element, vm: &mut Definition) {
-    let Some(hardware) = system.child("Machine").and_then(|it| it.child("Hardware")) else {
+    let Some(hardware) = system.child("Machine").and_then(|machine| machine.child("Hardware"))
+    else {
         return;
     };
+
     let uuid = hardware.attribute("uuid").or_else(|| system.attribute_of("Machine", "uuid"));
     if uuid.is_some() {
         // VirtualBox has changed the byte order in which it shows the UUID, and does not state it.
         vm.dropped("uuid", "the VM gets a new UUID, which may affect licences and activation");
     }
+
     let firmware = hardware.attribute_of("Firmware", "type").unwrap_or_default();
     if firmware.to_ascii_lowercase().starts_with("efi") {
         vm.firmware = Firmware::Uefi;
     }
-    vm.tpm |= hardware.attribute_of("TrustedPlatformModule", "type").is_some_and(|it| it != "None");
+    vm.tpm |=
+        hardware.attribute_of("TrustedPlatformModule", "type").is_some_and(|kind| kind != "None");
     if vm.boot.is_empty() {
         virtualbox_boot_order(hardware, vm);
     }
+
+    // The NICs are added again, so that `add_nic` validates these addresses too.
     let adapters = hardware.descendants("Adapter");
-    let enabled = adapters.iter().filter(|it| it.attribute("enabled") == Some("true"));
-    let mut macs = enabled.map(|it| it.attribute("MACAddress"));
+    let enabled = adapters.iter().filter(|adapter| adapter.attribute("enabled") == Some("true"));
+    let mut macs = enabled.map(|adapter| adapter.attribute("MACAddress"));
     for nic in std::mem::take(&mut vm.nics) {
         let mac = nic.mac.as_deref().or(macs.next().flatten());
         vm.add_nic(&nic.slot, &nic.adapter, mac, nic.network.as_deref());
@@ -202,9 +229,10 @@ fn virtualbox_settings(system: &Element, vm: &mut Definition) {
 /// `VirtualBox` orders kinds of devices, not single drives.
 fn virtualbox_boot_order(hardware: &Element, vm: &mut Definition) {
     let mut entries = hardware.descendants("Order");
-    entries.sort_by_cached_key(|it| {
-        it.attribute("position").and_then(|text| text.parse::<u32>().ok())
+    entries.sort_by_cached_key(|entry| {
+        entry.attribute("position").and_then(|text| text.parse::<u32>().ok())
     });
+
     for kind in
         entries.into_iter().filter_map(|entry| entry.attribute("device")).take(BOOT_ENTRIES_MAX)
     {

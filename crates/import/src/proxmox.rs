@@ -45,7 +45,9 @@ pub fn is_proxmox(text: &str) -> bool {
 
 /// Returns the current settings. Comments are the VM's description.
 fn parse<'a>(text: &'a str, vm: &mut Definition) -> Result<Settings<'a>> {
-    let (mut settings, mut notes, mut sections) = (Settings::new(), Vec::new(), Vec::new());
+    let mut settings = Settings::new();
+    let mut notes = Vec::new();
+    let mut sections = Vec::new();
     for (index, line) in text.lines().map(str::trim).enumerate() {
         if let Some(section) = line.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
             sections.push(section);
@@ -62,16 +64,20 @@ fn parse<'a>(text: &'a str, vm: &mut Definition) -> Result<Settings<'a>> {
             settings.insert(key.trim(), value.trim());
         }
     }
+
     notes.extend(settings.remove("description").map(|text| unescape(text, b'%')));
     notes.join("\n").trim().clone_into(&mut vm.notes);
+
     if sections.iter().any(|section| section.eq_ignore_ascii_case("pending")) {
         vm.dropped("[PENDING]", "changes that were waiting for a restart");
     }
-    sections.retain(|it| !it.eq_ignore_ascii_case("pending") && !it.starts_with("special:"));
+    sections.retain(|name| !name.eq_ignore_ascii_case("pending") && !name.starts_with("special:"));
     vm.dropped_names("snapshots", sections.iter());
     Ok(settings)
 }
 
+/// Fills `vm` from a configuration. Each step removes the settings that it uses, and the rest are
+/// reported as dropped.
 pub fn read(text: &str, vm: &mut Definition) -> Result<()> {
     let mut settings = parse(text, vm)?;
     if settings.contains_key("rootfs") {
@@ -80,8 +86,10 @@ pub fn read(text: &str, vm: &mut Definition) -> Result<()> {
     if settings.remove("arch").is_some_and(|arch| arch != "x86_64") {
         return Err(Error::new("the VM is not for x86-64; only x86 guests are supported"));
     }
+
     processors(&mut settings, vm)?;
     machine(&mut settings, vm)?;
+
     let scsi = settings.remove("scsihw").unwrap_or("lsi");
     let backed_up = slots_in_backup(text);
     for bus in BUSES {
@@ -94,10 +102,12 @@ pub fn read(text: &str, vm: &mut Definition) -> Result<()> {
             drive(slot, controller, properties(value), vm)?;
         }
     }
+
     for (slot, value) in take_numbered(&mut settings, "net") {
         nic(slot, properties(value), vm);
     }
     boot_order(&mut settings, vm);
+
     settings.retain(|key, value| {
         let kind = key.trim_end_matches(|letter: char| letter.is_ascii_digit());
         let reason = DROPPED.iter().find(|(name, _)| *name == kind);
@@ -132,10 +142,13 @@ fn take_numbered<'a>(settings: &mut Settings<'a>, kind: &str) -> Vec<(&'a str, &
 
 fn processors(settings: &mut Settings<'_>, vm: &mut Definition) -> Result<()> {
     let mut count = |key| settings.remove(key).map(|text| number::<u32>(key, text)).transpose();
-    let (sockets, cores) = (count("sockets")?.unwrap_or(1), count("cores")?.unwrap_or(1));
+    let sockets = count("sockets")?.unwrap_or(1);
+    let cores = count("cores")?.unwrap_or(1);
     let total = sockets.saturating_mul(cores);
-    (vm.cpus, vm.max_cpus) = (count("vcpus")?.unwrap_or(total), Some(total));
+    vm.cpus = count("vcpus")?.unwrap_or(total);
+    vm.max_cpus = Some(total);
     vm.set_topology(sockets, cores);
+
     let mut cpu = properties(settings.remove("cpu").unwrap_or_default());
     match cpu.remove("").or_else(|| cpu.remove("cputype")) {
         Some("host" | "max") => vm.host_cpu = true,
@@ -146,12 +159,15 @@ fn processors(settings: &mut Settings<'_>, vm: &mut Definition) -> Result<()> {
     Ok(())
 }
 
+/// Reads the name, the guest's OS, the memory, the firmware, the TPM and the system's IDs.
 fn machine(settings: &mut Settings<'_>, vm: &mut Definition) -> Result<()> {
     settings.remove("name").unwrap_or_default().clone_into(&mut vm.name);
     vm.windows = settings.remove("ostype").is_some_and(|os| os.starts_with('w'));
+
     let memory = properties(settings.remove("memory").unwrap_or("512"));
     let memory = memory.get("").or_else(|| memory.get("current")).copied().unwrap_or_default();
     vm.memory = bytes("memory", memory, 1 << 20)?;
+
     let variables = properties(settings.remove("efidisk0").unwrap_or_default());
     let bios = settings.remove("bios").unwrap_or("seabios");
     if !matches!(bios, "seabios" | "ovmf") {
@@ -162,12 +178,14 @@ fn machine(settings: &mut Settings<'_>, vm: &mut Definition) -> Result<()> {
         let is_secure = variables.get("pre-enrolled-keys").is_some_and(|value| *value != "0");
         vm.firmware = if is_secure { Firmware::UefiSecure } else { Firmware::Uefi };
     }
+
     if let Some(state) = settings.remove("tpmstate0") {
         vm.tpm = true;
         if properties(state).get("version").is_none_or(|version| *version != "v2.0") {
             vm.changed("tpmstate0", "TPM 1.2 → 2.0");
         }
     }
+
     if !settings.remove("machine").is_some_and(|machine| machine.contains("q35")) {
         vm.changed("machine", "i440fx → q35");
     }
@@ -181,6 +199,7 @@ fn identity(settings: &mut Settings<'_>, vm: &mut Definition) {
         vm.set_uuid("smbios1", crate::uuid::parse(text));
     }
     vm.dropped_names("smbios1", smbios.keys().filter(|key| **key != "base64"));
+
     if settings.remove("vmstate").is_some() {
         vm.drop_saved_memory("vmstate");
     }
@@ -197,8 +216,9 @@ fn drive(
 ) -> Result<()> {
     let volume = ["", "file", "volume"].into_iter().find_map(|key| options.remove(key));
     let volume = volume.ok_or_else(|| Error::new(format!("{slot} names no volume")))?;
+
     let is_cloud_init =
-        volume.rsplit(['-', ':']).next().is_some_and(|it| it.starts_with("cloudinit"));
+        volume.rsplit(['-', ':']).next().is_some_and(|suffix| suffix.starts_with("cloudinit"));
     if is_cloud_init {
         vm.dropped(slot, "the cloud-init drive; the guest keeps what it has applied");
     } else if options.get("media") == Some(&"cdrom") || volume == "cdrom" {
@@ -206,6 +226,7 @@ fn drive(
     } else {
         let size = options.remove("size").map(|size| disk_size(slot, size)).transpose()?;
         vm.add_disk(slot, controller, Some(volume), size)?;
+
         // Volumes of LVM, ZFS and Ceph have no extension, and neither have host devices.
         let is_raw = volume.starts_with("/dev/") || !volume.contains('.');
         vm.set_disk_format(options.remove("format").or(is_raw.then_some("raw")));
@@ -220,11 +241,12 @@ fn disk_size(slot: &str, text: &str) -> Result<u64> {
     let digits = text.trim_end_matches(|letter: char| letter.is_ascii_alphabetic());
     let unit = ["", "K", "M", "G", "T"]
         .iter()
-        .position(|it| text[digits.len()..].eq_ignore_ascii_case(it));
+        .position(|suffix| text[digits.len()..].eq_ignore_ascii_case(suffix));
     let invalid = || Error::new(format!("{slot} has an invalid size: \"{}\"", printable(text)));
+
     let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
     let scaled: u128 = format!("{whole}{fraction}").parse::<u64>().map_err(|_| invalid())?.into();
-    let divisor = u32::try_from(fraction.len()).ok().and_then(|it| 10_u128.checked_pow(it));
+    let divisor = u32::try_from(fraction.len()).ok().and_then(|places| 10_u128.checked_pow(places));
     let size = (scaled << (10 * unit.ok_or_else(invalid)?)) / divisor.ok_or_else(invalid)?;
     u64::try_from(size).map_err(|_| invalid())
 }
@@ -239,12 +261,14 @@ fn nic(slot: &str, mut options: Settings<'_>, vm: &mut Definition) {
     let model = short.map(|(model, _)| model).or_else(|| options.remove("model"));
     let model = model.or_else(|| options.remove("")).unwrap_or("e1000");
     let mac = options.remove("macaddr").or(short.map(|(_, mac)| mac));
+
     // Each VLAN is a network of its own, so that it can be mapped separately.
     let network = match (options.remove("bridge"), options.remove("tag")) {
         (Some(bridge), Some(tag)) => Some(format!("{bridge}.{tag}")),
         (bridge, _) => bridge.map(str::to_owned),
     };
     vm.add_nic(slot, model, mac, network.as_deref());
+
     if options.remove("link_down") == Some("1") {
         vm.changed(slot, "disconnected → connected");
     }
@@ -263,6 +287,7 @@ fn boot_order(settings: &mut Settings<'_>, vm: &mut Definition) {
         vm.boot = slots.map(|slot| slot.trim().to_owned()).collect();
         return;
     }
+
     let letters = boot.get("").or_else(|| boot.get("legacy")).unwrap_or(&"c");
     for letter in letters.chars().take(BOOT_ENTRIES_MAX) {
         match letter {

@@ -16,6 +16,7 @@ pub fn of_vmware(uuid: u128, hardware_version: Option<u32>) -> u128 {
     if hardware_version.is_some_and(|version| version < SMBIOS_2_6) {
         return uuid;
     }
+
     let mut bytes = uuid.to_be_bytes();
     for field in [0..4, 4..6, 6..8] {
         bytes[field].reverse();

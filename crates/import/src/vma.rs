@@ -87,12 +87,14 @@ fn check_sum(header: &mut [u8], place: Range<usize>) -> Result<()> {
 }
 
 impl<R: Read> Archive<R> {
+    /// Reads and verifies the header, with the VM's configuration and its drives.
     pub fn open(mut input: R) -> Result<Self> {
         let mut header = vec![0; FIXED_HEADER];
         input.read_exact(&mut header).map_err(unreadable)?;
         if !header.starts_with(MAGIC) || number(&header[4..8]) != 1 {
             return Err(Error::new("this is not a VMA archive of version 1"));
         }
+
         let [blobs, blobs_size, size] = [48, 52, 56].map(|at| position(&header, at));
         if !(FIXED_HEADER..=HEADER_MAX).contains(&size) {
             return Err(damaged("its header has an impossible size"));
@@ -100,6 +102,7 @@ impl<R: Read> Archive<R> {
         header.resize(size, 0);
         input.read_exact(&mut header[FIXED_HEADER..]).map_err(unreadable)?;
         check_sum(&mut header, HEADER_CHECKSUM)?;
+
         let blobs = header.get(blobs..blobs.saturating_add(blobs_size)).unwrap_or_default();
         let text = |pointer_at: usize| {
             let blob = blobs.get(Some(position(&header, pointer_at)).filter(|at| *at > 0)?..)?;
@@ -107,12 +110,14 @@ impl<R: Read> Archive<R> {
             let text = String::from_utf8_lossy(rest.get(..u16::from_le_bytes(*length).into())?);
             Some(text.trim_end_matches('\0').to_owned())
         };
+
         let is_vm = |number: &usize| {
             text(CONFIG_NAMES + 4 * number).is_some_and(|name| name == "qemu-server.conf")
         };
         let configuration = (0..256).find(is_vm).and_then(|number| text(CONFIG_DATA + 4 * number));
         let configuration =
             configuration.ok_or_else(|| damaged("it has no configuration of a VM"))?;
+
         let drive = |id: u8| {
             let at = DRIVES + 32 * usize::from(id);
             let slot = text(at)?.trim_start_matches("drive-").to_owned();
@@ -122,6 +127,7 @@ impl<R: Read> Archive<R> {
         if drives.iter().any(|drive| drive.size > DRIVE_BYTES_MAX) {
             return Err(damaged("a drive has an impossible size"));
         }
+
         Ok(Self { input, uuid: header[UUID].to_vec(), configuration, drives, clusters: [0; 256] })
     }
 
@@ -135,6 +141,7 @@ impl<R: Read> Archive<R> {
         if header.is_empty() {
             return self.check_complete().map(|()| None);
         }
+
         if header.len() < EXTENT_HEADER {
             return Err(damaged("it is truncated"));
         }
@@ -142,6 +149,7 @@ impl<R: Read> Archive<R> {
             return Err(damaged("an extent belongs to no archive or to another one"));
         }
         check_sum(&mut header, EXTENT_CHECKSUM)?;
+
         let mut runs = Vec::new();
         for entry in header[EXTENT_CHECKSUM.end..].chunks(8).filter(|entry| entry[3] != 0) {
             self.read_cluster(entry[3], number(&entry[4..]), number(&entry[..2]), &mut runs)?;
@@ -158,10 +166,13 @@ impl<R: Read> Archive<R> {
         if cluster * CLUSTER >= size && size > 0 {
             return Err(damaged("a cluster is outside its drive"));
         }
+
         self.clusters[usize::from(id)] += 1;
         for block in (0..16).filter(|block| mask >> block & 1 == 1) {
             let mut data = [0; BLOCK];
             self.input.read_exact(&mut data).map_err(unreadable)?;
+
+            // A drive may end inside its last cluster.
             let offset = cluster * CLUSTER + block * BLOCK as u64;
             let inside =
                 usize::try_from(size.saturating_sub(offset)).map_or(BLOCK, |left| left.min(BLOCK));

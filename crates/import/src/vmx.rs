@@ -84,6 +84,7 @@ fn parse(text: &str) -> Result<Settings> {
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
+
         let invalid = || Error::new(format!("line {} is not KEY = \"VALUE\"", index + 1));
         let (key, value) = line.split_once('=').ok_or_else(invalid)?;
         let value = match value.trim().strip_prefix('"') {
@@ -95,6 +96,8 @@ fn parse(text: &str) -> Result<Settings> {
     Ok(Settings(settings))
 }
 
+/// Fills `vm` from a `.vmx` file. Each step takes the settings that it uses, and the rest are
+/// reported as dropped.
 pub fn read(text: &str, vm: &mut Definition) -> Result<()> {
     let mut settings = parse(text)?;
     if settings.take("encryption.keysafe").is_some() && !settings.0.contains_key("memsize") {
@@ -103,6 +106,7 @@ pub fn read(text: &str, vm: &mut Definition) -> Result<()> {
     if settings.take("checkpoint.vmstate").is_some() {
         vm.drop_saved_memory("checkpoint.vmState");
     }
+
     machine(&mut settings, vm)?;
     for bus in BUSES {
         drives(&mut settings, bus, vm)?;
@@ -111,11 +115,13 @@ pub fn read(text: &str, vm: &mut Definition) -> Result<()> {
         nic(&name, settings.take_device(&name), vm);
     }
     boot_order(&mut settings, vm);
+
     if settings.take_flag("novacron.frominventory") {
         let detail = "the hypervisor could not be asked, so the UUID, the boot order and the NICs' \
                       slots are unknown";
         vm.dropped("settings outside the inventory", detail);
     }
+
     let keys = settings.0.keys().map(|key| key.split('.').next().unwrap_or_default().to_owned());
     let mut others = Vec::new();
     for name in keys.collect::<std::collections::BTreeSet<_>>() {
@@ -131,6 +137,7 @@ pub fn read(text: &str, vm: &mut Definition) -> Result<()> {
     Ok(())
 }
 
+/// Reads the name, the guest's OS, the memory, the CPUs, the firmware and the system's IDs.
 fn machine(settings: &mut Settings, vm: &mut Definition) -> Result<()> {
     let os = settings.take("guestos").unwrap_or_default();
     if os.starts_with("arm-") {
@@ -139,6 +146,7 @@ fn machine(settings: &mut Settings, vm: &mut Definition) -> Result<()> {
     vm.windows = is_windows(&os);
     vm.name = settings.take("displayname").unwrap_or_default();
     vm.notes = settings.take("annotation").unwrap_or_default();
+
     let memory =
         settings.take("memsize").ok_or_else(|| Error::new("the .vmx file has no memsize"))?;
     vm.memory = bytes("memsize", &memory, 1 << 20)?;
@@ -146,11 +154,13 @@ fn machine(settings: &mut Settings, vm: &mut Definition) -> Result<()> {
     let cores = settings.take("cpuid.corespersocket").and_then(|text| text.parse::<u32>().ok());
     let cores = cores.unwrap_or(1).max(1);
     vm.set_topology(vm.cpus / cores, cores);
+
     let is_secure = settings.take_flag("uefi.secureboot.enabled");
     if settings.take("firmware").is_some_and(|name| name.to_ascii_lowercase().starts_with("efi")) {
         vm.firmware = if is_secure { Firmware::UefiSecure } else { Firmware::Uefi };
     }
     vm.tpm = settings.take_device("vtpm").take_flag("present");
+
     let version = settings.take("virtualhw.version").and_then(|text| text.parse().ok());
     if let Some(text) = settings.take("uuid.bios") {
         vm.set_uuid("uuid.bios", uuid::parse(&text).map(|uuid| uuid::of_vmware(uuid, version)));
@@ -158,11 +168,13 @@ fn machine(settings: &mut Settings, vm: &mut Definition) -> Result<()> {
     if ["vm.genid", "vm.genidx"].map(|key| settings.0.remove(key)).iter().any(Option::is_some) {
         vm.drop_generation_id("vm.genid");
     }
+
     // Nested virtualization needs the host's CPU features.
     vm.host_cpu = settings.take_flag("vhv.enable");
     Ok(())
 }
 
+/// Adds the disks and CD-ROM drives of one bus, except those of a controller that is off.
 fn drives(settings: &mut Settings, bus: &str, vm: &mut Definition) -> Result<()> {
     // A controller sorts before its drives. `None`: it is switched off.
     let mut models = BTreeMap::new();
@@ -174,11 +186,13 @@ fn drives(settings: &mut Settings, bus: &str, vm: &mut Definition) -> Result<()>
             models.insert(slot, (present != Some(false)).then_some(model));
             continue;
         };
+
         let model = models.get(controller).cloned().unwrap_or_else(|| Some(bus.to_owned()));
         let (Some(model), Some(true)) = (model, present) else { continue };
+
         let kind = device.take("devicetype").unwrap_or_default().to_ascii_lowercase();
         let file = device.take("filename");
-        let is_iso = file.as_ref().is_some_and(|it| it.to_ascii_lowercase().ends_with(".iso"));
+        let is_iso = file.as_ref().is_some_and(|name| name.to_ascii_lowercase().ends_with(".iso"));
         match file {
             _ if kind.contains("cdrom") || is_iso => {
                 vm.add_cdrom(&slot, file.as_deref().filter(|_| is_iso));
@@ -198,9 +212,13 @@ fn disk(
     vm: &mut Definition,
 ) -> Result<()> {
     vm.add_disk(slot, model, Some(file), None)?;
+
+    // VMware names the delta file of a snapshot like `disk-000001.vmdk`.
     let stem = file.rsplit_once('.').map_or(file, |(stem, _)| stem);
     let suffix = stem.rsplit_once('-').map_or("", |(_, suffix)| suffix);
-    if suffix.len() == 6 && suffix.starts_with("00") && suffix.bytes().all(|it| it.is_ascii_digit())
+    if suffix.len() == 6
+        && suffix.starts_with("00")
+        && suffix.bytes().all(|byte| byte.is_ascii_digit())
     {
         vm.changed(slot, "its snapshots are merged, and only its present state is imported");
     }
@@ -217,14 +235,19 @@ fn nic(slot: &str, mut device: Settings, vm: &mut Definition) {
     if !device.take_flag("present") {
         return;
     }
-    let (fixed, generated) = (device.take("address"), device.take("generatedaddress"));
-    let is_static = device.take("addresstype").is_some_and(|it| it.eq_ignore_ascii_case("static"));
+
+    let fixed = device.take("address");
+    let generated = device.take("generatedaddress");
+    let is_static =
+        device.take("addresstype").is_some_and(|kind| kind.eq_ignore_ascii_case("static"));
     let mac = if is_static { fixed.or(generated) } else { generated.or(fixed) };
+
     let keys = ["networkname", "dvs.portgroupid", "opaquenetwork.id", "vnet", "connectiontype"];
     let network = keys.into_iter().find_map(|key| device.take(key));
     let adapter = device.take("virtualdev").unwrap_or_else(|| "vlance".to_owned());
     vm.add_nic(slot, &adapter, mac.as_deref(), network.as_deref());
     vm.set_vmware_slot(slot, device.take("pcislotnumber").as_deref());
+
     if device.take("startconnected").is_some_and(|value| !is_true(&value)) {
         vm.changed(slot, "disconnected → connected");
     }
@@ -237,11 +260,14 @@ fn boot_order(settings: &mut Settings, vm: &mut Definition) {
         let entries = value.split(',').map(str::trim).filter(|entry| !entry.is_empty());
         entries.take(BOOT_ENTRIES_MAX).map(str::to_owned).collect()
     };
-    let (kinds, mut disks) = (list("bios.bootorder"), list("bios.hddorder"));
+
+    let kinds = list("bios.bootorder");
+    let mut disks = list("bios.hddorder");
     if kinds.is_empty() {
         vm.boot = disks;
         return;
     }
+
     if disks.is_empty() {
         disks.extend(vm.disks.first().map(|disk| disk.slot.clone()));
     }

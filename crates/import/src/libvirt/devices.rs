@@ -10,24 +10,28 @@ const STANDARD: [&str; 9] =
 /// Returns the slots of the devices that have a boot order, in that order.
 pub fn read(devices: &Element, vm: &mut Definition) -> Result<Vec<String>> {
     let mut boot = Vec::new();
-    let (mut nics, mut ports) = (0.., 0..);
+    let mut nic_numbers = 0..;
+    let mut serial_numbers = 0..;
     for device in &devices.children {
         let name = device.name.as_str();
         let slot = match name {
             "disk" => device.attribute_of("target", "dev").unwrap_or("disk").to_owned(),
-            "interface" => format!("interface {}", nics.next().unwrap_or_default()),
+            "interface" => format!("interface {}", nic_numbers.next().unwrap_or_default()),
             _ => name.to_owned(),
         };
+
         match name {
             "disk" => drive(&slot, device, devices, vm)?,
             "interface" => nic(&slot, device, vm),
             "tpm" => vm.tpm = true,
-            "serial" if ports.next() == Some(0) => {}
+            "serial" if serial_numbers.next() == Some(0) => {}
             _ => other(device, vm),
         }
-        let order = device.attribute_of("boot", "order").and_then(|it| it.parse::<u32>().ok());
+
+        let order = device.attribute_of("boot", "order").and_then(|text| text.parse::<u32>().ok());
         boot.extend(order.map(|order| (order, slot)));
     }
+
     sort_disks(vm);
     boot.sort();
     Ok(boot.into_iter().map(|(_, slot)| slot).collect())
@@ -43,6 +47,7 @@ fn sort_disks(vm: &mut Definition) {
     });
 }
 
+/// Adds a `disk` element as a disk or a CD-ROM drive, or reports why it is dropped.
 fn drive(slot: &str, disk: &Element, devices: &Element, vm: &mut Definition) -> Result<()> {
     let keys = ["file", "dev", "volume", "name", "dir"];
     let source = keys.into_iter().find_map(|key| disk.attribute_of("source", key));
@@ -57,9 +62,11 @@ fn drive(slot: &str, disk: &Element, devices: &Element, vm: &mut Definition) -> 
                     crate::printable(slot)
                 )));
             }
+
             vm.add_disk(slot, &controller(slot, disk, devices), Some(source), None)?;
             let is_device = disk.attribute_of("source", "dev").is_some();
             vm.set_disk_format(disk.attribute_of("driver", "type").or(is_device.then_some("raw")));
+
             if disk.child("backingStore").is_some_and(|store| store.child("source").is_some()) {
                 vm.changed(
                     slot,
@@ -88,11 +95,13 @@ fn controller(slot: &str, disk: &Element, devices: &Element) -> String {
     let by_name = [("vd", "virtio"), ("sd", "scsi"), ("xvd", "xen")];
     let by_name = by_name.into_iter().find(|(start, _)| slot.starts_with(start));
     let bus = disk.attribute_of("target", "bus").or(by_name.map(|(_, bus)| bus)).unwrap_or("ide");
+
     let index = disk.attribute_of("address", "controller").unwrap_or("0");
-    let scsi = devices.named("controller").find(|it| {
-        it.attribute("type") == Some("scsi") && it.attribute("index").unwrap_or("0") == index
+    let scsi = devices.named("controller").find(|controller| {
+        controller.attribute("type") == Some("scsi")
+            && controller.attribute("index").unwrap_or("0") == index
     });
-    match scsi.and_then(|it| it.attribute("model")).filter(|_| bus == "scsi") {
+    match scsi.and_then(|controller| controller.attribute("model")).filter(|_| bus == "scsi") {
         Some(model) if model.starts_with("virtio") => "virtio-scsi".to_owned(),
         model => model.unwrap_or(bus).to_owned(),
     }
@@ -104,9 +113,11 @@ fn nic(slot: &str, interface: &Element, vm: &mut Definition) {
     let tag = interface.child("vlan").and_then(|vlan| vlan.attribute_of("tag", "id"));
     let network =
         network.map(|name| tag.map_or_else(|| name.to_owned(), |tag| format!("{name}.{tag}")));
+
     let default = if interface.attribute("type") == Some("hostdev") { "sr-iov" } else { "rtl8139" };
     let adapter = interface.attribute_of("model", "type").unwrap_or(default);
     vm.add_nic(slot, adapter, interface.attribute_of("mac", "address"), network.as_deref());
+
     if interface.attribute_of("link", "state") == Some("down") {
         vm.changed(slot, "disconnected → connected");
     }

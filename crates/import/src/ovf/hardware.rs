@@ -19,15 +19,18 @@ fn field<'a>(item: &Item<'a>, name: &str) -> Option<&'a str> {
     item.get(name).copied()
 }
 
+/// Adds the CPUs, memory, drives and NICs of a hardware section to `vm`, with their boot order.
 pub(super) fn read(package: &Package<'_>, hardware: &Element, vm: &mut Definition) -> Result<()> {
     let items = items(hardware, package.configuration)?;
-    let (mut attached, mut slots) = (BTreeSet::new(), BTreeMap::new());
+    let mut attached = BTreeSet::new();
+    let mut slots = BTreeMap::new();
     for position in device_order(&items) {
         let item = &items[position];
         let slot = slot_of(item, position, vm);
         if let Some(id) = field(item, "InstanceID") {
             slots.insert(id, slot.clone());
         }
+
         let resource = field(item, "HostResource").and_then(|path| path.rsplit('/').next());
         let subtype = field(item, "ResourceSubType").unwrap_or_default();
         let disk = resource.and_then(|id| package.disk_positions.get(id)).copied();
@@ -59,6 +62,7 @@ pub(super) fn read(package: &Package<'_>, hardware: &Element, vm: &mut Definitio
             _ => vm.dropped(&slot, "this kind of device is not supported"),
         }
     }
+
     if package.is_alone {
         unattached_disks(package, &attached, vm)?;
     }
@@ -73,7 +77,8 @@ pub(super) fn read(package: &Package<'_>, hardware: &Element, vm: &mut Definitio
 /// The item's label. Labels may repeat, but the slot of a disk must identify it.
 fn slot_of(item: &Item<'_>, position: usize, vm: &Definition) -> String {
     let label = ["ElementName", "Caption"].into_iter().find_map(|name| field(item, name));
-    let label = label.map(printable).filter(|it| vm.disks.iter().all(|disk| disk.slot != *it));
+    let label =
+        label.map(printable).filter(|label| vm.disks.iter().all(|disk| disk.slot != *label));
     label.unwrap_or_else(|| format!("item {}", position + 1))
 }
 
@@ -102,6 +107,7 @@ fn unattached_disks(
         vm.dropped_names("disks outside this configuration", disks.map(|(_, id)| id));
         return Ok(());
     }
+
     for (disk, id) in disks {
         add_disk(package, disk, id, "sata", vm)?;
         vm.changed(id, "not attached → attached");
@@ -121,6 +127,7 @@ fn device_order(items: &[Item<'_>]) -> Vec<usize> {
             disks.push((bus, parent, address(item, "AddressOnParent"), position));
         }
     }
+
     let mut order: Vec<usize> = (0..items.len()).collect();
     for listed in by_type.into_values() {
         let mut sorted = listed.clone();
@@ -156,6 +163,7 @@ fn items<'a>(hardware: &'a Element, configuration: Option<&str>) -> Result<Vec<I
         if !is_item || !applies || matches!(element.attribute("bound"), Some("min" | "max")) {
             continue;
         }
+
         let fields = element.children.iter().map(|child| match child.name.as_str() {
             "InstanceId" => ("InstanceID", child.text()),
             "Config" if child.attribute("key") == Some(PCI_SLOT) => {
@@ -164,6 +172,7 @@ fn items<'a>(hardware: &'a Element, configuration: Option<&str>) -> Result<Vec<I
             name => (name, child.text()),
         });
         let item: Item<'a> = fields.filter(|(_, text)| !text.is_empty()).collect();
+
         // Some producers give different devices the same id.
         let is_same = |other: &&mut Item<'a>| {
             let kind = field(&item, "ResourceType");
@@ -175,6 +184,7 @@ fn items<'a>(hardware: &'a Element, configuration: Option<&str>) -> Result<Vec<I
             Some(earlier) => earlier.extend(item),
             None => items.push(item),
         }
+
         count += 1;
         if count > ITEMS_MAX {
             return Err(Error::new(format!("the VM has more than {ITEMS_MAX} hardware items")));
@@ -186,12 +196,14 @@ fn items<'a>(hardware: &'a Element, configuration: Option<&str>) -> Result<Vec<I
 fn processors(item: &Item<'_>, vm: &mut Definition) -> Result<()> {
     let count =
         |name| field(item, name).map(|text| number::<u32>("the CPU count", text)).transpose();
+
     // oVirt states the topology instead of the quantity.
     let mut product = 1_u32;
     for name in ["num_of_sockets", "cpu_per_socket", "threads_per_cpu"] {
         product = product.saturating_mul(count(name)?.unwrap_or(1));
     }
     vm.cpus = count("VirtualQuantity")?.unwrap_or(product);
+
     let cores = count("CoresPerSocket").ok().flatten().unwrap_or(1);
     vm.set_topology(vm.cpus / cores, cores);
     allocation("CPU", item, vm);
@@ -234,6 +246,7 @@ fn controller<'a>(disk: &Item<'a>, items: &[Item<'a>]) -> &'a str {
     let Some(parent) = parent(disk, items).map(|position| &items[position]) else {
         return "unknown controller";
     };
+
     // The subtype may list alternatives.
     let subtype = field(parent, "ResourceSubType").unwrap_or_default();
     let lower = subtype.to_ascii_lowercase();
@@ -247,6 +260,7 @@ fn controller<'a>(disk: &Item<'a>, items: &[Item<'a>]) -> &'a str {
     }
 }
 
+/// Adds the disk that a `Disk` element describes: a file of the package, or an empty disk.
 fn add_disk(
     package: &Package<'_>,
     disk: &Element,
@@ -262,20 +276,23 @@ fn add_disk(
     if disk.attribute("parentRef").is_some() {
         return Err(unusable("names a parent disk"));
     }
+
     let unit = unit(disk.attribute("capacityAllocationUnits").unwrap_or("byte"))?;
     let size = disk
         .attribute("capacity")
-        .and_then(|it| bytes("capacity", property(package, it), unit).ok());
+        .and_then(|text| bytes("capacity", property(package, text), unit).ok());
     let Some(reference) = disk.attribute("fileRef") else {
         let size = size.ok_or_else(|| unusable("has neither a file nor a capacity"))?;
         return vm.add_disk(slot, controller, None, Some(size));
     };
+
     let file = package.files.get(reference).map(|file| file.element);
     if file.is_some_and(|file| file.attribute("chunkSize").is_some()) {
         return Err(unusable("has a file that is split into chunks"));
     }
     let name = href(package, reference).ok_or_else(|| unusable("names an unknown file"))?;
     vm.add_disk(slot, controller, Some(inside_package(name)?), size)?;
+
     let is_compressed = file.is_some_and(|file| file.attribute("compression") == Some("gzip"));
     let is_raw = name.rsplit('.').next().is_some_and(|end| end.eq_ignore_ascii_case("raw"));
     vm.set_disk_format((is_compressed && is_raw).then_some("raw_compressed"));
@@ -284,12 +301,13 @@ fn add_disk(
 
 /// Replaces `${key}` with the default value of that property.
 fn property<'a>(package: &Package<'a>, text: &'a str) -> &'a str {
-    let Some(key) = text.strip_prefix("${").and_then(|it| it.strip_suffix('}')) else {
+    let Some(key) = text.strip_prefix("${").and_then(|rest| rest.strip_suffix('}')) else {
         return text;
     };
+
     let properties = package.system.descendants("Property");
-    let found = properties.into_iter().find(|it| it.attribute("key") == Some(key));
-    found.and_then(|it| it.attribute("value")).unwrap_or(text)
+    let found = properties.into_iter().find(|property| property.attribute("key") == Some(key));
+    found.and_then(|property| property.attribute("value")).unwrap_or(text)
 }
 
 fn href<'a>(package: &Package<'a>, id: &str) -> Option<&'a str> {
@@ -327,6 +345,7 @@ fn unit(text: &str) -> Result<u64> {
             })
         }),
     };
+
     let factor = factor.filter(|factor| *factor > 0);
     factor.ok_or_else(|| Error::new(format!("\"{}\" is not a unit of size", printable(text))))
 }
