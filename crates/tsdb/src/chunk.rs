@@ -40,18 +40,22 @@ impl Chunk {
         let mut data = Vec::new();
         let times: Vec<i64> = samples.iter().map(|sample| sample.time).collect();
         write_differences(&times, true, &mut data);
+
         let stale = is_stale(last.value);
         let values = &samples[..samples.len() - usize::from(stale)];
         write_values(values, if stale { ENDS_STALE } else { 0 }, &mut data);
+
         Self { start: first.time, end: last.time, count: samples.len(), data: data.into() }
     }
 
     /// Appends the samples to `out`.
     pub fn decompress(&self, out: &mut Vec<Sample>) -> Result<()> {
-        let (mut from, offset) = (Decoder(&self.data), out.len());
+        let mut from = Decoder(&self.data);
+        let offset = out.len();
         out.resize(offset + self.count, Sample::new(self.start, STALE));
         let samples = &mut out[offset..];
         read_differences(&mut from, self.start, true, samples, |sample, time| sample.time = time)?;
+
         let flags = from.byte()?;
         let samples = &mut samples[..self.count - usize::from(flags & ENDS_STALE != 0)];
         let Some(scale) = POWERS_OF_TEN.get(usize::from(flags & XOR)) else {
@@ -61,6 +65,7 @@ impl Chunk {
                 sample.value = f64::from_bits(bits);
             });
         };
+
         let first = from.signed()?;
         read_differences(&mut from, first, flags & SECOND_ORDER != 0, samples, |sample, scaled| {
             sample.value = cast::float(scaled) / scale;
@@ -98,6 +103,8 @@ impl Chunk {
     }
 }
 
+/// Writes the flags and the values: as scaled integers if that is exact, and otherwise as the XOR
+/// with their predecessors.
 fn write_values(samples: &[Sample], flags: u8, out: &mut Vec<u8>) {
     let scaled = (0..).zip(POWERS_OF_TEN).find_map(|(exponent, scale): (u8, f64)| {
         let integers = samples.iter().map(|sample| scale_exactly(sample.value, scale));
@@ -111,6 +118,7 @@ fn write_values(samples: &[Sample], flags: u8, out: &mut Vec<u8>) {
         out.push(flags | XOR);
         return pack(&changes, out);
     };
+
     let [first_order, second_order] = [0, SECOND_ORDER].map(|order| {
         let mut encoded = vec![flags | exponent | order];
         encoded.signed(integers.first().copied().unwrap_or(0));
@@ -133,6 +141,7 @@ fn write_differences(values: &[i64], second_order: bool, out: &mut Vec<u8>) {
     let differences = || values.windows(2).map(|pair| pair[1].wrapping_sub(pair[0]));
     let unit = differences().fold(0, |unit, next| common_divisor(unit, next.unsigned_abs()));
     let unit = i64::try_from(unit).unwrap_or(1).max(1);
+
     let mut previous = i64::from(second_order);
     let encoded = differences().map(|difference| {
         let units = difference / unit;
@@ -140,6 +149,7 @@ fn write_differences(values: &[i64], second_order: bool, out: &mut Vec<u8>) {
         previous = if second_order { units } else { 0 };
         zigzag(change)
     });
+
     out.signed(unit);
     pack(&encoded.collect::<Vec<u64>>(), out);
 }
@@ -155,6 +165,7 @@ fn read_differences(
     let unit = from.signed()?;
     let Some((first, rest)) = samples.split_first_mut() else { return Ok(()) };
     store(first, value);
+
     let mut previous = i64::from(second_order);
     unpack(from, rest, |sample, change| {
         let units = previous.wrapping_add(unzigzag(change));

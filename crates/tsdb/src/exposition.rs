@@ -28,16 +28,20 @@ pub fn parse_labels(line: &str) -> Option<(Labels, &str)> {
             rest = after;
         }
     }
+
     pairs.retain(|(_, value)| !value.is_empty());
     Some((Labels::new(pairs.iter().map(|(label, value)| (*label, value.as_str()))), rest))
 }
 
 fn unquote(text: &str) -> Option<(String, &str)> {
-    let (mut characters, mut value) = (text.strip_prefix('"')?.chars(), String::new());
+    let mut characters = text.strip_prefix('"')?.chars();
+    let mut value = String::new();
     loop {
         match characters.next()? {
             '"' => return Some((value, characters.as_str())),
-            '\\' => value.push(characters.next().map(|it| if it == 'n' { '\n' } else { it })?),
+            '\\' => value.push(
+                characters.next().map(|escaped| if escaped == 'n' { '\n' } else { escaped })?,
+            ),
             other => value.push(other),
         }
     }

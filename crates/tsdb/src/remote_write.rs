@@ -45,12 +45,14 @@ struct Sample {
 pub fn encode(series: &[Series]) -> Result<Vec<u8>> {
     let timeseries = series.iter().map(|series| {
         let label = |(name, value): (&str, &str)| Label { name: name.into(), value: value.into() };
-        let sample = |it: &crate::Sample| Sample { value: it.value, timestamp: it.time };
+        let sample =
+            |sample: &crate::Sample| Sample { value: sample.value, timestamp: sample.time };
         TimeSeries {
             labels: series.labels.iter().map(label).collect(),
             samples: series.samples.iter().map(sample).collect(),
         }
     });
+
     let message = WriteRequest { timeseries: timeseries.collect() }.encode_to_vec();
     Ok(snap::raw::Encoder::new().compress_vec(&message).map_err(std::io::Error::other)?)
 }

@@ -114,11 +114,13 @@ impl Selected {
             for warning in &selected.warnings {
                 out.bytes(warning.as_bytes());
             }
+
             out.size(selected.downsampled.len());
             for (resolution, end) in &selected.downsampled {
                 out.signed(*resolution);
                 out.signed(*end);
             }
+
             out.size(selected.series.len());
             for (labels, series) in &selected.series {
                 out.labels(labels);
@@ -129,8 +131,10 @@ impl Selected {
     }
 
     pub fn decode_all(message: &[u8]) -> Result<Vec<Self>> {
-        let (mut from, mut all) = (Decoder(message), Vec::new());
+        let mut from = Decoder(message);
+        let mut all = Vec::new();
         from.header(MAGIC)?;
+
         for _ in 0..from.size()? {
             let mut selected = Self::default();
             for _ in 0..from.size()? {
@@ -156,9 +160,11 @@ impl Compressed {
         for chunk in &self.chunks {
             chunk.decompress(out)?;
         }
+
         if !out.is_sorted_by(|earlier, later| earlier.time < later.time) {
             *out = merge_overlapping(out);
         }
+
         if let Some(since) = self.not_before {
             out.drain(..out.partition_point(|sample| sample.time < since));
         }
@@ -171,6 +177,8 @@ impl Compressed {
 /// Where runs overlap, the one that starts later replaces the other. Interleaving them would make a
 /// counter appear to reset at every sample.
 fn merge_overlapping(samples: &[Sample]) -> Vec<Sample> {
+    // A run ends at a staleness marker, where time does not advance, or at a gap of more than three
+    // steps.
     let mut last_step = i64::MAX;
     let runs = samples.chunk_by(|earlier, later| {
         let step = later.time.saturating_sub(earlier.time);
@@ -178,8 +186,10 @@ fn merge_overlapping(samples: &[Sample]) -> Vec<Sample> {
         last_step = if continues { step } else { i64::MAX };
         continues
     });
+
     let mut runs: Vec<&[Sample]> = runs.collect();
     runs.sort_by_key(|run| run[0].time);
+
     // In a vector, many short runs inside a long one would take quadratic time.
     let mut merged: BTreeMap<i64, Sample> = BTreeMap::new();
     for run in runs {
@@ -193,10 +203,12 @@ fn merge_overlapping(samples: &[Sample]) -> Vec<Sample> {
             merged.extract_if(first.time..=end, |_, _| true).for_each(drop);
             merged.extend(values.iter().map(|sample| (sample.time, *sample)));
         }
+
         if let Some(marker) = marker {
             merged.entry(marker.time).or_insert(*marker);
         }
     }
+
     merged.into_values().collect()
 }
 

@@ -100,6 +100,7 @@ impl Store {
         let mut state = State { blocks: found.blocks, ..State::default() };
         let wal = Wal::replay(dir, &found.segments, &mut state.head, &mut problems);
         state.wal_bytes = wal.bytes();
+
         let store = Self {
             dir: dir.to_owned(),
             options,
@@ -118,24 +119,31 @@ impl Store {
         let mut wal = self.wal.lock();
         let period = self.read().head.period();
         let mut result = Ok(());
+
         if let Some((first, last)) = period {
             if (last - MINUTE..=last).contains(&time) {
                 // The clock was set back a little; it soon passes the last scrape again.
                 return Ok(());
             }
+
             let next_block = time.div_euclid(BLOCK_SPAN) != first.div_euclid(BLOCK_SPAN);
             if time < last || next_block || wal.bytes() > self.options.max_bytes / 4 {
                 result = self.write_head(&mut wal);
             }
+
+            // While no block can be written, the head keeps only recent samples, to bound its
+            // memory.
             if result.is_err() {
                 let start = time - 2 * BLOCK_SPAN;
                 wal.exceeds_head |= first < start || time < last;
                 self.write().head.keep_period(start, time);
             }
         }
+
         let accepted = self.write().head.append_scrape(time, values, self.options.max_series);
         let logged =
             self.check_space().and_then(|()| wal.append(time, &accepted, || self.number()));
+
         let mut state = self.write();
         state.wal_bytes = wal.bytes();
         state.failed_writes += u64::from(logged.is_err());
@@ -153,9 +161,12 @@ impl Store {
         if wal.exceeds_head {
             self.write_log(wal)?;
         }
+
         let mut writer = BlockWriter::create(&self.dir, self.number(), start, 0)?;
         self.read().head.write_to(&mut writer)?;
         let block = writer.commit(wal.segment_numbers())?;
+
+        // The log may be deleted only now that the block is durable.
         wal.clear();
         let mut state = self.write();
         state.head.clear();
@@ -170,9 +181,11 @@ impl Store {
         let mut logged = Head::default();
         let read = Wal::replay(&self.dir, &wal.segment_numbers(), &mut logged, &mut Vec::new());
         let Some((start, _)) = logged.period() else { return Ok(()) };
+
         let mut writer = BlockWriter::create(&self.dir, self.number(), start, 0)?;
         logged.write_to(&mut writer)?;
         let block = writer.commit(read.segment_numbers())?;
+
         wal.clear();
         let mut state = self.write();
         state.wal_bytes = 0;
@@ -183,12 +196,15 @@ impl Store {
     /// Reads series. A damaged block gives a warning; more than `max_samples` give an error.
     pub fn select(&self, selection: &Selection, max_samples: usize) -> Result<Selected> {
         let filter = Filter::new(selection)?;
-        let (mut selected, mut recent) = (Selected::default(), Selected::default());
+        let mut selected = Selected::default();
+        let mut recent = Selected::default();
+        // One lock covers both, so that a concurrent flush neither hides nor duplicates samples.
         let blocks = {
             let state = self.read();
             state.head.select(selection, &filter, &mut recent);
             state.blocks.clone()
         };
+
         let check = |count: usize| crate::promql::check_sample_count(count, max_samples);
         for block in blocks {
             if let Err(error) = block.select(selection, &filter, &mut selected) {
@@ -197,6 +213,7 @@ impl Store {
             }
             check(selected.sample_count())?;
         }
+
         selected.merge(recent);
         check(selected.sample_count())?;
         Ok(selected)

@@ -9,6 +9,7 @@ const SHIFTED: u8 = 0x80;
 /// A first byte above 64 and below [`SHIFTED`] stands for that many groups of zeros, minus 64.
 const ZERO_GROUPS_MAX: usize = 63;
 
+/// Appends `values` to `out`, each group with a header that gives its width in bits.
 pub fn pack(values: &[u64], out: &mut Vec<u8>) {
     let mut groups = values.chunks(GROUP).peekable();
     while let Some(group) = groups.next() {
@@ -19,19 +20,25 @@ pub fn pack(values: &[u64], out: &mut Vec<u8>) {
             out.push((65 + more.count()).to_le_bytes()[0]);
             continue;
         }
+
+        // A shift costs a header byte, which omitting one bit of eight values would only just
+        // repay.
         let shift = Some(used_bits.trailing_zeros()).filter(|shift| *shift > 1).unwrap_or(0);
         let width = 64 - used_bits.leading_zeros() - shift;
         match shift {
             0 => out.push(width.to_le_bytes()[0]),
             _ => out.extend([width.to_le_bytes()[0] | SHIFTED, shift.to_le_bytes()[0]]),
         }
-        let (mut pending, mut pending_bits) = (0_u128, 0);
+
+        let mut pending = 0_u128;
+        let mut pending_bits = 0;
         for value in group {
             pending |= u128::from(value >> shift) << pending_bits;
             pending_bits += width;
             while pending_bits >= 8 {
                 out.push(pending.to_le_bytes()[0]);
-                (pending, pending_bits) = (pending >> 8, pending_bits - 8);
+                pending >>= 8;
+                pending_bits -= 8;
             }
         }
         if pending_bits > 0 {
@@ -53,18 +60,22 @@ pub fn unpack<T>(
         let length = targets.len().min(GROUP * zero_groups.max(1));
         let (group, rest) = targets.split_at_mut(length);
         targets = rest;
+
         if zero_groups > 0 {
             for target in group {
                 store(target, 0);
             }
             continue;
         }
+
         let width = usize::from(first & !SHIFTED);
         let shift = if first >= SHIFTED { usize::from(from.byte()?) } else { 0 };
         if width == 0 || width + shift > 64 {
             return Err(Error::Corrupt("a chunk has an invalid bit width"));
         }
+
         let packed = from.take((length * width).div_ceil(8))?;
+        // The padding lets every value be read as 16 bytes, also the last one.
         let mut padded = [0; GROUP * 8 + 16];
         padded[..packed.len()].copy_from_slice(packed);
         let mask = u64::MAX >> (64 - width);

@@ -58,11 +58,15 @@ impl Block {
         let bytes = file.metadata()?.len();
         let read = |offset, length| read_extent(&file, bytes, Extent { offset, length });
         Decoder(&read(0, HEADER_LENGTH)?).header(MAGIC)?;
+
         let length = u32::from_le_bytes(Decoder(&read(bytes - 4, 4)?).array()?);
         let offset = (bytes - 4).checked_sub(length.into()).ok_or(TOO_SHORT)?;
         let frame = read(offset, length as usize)?;
+
         let mut from = Decoder(&frame).frame()?;
-        let (start, end, resolution) = (from.time()?, from.time()?, from.signed()?);
+        let start = from.time()?;
+        let end = from.time()?;
+        let resolution = from.signed()?;
         if end < start || !(0..=HOUR).contains(&resolution) {
             return Err(MALFORMED);
         }
@@ -96,9 +100,11 @@ impl Block {
         if selection.end < self.start || self.end < start {
             return Ok(());
         }
+
         if self.resolution > 0 {
             out.add_downsampled(self.resolution, self.end);
         }
+
         let start = if selection.labels_only { selection.start } else { start };
         let mut result = Ok(());
         for metric in
@@ -120,6 +126,8 @@ impl Block {
         found.map_or(&[], |position| &self.directory[position..=position])
     }
 
+    /// Adds the matching series of one metric to `out`. A damaged series is skipped and its error
+    /// returned at the end; a damaged index stops the read.
     fn select_metric(
         &self,
         metric: &MetricSection,
@@ -132,7 +140,9 @@ impl Block {
         let mut offset = index.unsigned()?;
         let label_names: Vec<&str> =
             (0..index.size()?).map(|_| index.text()).collect::<Result<_>>()?;
-        let (mut pairs, mut result) = (Vec::new(), Ok(()));
+
+        let mut pairs = Vec::new();
+        let mut result = Ok(());
         while !index.is_empty() {
             pairs.clear();
             pairs.push((NAME, metric.name.as_str()));
@@ -144,17 +154,20 @@ impl Block {
             let last = first.wrapping_add(index.signed()?);
             let extent = Extent { offset, length: index.size()? };
             offset = offset.saturating_add(extent.length as u64);
+
             let labels_size: usize =
                 pairs.iter().map(|(name, value)| name.len() + value.len()).sum();
             let is_inside = metric.start <= extent.offset && offset <= metric.index.offset;
             if !is_inside || labels_size > LABELS_SIZE_MAX {
                 return Err(MALFORMED);
             }
+
             let value_of =
-                |label: &str| pairs.iter().find(|(key, _)| *key == label).map_or("", |it| it.1);
+                |label: &str| pairs.iter().find(|(key, _)| *key == label).map_or("", |pair| pair.1);
             if last < start || selection.end < first || !filter.accepts(value_of) {
                 continue;
             }
+
             let chunks = if selection.labels_only {
                 Ok(Vec::new())
             } else {
@@ -196,6 +209,7 @@ fn read_metrics(mut from: Decoder<'_>) -> Result<Vec<MetricSection>> {
         if index.offset < start || metrics.last().is_some_and(|previous| previous.name >= name) {
             return Err(MALFORMED);
         }
+
         metrics.push(MetricSection { name, start, index });
         start = index.offset.saturating_add(index.length as u64);
     }
@@ -206,6 +220,7 @@ fn read_extent(file: &File, file_length: u64, extent: Extent) -> Result<Vec<u8>>
     if extent.offset.saturating_add(extent.length as u64) > file_length {
         return Err(TOO_SHORT);
     }
+
     let mut bytes = vec![0; extent.length];
     match file.read_exact_at(&mut bytes, extent.offset) {
         Ok(()) => Ok(bytes),
@@ -248,6 +263,7 @@ impl BlockWriter {
             label_names: Vec::new(),
             entries: Vec::new(),
         };
+
         writer.file.write_all(&header(MAGIC))?;
         writer.offset = writer.metric_offset;
         Ok(writer)
@@ -258,11 +274,13 @@ impl BlockWriter {
         let (Some(first), Some(last)) = (aggregates[0].first(), aggregates[0].last()) else {
             return Ok(());
         };
+
         let mut data = Vec::new();
         for chunks in aggregates {
             Chunk::write_all(chunks, self.start, &mut data);
         }
         let length = self.write_frame(&data)?;
+
         let others = labels.iter().filter(|(name, _)| *name != NAME);
         self.entries.size(others.clone().count());
         for (name, value) in others {
@@ -287,6 +305,7 @@ impl BlockWriter {
             index.bytes(label.as_bytes());
         }
         index.append(&mut self.entries);
+
         self.directory.bytes(name.as_bytes());
         self.directory.unsigned(self.offset);
         let length = self.write_frame(&index)?;
@@ -306,10 +325,14 @@ impl BlockWriter {
             directory.unsigned(number);
         }
         directory.append(&mut self.directory);
+
         let length = u32::try_from(self.write_frame(&directory)?).map_err(std::io::Error::other)?;
         self.file.write_all(&length.to_le_bytes())?;
         self.file.flush()?;
         self.file.get_ref().sync_all()?;
+
+        // The block gets its name only once it is synced and can be opened, because the next start
+        // deletes the files that it replaces.
         let mut block = Block::open(&self.temporary, self.number)?;
         block.path.set_extension(BLOCK);
         fs::rename(&self.temporary, &block.path)?;

@@ -34,6 +34,7 @@ pub fn downsample(sources: &[Arc<Block>], resolution: i64, out: &mut BlockWriter
             let minimums = read(sources, name, Aggregate::Min)?;
             let maximums = read(sources, name, Aggregate::Max)?;
             let inputs = [(&means, rounded_mean as Reduce), (&minimums, min), (&maximums, max)];
+
             for labels in means.labels() {
                 let mut aggregates = Vec::new();
                 for (selected, reduce) in inputs {
@@ -41,6 +42,8 @@ pub fn downsample(sources: &[Arc<Block>], resolution: i64, out: &mut BlockWriter
                     series.decompress(&mut samples)?;
                     aggregates.push(Chunk::compress(&reduce_gauge(&samples, resolution, reduce)));
                 }
+
+                // Readers use the means when the minimums and maximums are missing.
                 if aggregates.iter().all(|chunks| *chunks == aggregates[0]) {
                     aggregates.truncate(1);
                 }
@@ -57,7 +60,9 @@ fn read(sources: &[Arc<Block>], name: &str, aggregate: Aggregate) -> Result<Sele
     let matcher = Matcher { label: NAME.to_owned(), condition: Condition::Equal(name.to_owned()) };
     let selection =
         Selection { matchers: vec![matcher], aggregate, ..Selection::all(i64::MIN, i64::MAX) };
-    let (filter, mut selected) = (Filter::new(&selection)?, Selected::default());
+
+    let filter = Filter::new(&selection)?;
+    let mut selected = Selected::default();
     for block in sources {
         if let Err(error @ Error::Io(_)) = block.select(&selection, &filter, &mut selected) {
             return Err(error);
@@ -78,6 +83,7 @@ fn thin_counter(samples: &[Sample], resolution: i64) -> Vec<Sample> {
         let ends_interval = sample.time.div_euclid(resolution) != next.time.div_euclid(resolution);
         ends_interval || breaks(previous, sample) || breaks(sample, next)
     });
+
     kept.map(|(_, sample)| *sample).collect()
 }
 
@@ -90,6 +96,7 @@ fn reduce_gauge(samples: &[Sample], resolution: i64, reduce: Reduce) -> Vec<Samp
             && !is_stale(earlier.value)
             && !is_stale(later.value)
     });
+
     let point = |interval: &[Sample]| {
         let last = interval[interval.len() - 1];
         if interval.iter().all(|sample| sample.value.to_bits() == last.value.to_bits()) {

@@ -34,6 +34,8 @@ pub struct Found {
     pub next_number: u64,
 }
 
+/// Lists the blocks and log segments in `dir`, and deletes temporary and replaced files. What
+/// cannot be read is added to `problems`.
 pub fn scan(dir: &Path, problems: &mut Vec<String>) -> Found {
     let mut found = Found::default();
     let entries = match fs::create_dir_all(dir).and_then(|()| fs::read_dir(dir)) {
@@ -43,6 +45,7 @@ pub fn scan(dir: &Path, problems: &mut Vec<String>) -> Found {
             return found;
         }
     };
+
     for file in entries.flatten().map(|entry| entry.path()) {
         let Some((number, extension)) = parse_name(&file) else { continue };
         found.next_number = found.next_number.max(number + 1);
@@ -56,6 +59,8 @@ pub fn scan(dir: &Path, problems: &mut Vec<String>) -> Found {
             _ => {}
         }
     }
+
+    // A crash after a block's commit can leave the files that the block replaces.
     let replaced = found.blocks.iter().flat_map(|block| block.replaces.iter().copied());
     let replaced: BTreeSet<u64> = replaced.collect();
     let keep = |number: u64, extension: &str| {
@@ -67,6 +72,7 @@ pub fn scan(dir: &Path, problems: &mut Vec<String>) -> Found {
     };
     found.blocks.retain(|block| keep(block.number, BLOCK));
     found.segments.retain(|number| keep(*number, SEGMENT));
+
     found.blocks.sort_by_key(|block| (block.start, block.number));
     found.segments.sort_unstable();
     found

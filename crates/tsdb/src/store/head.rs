@@ -40,6 +40,7 @@ impl HeadSeries {
         if self.last_time().is_some_and(|last| last >= time) {
             return false;
         }
+
         self.tail.push(Sample::new(time, value));
         self.live = !is_stale(value);
         if self.tail.len() >= TAIL_MAX {
@@ -71,11 +72,14 @@ impl Head {
         max_series: usize,
     ) -> Vec<(Labels, f64)> {
         values.retain(|(labels, value)| self.append(labels, time, *value, max_series));
+
         for (labels, series) in self.metrics.values_mut().flatten() {
+            // `push` refuses the marker for a series that has a sample in this scrape.
             if series.live && series.push(time, STALE) {
                 values.push((labels.clone(), STALE));
             }
         }
+
         self.extend_period(time);
         values
     }
@@ -87,10 +91,12 @@ impl Head {
         if let Some(series) = known {
             return series.push(time, value);
         }
+
         if self.series_count >= max_series || labels.size() > LABELS_SIZE_MAX {
             self.dropped_samples += 1;
             return false;
         }
+
         self.series_count += 1;
         let of_name = self.metrics.entry(labels.name().to_owned()).or_default();
         of_name.entry(labels.clone()).or_default().push(time, value)
@@ -101,22 +107,27 @@ impl Head {
         self.period = Some((first.min(time), last.max(time)));
     }
 
+    /// Adds the matching series that have samples in the selected period to `out`.
     pub fn select(&self, selection: &Selection, filter: &Filter<'_>, out: &mut Selected) {
         let Selection { start, end, .. } = *selection;
         if self.period.is_none_or(|(first, last)| end < first || last < start) {
             return;
         }
+
         let metrics = self.metrics.iter().filter(|(name, _)| filter.accepts_name(name));
         for (labels, series) in metrics.flat_map(|(_, series)| series) {
             if !filter.accepts(|label| labels.get(label)) {
                 continue;
             }
-            let mut chunks = series.chunks.iter().filter(|it| it.overlaps(start, end)).peekable();
-            let from = series.tail.partition_point(|it| it.time < start);
-            let to = series.tail.partition_point(|it| it.time <= end);
+
+            let mut chunks =
+                series.chunks.iter().filter(|chunk| chunk.overlaps(start, end)).peekable();
+            let from = series.tail.partition_point(|sample| sample.time < start);
+            let to = series.tail.partition_point(|sample| sample.time <= end);
             if chunks.peek().is_none() && from >= to {
                 continue;
             }
+
             // With the sample before the period, an overlapping run is replaced from its start.
             let tail = &series.tail[from.saturating_sub(1).min(to)..to];
             if selection.labels_only {
@@ -158,6 +169,7 @@ impl Head {
             });
         }
         self.metrics.retain(|_, all| !all.is_empty());
+
         self.series_count = self.metrics.values().map(BTreeMap::len).sum();
         let period = self.period.map(|(first, last)| (first.max(start), last.min(end - 1)));
         self.period = period.filter(|(first, last)| first <= last);

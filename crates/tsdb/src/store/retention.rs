@@ -60,6 +60,7 @@ impl Store {
                 state.add_block(block);
             }
         }
+
         for block in old {
             block.delete();
         }
@@ -71,6 +72,7 @@ fn next_action(state: &State, options: &Options, now: i64, can_write: bool) -> O
     if age(state, oldest.end, now) > options.retention {
         return Some(Action::Delete(oldest.clone()));
     }
+
     let too_large = state.disk_bytes() > options.max_bytes;
     let tiers = [
         (FIVE_MINUTES, options.raw_retention),
@@ -82,6 +84,7 @@ fn next_action(state: &State, options: &Options, now: i64, can_write: bool) -> O
             return Some(Action::Downsample(sources, tier));
         }
     }
+
     too_large.then(|| Action::Delete(oldest.clone()))
 }
 
@@ -91,6 +94,7 @@ fn oldest_period(state: &State, tier: Tier, now: i64) -> Option<(Vec<Arc<Block>>
     for block in state.blocks.iter().filter(|block| block.resolution == tier.from) {
         periods.entry(block.start.div_euclid(tier.span)).or_default().push(block.clone());
     }
+
     let (period, blocks) = periods.pop_first()?;
     let end = blocks.iter().map(|block| block.end).max()?;
     (!periods.is_empty() && period < now.div_euclid(tier.span)).then_some((blocks, end))

@@ -49,6 +49,9 @@ impl Wal {
             if let Err(error) = &result {
                 problems.push(format!("skipped the rest of {}: {error}", path.display()));
             }
+
+            // Listed segments are deleted with the next block. One that a later attempt or release
+            // may read is left out.
             if matches!(result, Ok(()) | Err(Error::Corrupt(_))) {
                 wal.segments.push(*number);
                 wal.bytes += length;
@@ -72,6 +75,7 @@ impl Wal {
         values: &[(Labels, f64)],
         next_number: impl FnOnce() -> u64,
     ) -> Result<()> {
+        // The segment is put back only on success, so no record can follow a torn one.
         let (mut segment, mut bytes, created) = if let Some(segment) = self.open.take() {
             (segment, Vec::new(), None)
         } else {
@@ -80,17 +84,21 @@ impl Wal {
             let file = File::create_new(files::path(&self.dir, number, SEGMENT))?;
             (Segment { file, series: HashMap::new() }, header(MAGIC), Some(number))
         };
+
         bytes.frame(&segment.encode(time, values));
         let written = segment.file.write_all(&bytes).and_then(|()| segment.file.sync_data());
+
         if let Some(number) = created {
             if written.is_ok() {
                 self.segments.push(number);
+                // A new file survives a power failure only once its directory is synced.
                 File::open(&self.dir)?.sync_all()?;
             } else {
                 files::remove(&files::path(&self.dir, number, SEGMENT));
             }
         }
         written?;
+
         self.bytes += bytes.len() as u64;
         self.open = Some(segment);
         Ok(())
@@ -98,7 +106,9 @@ impl Wal {
 
     /// Deletes all segments, after their samples were written to a block.
     pub fn clear(&mut self) {
-        (self.open, self.bytes, self.exceeds_head) = (None, 0, false);
+        self.open = None;
+        self.bytes = 0;
+        self.exceeds_head = false;
         for number in self.segments.drain(..) {
             files::remove(&files::path(&self.dir, number, SEGMENT));
         }
@@ -109,10 +119,13 @@ impl Segment {
     fn encode(&mut self, time: i64, values: &[(Labels, f64)]) -> Vec<u8> {
         let mut record = Vec::new();
         record.signed(time);
+
         for (labels, value) in values {
-            let (next, bits) = (self.series.len() as u64, value.to_bits());
+            let next = self.series.len() as u64;
+            let bits = value.to_bits();
             let (number, last) = self.series.entry(labels.clone()).or_insert((next, 0));
             let changed = std::mem::replace(last, bits) != bits;
+
             record.unsigned(*number << 1 | u64::from(changed));
             if *number == next {
                 record.labels(labels);
@@ -125,13 +138,18 @@ impl Segment {
     }
 }
 
+/// Adds the samples of one segment to `head`, up to the first damaged record.
 fn replay_segment(content: &[u8], head: &mut Head) -> Result<()> {
-    let (mut from, mut series) = (Decoder(content), Vec::<(Labels, f64)>::new());
+    let mut from = Decoder(content);
+    let mut series = Vec::<(Labels, f64)>::new();
     from.header(MAGIC)?;
+
     while !from.is_empty() {
         let mut record = from.frame()?;
         let time = record.time()?;
         while !record.is_empty() {
+            // The tag is twice the series' number, plus one if a new value follows. The first use
+            // of a number is followed by the labels.
             let tag = record.size()?;
             if tag >> 1 == series.len() {
                 let labels = record.labels()?;
@@ -140,6 +158,7 @@ fn replay_segment(content: &[u8], head: &mut Head) -> Result<()> {
                 }
                 series.push((labels, 0.0));
             }
+
             let unknown = Error::Corrupt("a record refers to an unknown series");
             let (labels, value) = series.get_mut(tag >> 1).ok_or(unknown)?;
             if tag & 1 == 1 {
