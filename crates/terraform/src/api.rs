@@ -50,6 +50,7 @@ impl Backoff<'_> {
             return Err(Failure::new(TIMEOUT, format!("timed out waiting for {subject}"))
                 .hint("the provider's `timeout` sets the limit"));
         }
+
         let slept = self.api.interrupted.run_until_cancelled(tokio::time::sleep(self.pause)).await;
         self.pause = (self.pause + self.pause / 4).min(LONGEST_PAUSE);
         slept.ok_or_else(|| Failure::failed(format!("interrupted while waiting for {subject}")))
@@ -98,6 +99,7 @@ impl Api {
                 Err(failure) if self.is_transient(&failure) => failure,
                 result => return result,
             };
+
             let deadline = Instant::now() + RETRY_TIME;
             let backoff =
                 backoff.get_or_insert(Backoff { api: self, deadline, pause: FIRST_PAUSE });
@@ -156,9 +158,11 @@ impl Api {
             let Some(page) = self.get(&path).await? else {
                 return self.confirm_deleted_project().await.map(|()| None);
             };
+
             if let Some(found) = items(&page["items"]).iter().find(|object| matches(object)) {
                 return Ok(Some(found.clone()));
             }
+
             token = page["next_page_token"].as_str().map(str::to_owned);
             if token.is_none() {
                 return Ok(None);
@@ -175,16 +179,19 @@ impl Api {
     /// Waits until a task has succeeded. Its failure is never retried.
     pub async fn wait(&self, tasks: &str, task: Option<&str>) -> Result<()> {
         let Some(task) = task else { return Ok(()) };
+
         let mut backoff = self.backoff();
         let mut subject = format!("task {task}");
         loop {
             backoff.pause(&subject).await?;
+
             let path = format!("{tasks}/{}", segment(task));
             let mut found = self.get(&path).await?;
             if found.is_none() {
                 // Behind a load balancer, this may be a replica that lags.
                 found = self.get(&format!("{path}?consistent=true")).await?;
             }
+
             let gone = || Failure::new(NOT_FOUND, format!("task {task} has disappeared"));
             let status = found.ok_or_else(gone)?["status"].take();
             match text(&status["state"]) {
@@ -196,6 +203,7 @@ impl Api {
                     return Err(Failure { code: None, ..error.map_or(ended, reported) });
                 }
             }
+
             if let Some(step) = status["live"]["step"].as_str() {
                 subject = format!("task {task}, at the step \"{step}\"");
             }

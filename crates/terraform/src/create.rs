@@ -27,6 +27,8 @@ pub struct Created {
     pub failure: Option<Failure>,
 }
 
+/// Creates the object and waits until it is usable. A failure after the API has accepted it is
+/// returned in [`Created`], so that the state records the object.
 pub async fn create(objects: Collection<'_>, planned: &Value) -> Result<Created> {
     let ty = &objects.resource.ty;
     let mut draft = json!({"meta": {}, "spec": {}});
@@ -34,16 +36,20 @@ pub async fn create(objects: Collection<'_>, planned: &Value) -> Result<Created>
         draft.extend(to_api(ty, planned).as_object().cloned().unwrap_or_default());
     });
     kinds::complete_draft(objects.kind(), planned, &mut draft).await?;
+
     let descriptor = objects.kind().descriptor();
     if descriptor.agent != AgentWork::None && descriptor.allows.update {
         draft["meta"]["annotations"][UNFINISHED] = digest(ty, planned).into();
     }
+
     let response = submit(objects, &draft).await?;
     let written = from_api(ty, &response.value);
     objects.api.created_uids.lock().await.insert(text(&written["id"]).to_owned());
+
     let waited = wait(objects, planned, &written, &response).await;
     // Also after a failure: from now on, the state has the object.
     let finished = finish(objects, &written, &response).await;
+
     let mut baseline = finished.as_ref().unwrap_or(&written).clone();
     let mut state = resolve_unknowns(ty, planned, &baseline);
     for attribute in ty.attributes() {
@@ -55,6 +61,7 @@ pub async fn create(objects: Collection<'_>, planned: &Value) -> Result<Created>
             baseline[name] = written[name].clone();
         }
     }
+
     Ok(Created { state, baseline, failure: waited.err().or(finished.err()) })
 }
 
@@ -64,6 +71,8 @@ async fn submit(objects: Collection<'_>, draft: &Value) -> Result<ApiResponse> {
     let name = text(&draft["meta"]["name"]);
     let path = objects.path_of(name);
     let is_first = api.created.lock().await.insert(path.clone());
+
+    // Every attempt has the same key, so a lost response cannot cause a second creation.
     let key = uuid::Uuid::new_v4().to_string();
     let header = http::HeaderName::from_static("idempotency-key");
     let post = || api.send(ApiRequest::post(objects.path(), draft).header(header.clone(), &key));
@@ -71,12 +80,15 @@ async fn submit(objects: Collection<'_>, draft: &Value) -> Result<ApiResponse> {
         Err(failure) if failure.code == Some(Code::Conflict) && !name.is_empty() => failure,
         response => return response,
     };
+
+    // Only an object that an earlier run left unfinished, with the same digest, is taken over.
     let Some(existing) = api.get(&path).await? else { return Err(failure) };
     let [ours, theirs] = [draft, &existing].map(|value| &value["meta"]["annotations"][UNFINISHED]);
     if !is_first || ours.is_null() || ours != theirs {
         let hint = "choose another name, or bring the object into the state with an `import` block";
         return Err(Failure { field: Some("meta.name".to_owned()), ..failure.hint(hint) });
     }
+
     let is_running_for_it = |task: &Value| {
         task["spec"]["target"]["uid"] == existing["meta"]["uid"]
             && task["status"]["state"] == "running"
@@ -107,6 +119,7 @@ async fn finish(objects: Collection<'_>, written: &Value, response: &ApiResponse
         let patch = json!({"meta": {"uid": written["id"], "annotations": {UNFINISHED: null}}});
         api.retry(|| api.send(ApiRequest::patch(objects.path_of(name), &patch))).await?.value
     };
+
     if object["status"]["state"] == "failed" && response.status == http::StatusCode::OK {
         let reason = text(&object["status"]["reason"]);
         return Err(Failure::failed(format!(
@@ -114,6 +127,7 @@ async fn finish(objects: Collection<'_>, written: &Value, response: &ApiResponse
             objects.display_name(name)
         )));
     }
+
     objects.attributes(object).await
 }
 

@@ -80,6 +80,7 @@ pub fn has_expired(kind: KindId, attributes: &Value) -> bool {
         let time = serde_json::from_value::<Time>(attributes[name].clone());
         time.is_ok_and(|time| time <= novacron_client::now())
     };
+
     match kind {
         KindId::BackupJob | KindId::BootTest | KindId::JoinToken => true,
         KindId::Silence => is_past("ends"),
@@ -103,6 +104,7 @@ pub async fn before_patch(update: Update<'_>, object: &Value, known: &Value) -> 
             if body == json!({}) {
                 return Ok(());
             }
+
             body["pool"] = planned["pool"].clone();
             objects.verb(object, "move", &body).await
         }

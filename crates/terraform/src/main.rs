@@ -31,6 +31,7 @@ async fn main() -> ExitCode {
         eprintln!("{USAGE}");
         return ExitCode::FAILURE;
     }
+
     match plugin::serve(provider::Provider::default()).await {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

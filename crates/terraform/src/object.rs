@@ -100,6 +100,8 @@ impl<'a> Collection<'a> {
             if kinds::before_delete(self, &object).await? {
                 object = self.find_required(known).await?;
             }
+
+            // With the revision, the request cannot delete an object that has taken the name since.
             let path = self.path_of(text(&object["meta"]["name"]));
             let request = ApiRequest::delete(format!("{path}?force={}", self.forces()))
                 .header(http::header::IF_MATCH, format!("\"{}\"", object["meta"]["revision"]));
@@ -108,6 +110,7 @@ impl<'a> Collection<'a> {
                 _ => Ok(Some(path)),
             }
         };
+
         let Some(path) = self.api.retry(attempt).await? else { return Ok(()) };
         let mut backoff = self.api.backoff();
         while self.api.get(&path).await?.is_some_and(|object| object["meta"]["uid"] == known["id"])

@@ -65,6 +65,7 @@ impl Planner<'_> {
         }
     }
 
+    /// Plans one attribute: its configured value, or else what omitting it means.
     fn attribute(
         &self,
         attribute: &Attribute,
@@ -76,6 +77,7 @@ impl Planner<'_> {
         // Leaving something out never replaces an object.
         let is_immutable = prior.is_immutable || matches!(attribute.change, Change::Replace { .. });
         let prior = Prior { is_immutable, ..prior };
+
         match (&attribute.presence, prior.value) {
             (Presence::ReadOnly, before) => before.map_or_else(unknown, Value::clone),
             _ if !config.is_null() => self.value(&attribute.ty, path, config, prior),
@@ -103,6 +105,7 @@ impl Planner<'_> {
             let value = counterpart.map(|counterpart| &before[counterpart]);
             self.value(item, path, &config[index], Prior { value, has_moved, ..prior })
         };
+
         let is_named = item.attribute("name").is_some();
         let is_counterpart = |index: usize, old: usize| {
             if is_named {
@@ -110,19 +113,23 @@ impl Planner<'_> {
             }
             is_same(item, &plan(index, Some(old)), &before[old])
         };
+
         let in_place = |index: &usize| *index < before.len() && is_counterpart(*index, *index);
         let mut counterparts: Vec<_> =
             (0..config.len()).map(|index| Some(index).filter(in_place)).collect();
+
         for index in 0..config.len() {
             let mut unused = (0..before.len()).filter(|old| !counterparts.contains(&Some(*old)));
             counterparts[index] =
                 counterparts[index].or_else(|| unused.find(|old| is_counterpart(index, *old)));
         }
+
         for index in (0..config.len().min(before.len())).filter(|_| !is_named) {
             if counterparts[index].is_none() && !counterparts.contains(&Some(index)) {
                 counterparts[index] = Some(index);
             }
         }
+
         counterparts.into_iter().enumerate().map(|(index, old)| plan(index, old)).collect()
     }
 
@@ -133,6 +140,8 @@ impl Planner<'_> {
         paths
     }
 
+    /// Adds the immutable attributes below `path` that differ. `both` holds the prior and the
+    /// planned value.
     fn add_replacements(&self, ty: &Type, path: &str, both: [&Value; 2], paths: &mut Vec<String>) {
         for attribute in
             ty.attributes().iter().filter(|attribute| attribute.presence != Presence::ReadOnly)
@@ -143,10 +152,12 @@ impl Planner<'_> {
             if is_same(&attribute.ty, old, new) {
                 continue;
             }
+
             let Change::Replace { unless } = &attribute.change else {
                 self.add_replacements(&attribute.ty, &path, [old, new], paths);
                 continue;
             };
+
             let mut exceptions = unless.as_object().into_iter().flatten();
             let is_exempt = exceptions.any(|(other, values)| {
                 items(values).iter().any(|value| is_same(ty.member(other), value, &both[0][other]))
@@ -171,6 +182,7 @@ impl Planner<'_> {
         if is_same(&attribute.ty, stored, new) {
             return true;
         }
+
         if self.resource.kind == KindId::Token && path == "name" {
             // The server puts the user's name before it.
             return text(stored).split_once('.').is_some_and(|(_, name)| new == name);
@@ -181,6 +193,7 @@ impl Planner<'_> {
         if attribute.place == Place::Meta {
             return stored.is_null() && *new == serde_json::json!({});
         }
+
         *stored = new.clone();
         let before = stored_spec(self.resource, baseline);
         attribute.is_sent()

@@ -55,8 +55,10 @@ pub async fn serve(provider: Provider) -> Result<(), Error> {
         std::env::var("PLUGIN_CLIENT_CERT").map_err(|_| "Terraform sent no certificate")?;
     let (tls, certificate) = tls::acceptor(&client)?;
     let server = Arc::new(Server { provider, tls, shutdown: CancellationToken::new() });
+
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
     println!("1|6|tcp|{}|grpc|{certificate}", listener.local_addr()?);
+
     let mut orphaned = std::pin::pin!(parent_exit());
     loop {
         tokio::select! {
@@ -67,6 +69,7 @@ pub async fn serve(provider: Provider) -> Result<(), Error> {
             () = server.shutdown.cancelled() => break,
         }
     }
+
     tokio::time::sleep(LAST_RESPONSE).await;
     Ok(())
 }
@@ -88,11 +91,13 @@ impl Server {
     async fn serve(self: Arc<Self>, stream: TcpStream) -> Result<(), Error> {
         stream.set_nodelay(true)?;
         let stream = TokioIo::new(self.tls.accept(stream).await?);
+
         let service = service_fn(|request| Arc::clone(&self).respond(request));
         let mut builder = http2::Builder::new(TokioExecutor::new());
         Ok(builder.max_concurrent_streams(None).serve_connection(stream, service).await?)
     }
 
+    /// Answers one gRPC call with at most one message, and its status in the trailers.
     async fn respond(
         self: Arc<Self>,
         request: Request<Incoming>,
@@ -113,6 +118,7 @@ impl Server {
             }
             _ => Err(UNIMPLEMENTED),
         };
+
         let mut frames = Vec::new();
         if let Ok(message) = &result {
             let length = u32::try_from(message.len())?.to_be_bytes();
@@ -121,6 +127,7 @@ impl Server {
         let mut trailers = HeaderMap::new();
         trailers.insert("grpc-status", HeaderValue::from(result.err().unwrap_or(OK)));
         frames.push(Frame::trailers(trailers));
+
         let body = StreamBody::new(futures::stream::iter(frames.into_iter().map(Ok)));
         Ok(Response::builder().header("content-type", "application/grpc").body(body)?)
     }

@@ -72,8 +72,11 @@ impl Provider {
         let is_pending = config.as_ref().is_ok_and(|config| {
             config.as_object().into_iter().flatten().any(|(_, value)| is_unknown(value))
         });
+
         let settings = config.and_then(|config| settings::read(&config));
         let api = self.api.get_or_init(|| Ok(Api::new(settings?, self.interrupted.clone())));
+
+        // A setting that is not known yet must not fail the plan of a new object.
         let failure = api.as_ref().err().filter(|_| !is_pending);
         DiagnosticsResponse {
             diagnostics: Vec::from_iter(failure.map(|failure| error(&ty, failure.clone()))),
@@ -90,6 +93,7 @@ impl Provider {
         let resource = resource(&request.type_name)?;
         let state = decode(&resource.ty, request.state.as_ref())?;
         let mut private = PrivateState::read(&request.private, &state);
+
         let objects = Collection::new(self.api()?, resource, &state);
         let installation = objects.api.installation().await?;
         let refreshed = match objects.find(&private.baseline).await? {
@@ -100,20 +104,24 @@ impl Provider {
                 private.installation = installation;
                 refreshed
             }
+            // Absence from another cluster does not show that the object was deleted.
             None if private.is_from_another(installation.as_deref()) => return Err(other_cluster()),
             None if kinds::has_expired(resource.kind, &private.baseline) => state.clone(),
             None => Value::Null,
         };
+
         response.state = Some(encode(&resource.ty, &refreshed));
         response.private = private.into_bytes();
         Ok(())
     }
 
+    /// Plans a change, and decides whether it is made in place or replaces the object.
     async fn plan(&self, request: &ChangeRequest, response: &mut PlanResponse) -> Result<()> {
         let resource = resource(&request.type_name)?;
         let prior = decode(&resource.ty, request.prior.as_ref())?;
         let mut config = decode(&resource.ty, request.config.as_ref())?;
         let private = PrivateState::read(&request.private, &prior);
+
         let is_in_project = resource.kind.info().scope == Scope::Project;
         if let Ok(api) = self.api()
             && is_in_project
@@ -122,6 +130,7 @@ impl Provider {
         {
             config["project"] = api.project.as_str().into();
         }
+
         let rules = Planner { resource, private: &private };
         let planned = rules.plan(&config, &prior);
         response.planned = Some(encode(&resource.ty, &planned));
@@ -132,6 +141,7 @@ impl Provider {
         if prior.is_null() {
             return kinds::validate_creation(resource.kind, &planned);
         }
+
         let objects = Collection::new(self.api()?, resource, &prior);
         let update =
             Update { objects, baseline: &private.baseline, prior: &prior, planned: &planned };
@@ -141,6 +151,7 @@ impl Provider {
             response.planned = Some(encode(&resource.ty, &update.without_no_ops().await));
             return Ok(());
         }
+
         replacement::validate(update, &config, &replacements)?;
         response.requires_replace =
             replacements.iter().map(|path| attribute_path(&resource.ty, path)).collect();
@@ -148,10 +159,12 @@ impl Provider {
         Ok(())
     }
 
+    /// Deletes, creates or updates the object, and returns the new state in `response`.
     async fn apply(&self, request: &ChangeRequest, response: &mut ApplyResponse) -> Result<()> {
         // After a failure, the next refresh finds the steps that succeeded.
         response.state.clone_from(&request.prior);
         response.private.clone_from(&request.private);
+
         let resource = resource(&request.type_name)?;
         let ty = &resource.ty;
         let prior = decode(ty, request.prior.as_ref())?;
@@ -159,10 +172,12 @@ impl Provider {
         let objects =
             Collection::new(self.api()?, resource, if prior.is_null() { &planned } else { &prior });
         let mut private = PrivateState::read(&request.private, &prior);
+
         let installation = objects.api.installation().await?;
         if !prior.is_null() && private.is_from_another(installation.as_deref()) {
             return Err(other_cluster());
         }
+
         if planned.is_null() {
             // With `create_before_destroy`, the creation may have continued with this very object.
             if objects.api.created_uids.lock().await.contains(text(&prior["id"])) {
@@ -174,6 +189,7 @@ impl Provider {
             response.state = Some(encode(ty, &Value::Null));
             return Ok(());
         }
+
         let (state, baseline, failure) = if prior.is_null() {
             private = PrivateState::default();
             let created = create::create(objects, &planned).await?;
@@ -184,6 +200,7 @@ impl Provider {
             let current = update.run(&mut response.diagnostics).await?;
             (resolve_unknowns(ty, &planned, &current), update.new_baseline(&current), None)
         };
+
         private.set_baseline(baseline);
         private.is_imported = false;
         private.installation = installation;
@@ -200,8 +217,10 @@ impl Provider {
             request.id.split_once('/').filter(|_| resource.kind.info().scope == Scope::Project);
         let scope = json!({"project": in_project.map(|(project, _)| project)});
         let objects = Collection::new(self.api()?, resource, &scope);
+
         let object = objects.get(in_project.map_or(&request.id, |(_, name)| name)).await?;
         let (private, state) = PrivateState::import(resource, &objects.attributes(object).await?);
+
         response.resources.push(ImportedResource {
             type_name: request.type_name.clone(),
             state: Some(encode(&resource.ty, &state)),
@@ -213,6 +232,7 @@ impl Provider {
     async fn read_data(&self, request: &ConfigRequest, response: &mut StateResponse) -> Result<()> {
         let resource = resource(&request.type_name)?;
         let config = decode(&resource.data_source, request.config.as_ref())?;
+
         let objects = Collection::new(self.api()?, resource, &config);
         let current = objects.attributes(objects.get(text(&config["name"])).await?).await?;
         response.state =
@@ -242,6 +262,7 @@ fn upgrade(request: &UpgradeRequest) -> StateResponse {
     let upgraded = resource(&request.type_name).and_then(|resource| {
         Ok(encode(&resource.ty, &serde_json::from_slice(json).map_err(invalid)?))
     });
+
     match upgraded {
         Ok(state) => StateResponse { state: Some(state), ..StateResponse::default() },
         Err(failure) => StateResponse {

@@ -33,6 +33,7 @@ impl PrivateState {
     pub fn read(bytes: &[u8], state: &Value) -> Self {
         let fallback = |_| Self { baseline: state.clone(), ..Self::default() };
         let mut private: Self = serde_json::from_slice(bytes).unwrap_or_else(fallback);
+
         if let Some(baseline) = private.baseline.as_object_mut() {
             for name in keys(&[state]) {
                 baseline.entry(name).or_insert(Value::Null);
@@ -69,6 +70,7 @@ impl PrivateState {
         for item in items(config) {
             self.add_configured(ty.member(""), path, item);
         }
+
         for attribute in
             ty.attributes().iter().filter(|attribute| !config[&attribute.name].is_null())
         {
@@ -85,6 +87,8 @@ impl PrivateState {
         self.merge(ty, "", [state, &self.baseline, current])
     }
 
+    /// Keeps the state's values where the API's answer is still the baseline, and takes the others
+    /// from `current`.
     fn merge(&self, ty: &Type, path: &str, [state, baseline, current]: [&Value; 3]) -> Value {
         match (ty, state) {
             (Type::Object(attributes), Value::Object(_)) if current.is_object() => {
@@ -93,7 +97,8 @@ impl PrivateState {
                     let values = [state, baseline, current].map(|value| &value[&attribute.name]);
                     let is_server_default = attribute.presence == Presence::ServerDefault;
                     let follows_server = attribute.presence == Presence::ReadOnly
-                        || is_server_default && !self.configured.contains(&path);
+                        || (is_server_default && !self.configured.contains(&path));
+
                     let value = match attribute.place {
                         Place::Creation | Place::Provider => values[0].clone(),
                         _ if follows_server => without_secrets(&attribute.ty, values[2]),
@@ -132,6 +137,7 @@ impl PrivateState {
         if item.attribute("name").is_some() {
             return self.merge_named(item, path, lists);
         }
+
         if state.len() == baseline.len() && baseline.len() == current.len() {
             let merge_item =
                 |index| self.merge(item, path, lists.map(|list: &[Value]| &list[index]));
@@ -140,6 +146,7 @@ impl PrivateState {
         if baseline == current {
             return state.to_vec();
         }
+
         let known_or_new = |now: &Value| {
             let position = baseline.iter().position(|before| before == now);
             let known = position.filter(|_| state.len() == baseline.len());
@@ -154,6 +161,7 @@ impl PrivateState {
         let names =
             |list: &[Value]| list.iter().map(|value| value["name"].clone()).collect::<Vec<_>>();
         let order = if names(baseline) == names(current) { state } else { current };
+
         let merge_item = |wanted: &Value| match lists.map(|list| find_named(list, wanted)) {
             [None, Some(_), _] => None,
             [None, None, now] => now.map(|now| without_secrets(item, now)),
@@ -169,10 +177,12 @@ impl PrivateState {
     pub fn import(resource: &Resource, current: &Value) -> (Self, Value) {
         let mut private = Self { is_imported: true, ..Self::default() };
         let mut state = without_secrets(&resource.ty, current);
+
         let stored = stored_spec(resource, current);
         for (pointer, path, ty) in leaves(&resource.ty, "", "", current) {
             let mut variant = current.clone();
             let Some(leaf) = variant.pointer_mut(&pointer) else { continue };
+
             // The API omits some values that are false.
             let value = if leaf.is_null() && matches!(ty, Type::Bool) {
                 false.into()
@@ -185,6 +195,7 @@ impl PrivateState {
                 private.defaults.insert(path, value);
             }
         }
+
         private.set_baseline(current.clone());
         (private, state)
     }
@@ -214,6 +225,7 @@ fn leaves<'a>(
     for (index, item) in items(value).iter().enumerate() {
         found.extend(leaves(ty.member(""), &format!("{pointer}/{index}"), path, item));
     }
+
     for attribute in ty
         .attributes()
         .iter()

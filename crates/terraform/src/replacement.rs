@@ -20,11 +20,13 @@ pub fn validate(update: Update<'_>, config: &Value, causes: &[String]) -> Result
     let refusal = |field: &str, message: &str, hint: String| {
         Err(Failure { field: Some(field.to_owned()), ..Failure::usage(message).hint(hint) })
     };
+
     let is_in_project = objects.kind().info().scope == Scope::Project;
     if is_in_project && config["project"].is_null() && objects.project != objects.api.project {
         let message = "the replacement would be created in the provider's project";
         return refusal("project", message, format!("set project = \"{}\"", objects.project));
     }
+
     let is_metadata = |cause: &String| cause == "labels" || cause == "annotations";
     if objects.kind() == KindId::BackupKey && causes.iter().all(is_metadata) {
         let message = "the labels and annotations of a backup key cannot be changed";
@@ -37,6 +39,7 @@ pub async fn data_loss_warning(update: Update<'_>, causes: &[String]) -> Option<
     let Update { objects, baseline, .. } = update;
     let name = text(&baseline["name"]);
     let own = objects.display_name(name);
+
     // A user who may plan need not be allowed to delete.
     let preview = objects.preview_delete(name).await.unwrap_or_default();
     let display =
@@ -47,6 +50,7 @@ pub async fn data_loss_warning(update: Update<'_>, causes: &[String]) -> Option<
     if !HOLD_DATA.contains(&objects.kind()) && others.is_empty() {
         return None;
     }
+
     let mut detail = vec![format!("Changing {} replaces {own}.", causes.join(", "))];
     if !others.is_empty() {
         detail.push(format!("This also deletes {}.", others.join(", ")));

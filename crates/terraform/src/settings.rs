@@ -66,10 +66,12 @@ pub fn read(config: &Value) -> Result<Settings> {
             .hint("apply what it depends on first, with -target"));
     }
     value::check(&ty(), "", config)?;
+
     let get = |name: &str| config[name].as_str();
     if ["context", "data_dir", "url"].into_iter().filter_map(get).count() > 1 {
         return Err(Failure::usage("set only one of `context`, `data_dir` and `url`"));
     }
+
     let data_dir = get("data_dir").map(Path::new);
     let options = TargetOptions { context: get("context"), data_dir, project: get("project") };
     let (client, project) = match get("url") {
@@ -84,6 +86,7 @@ pub fn read(config: &Value) -> Result<Settings> {
         }
         None => options.open()?,
     };
+
     let seconds =
         get("timeout").and_then(|text| StringFormat::Duration.stored(text).ok()?.as_u64());
     Ok(Settings { client, project, timeout: seconds.map_or(DEFAULT_TIMEOUT, Duration::from_secs) })

@@ -33,6 +33,7 @@ impl Update<'_> {
             Ok(known)
         };
         let known = self.objects.api.retry(attempt).await?;
+
         kinds::wait_until_usable(self.objects, self.planned, &known).await?;
         let object = self.objects.find_required(&known).await?;
         warnings.extend(kinds::warning_after_update(self.objects.kind(), &object));
@@ -51,6 +52,7 @@ impl Update<'_> {
         if !self.changes(attribute) || value.is_null() {
             return Ok(());
         }
+
         let url = format!("{}?dry_run=true", self.objects.path_of(text(&self.baseline["name"])));
         let patch = json!({"spec": {attribute: value}});
         match api.retry(|| api.send(ApiRequest::patch(&url, &patch))).await {
@@ -64,6 +66,7 @@ impl Update<'_> {
     pub async fn without_no_ops(self) -> Value {
         let Collection { api, resource, .. } = self.objects;
         let url = format!("{}?dry_run=true", self.objects.path_of(text(&self.baseline["name"])));
+
         let mut planned = self.planned.clone();
         for Attribute { name, ty, .. } in resource.ty.attributes() {
             let mut changed = self.prior.clone();
@@ -74,6 +77,7 @@ impl Update<'_> {
             if patch["spec"].is_null() || self.prior[name].is_null() || !is_comparable {
                 continue;
             }
+
             let preview = api.retry(|| api.send(ApiRequest::patch(&url, &patch))).await;
             if preview.is_ok_and(|preview| {
                 from_api(&resource.ty, &preview.value)[name] == self.baseline[name]
@@ -81,6 +85,7 @@ impl Update<'_> {
                 planned[name] = self.prior[name].clone();
             }
         }
+
         if keys(&[&planned]).iter().all(|key| *key == "status" || planned[key] == self.prior[key]) {
             return self.prior.clone();
         }
@@ -92,6 +97,7 @@ impl Update<'_> {
         if !self.changes("name") || object["meta"]["name"] == name {
             return Ok(object);
         }
+
         // The part before the dot is the name of a snapshot's VM, and follows that.
         let own_part = name.rsplit('.').next().unwrap_or(name);
         if text(&object["meta"]["name"]).rsplit('.').next() != Some(own_part) {
@@ -107,6 +113,7 @@ impl Update<'_> {
         if patch == json!({}) || !resource.kind.descriptor().allows.update {
             return Ok(());
         }
+
         // The API refuses another UID, so this cannot reach a new object of the same name.
         patch["meta"]["uid"] = self.baseline["id"].clone();
         let url = self.objects.path_of(text(&object["meta"]["name"]));
@@ -123,11 +130,13 @@ impl Update<'_> {
             if is_unknown(planned) || !prior.is_object() || !new.is_object() {
                 return new.clone();
             }
+
             let merge_key = |key: &str| {
                 (key.to_owned(), merge([prior, planned, old, new].map(|value| &value[key])))
             };
             keys(&[old, new]).into_iter().map(merge_key).collect()
         }
+
         merge([self.prior, self.planned, self.baseline, current])
     }
 }
@@ -139,6 +148,7 @@ fn difference(ty: &Type, old: &Value, new: &Value) -> Value {
     if is_unknown(new) || !(is_map || is_object) {
         return to_api(ty, new);
     }
+
     let mut patch = json!({});
     for key in keys(&[old, new]).into_iter().filter(|key| old[key] != new[key]) {
         let is_patched = ty.attribute(key).is_none_or(|attribute| match &attribute.change {
@@ -151,6 +161,7 @@ fn difference(ty: &Type, old: &Value, new: &Value) -> Value {
             insert(&mut patch, ty, key, difference(ty.member(key), &old[key], &new[key]));
         }
     }
+
     // The API wants a secret again when its destination changes.
     let is_beside_change = |secret: &&Attribute| match secret.place {
         Place::Spec => patch.get("spec").is_some(),

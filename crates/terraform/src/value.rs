@@ -87,6 +87,7 @@ fn attribute_from_api(attribute: &Attribute, parent: &Value) -> Value {
         Place::Spec => &parent["spec"],
         Place::Provider => &Value::Null,
     };
+
     let mut value = from_api(&attribute.ty, &holder[&attribute.api_name]);
     if let (Place::Meta, Value::Object(entries)) = (attribute.place, &mut value) {
         entries.retain(|key, _| !key.starts_with(RESERVED_PREFIX));

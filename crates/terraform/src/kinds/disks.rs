@@ -58,7 +58,8 @@ pub(super) fn validate_creation(planned: &Value) -> Result<()> {
 
 /// Returns a warning for each volume that is detached.
 pub(super) fn validate_update(update: Update<'_>) -> Result<Vec<Diagnostic>> {
-    let (before, after) = (items(&update.prior["disks"]), items(&update.planned["disks"]));
+    let before = items(&update.prior["disks"]);
+    let after = items(&update.planned["disks"]);
     for (index, new) in after.iter().enumerate().filter(|(_, new)| new["name"].is_string()) {
         // The state lacks the disks that the server has added.
         match find_named(before, new).or_else(|| find_named(items(&update.baseline["disks"]), new))
@@ -71,6 +72,7 @@ pub(super) fn validate_update(update: Update<'_>) -> Result<Vec<Diagnostic>> {
             None => {}
         }
     }
+
     let is_detached = |old: &&Value| {
         let has_other_volume =
             |new: &Value| new["volume"].is_string() && new["volume"] != old["volume"];
@@ -84,16 +86,19 @@ pub(super) fn validate_update(update: Update<'_>) -> Result<Vec<Diagnostic>> {
     Ok(before.iter().filter(is_detached).map(describe).collect())
 }
 
+/// Refuses the changes that an existing disk cannot have in place.
 fn validate_change(index: usize, old: &Value, new: &Value) -> Result<()> {
     let name = &new["name"];
     let changes = |field: &str| {
         let format = if field == "image" { StringFormat::Image } else { StringFormat::Exact };
         new[field].is_string() && !is_same(&Type::Text(format), &old[field], &new[field])
     };
+
     if new["encrypted"].as_bool().is_some_and(|wanted| wanted != (old["encrypted"] == true)) {
         let message = format!("the encryption of disk {name} cannot be changed");
         return Err(refusal(index, "encrypted", message, "give the new disk another name"));
     }
+
     if old["owned"] != true {
         let Some(field) = VOLUME_FIELDS.into_iter().find(|field| changes(field)) else {
             return Ok(());
@@ -107,12 +112,14 @@ fn validate_change(index: usize, old: &Value, new: &Value) -> Result<()> {
             "change that volume, or give the new disk another name",
         ));
     }
+
     if let Some(field) = ["volume", "image"].into_iter().find(|field| changes(field)) {
         let message =
             format!("disk {name} was created with the VM, and cannot get another {field}");
         let hint = format!("remove `{field}`, or give the new disk another name");
         return Err(refusal(index, field, message, &hint));
     }
+
     let bytes = |disk: &Value| StringFormat::Size.stored(disk["size"].as_str()?).ok()?.as_u64();
     if bytes(old).zip(bytes(new)).is_some_and(|(old, new)| new < old) {
         let hint = format!("set size = {}", old["size"]);
@@ -127,6 +134,7 @@ pub(super) async fn update(update: Update<'_>, known: &Value) -> Result<()> {
     let vm = objects.find_required(known).await?;
     let mut attached = items(&vm["spec"]["disks"]).to_vec();
     let wanted = items(&planned["disks"]);
+
     // A wrong name must not cost the guest the disk that it has.
     for name in wanted.iter().filter_map(|disk| disk["volume"].as_str()) {
         let is_new = items(&prior["disks"]).iter().all(|disk| disk["volume"] != name);
@@ -134,6 +142,7 @@ pub(super) async fn update(update: Update<'_>, known: &Value) -> Result<()> {
             volumes(objects)?.get(name).await?;
         }
     }
+
     for disk in items(&vm["spec"]["disks"]) {
         // A disk that the plan did not show is not the provider's to remove.
         let was_shown = find_named(items(&prior["disks"]), disk).is_some();
@@ -146,6 +155,7 @@ pub(super) async fn update(update: Update<'_>, known: &Value) -> Result<()> {
             attached.retain(|other| other != disk);
         }
     }
+
     let ty = objects.resource.ty.member("disks").member("");
     for (index, disk) in wanted.iter().enumerate() {
         let sent = to_api(ty, disk);
@@ -179,6 +189,7 @@ fn must_reattach(disk: &Value, before: Option<&Value>, new: &Value) -> Result<bo
             !is_unknown(&new[field]) && before.is_none_or(|old| old[field] != new[field]);
         is_planned && !text(&disk[field]).eq_ignore_ascii_case(text(&new[field]))
     };
+
     if disk["owned"] == true && (changes("bus") || changes("volume")) {
         let message = format!("disk {} cannot get another bus or volume", disk["name"]);
         let failure = Failure::usage(message).hint("it was created with the VM; keep its values");
@@ -197,10 +208,12 @@ async fn update_volume(
     if !changes("pool") && !changes("size") {
         return Ok(());
     }
+
     let volume = volumes.get(name).await?;
     if changes("pool") && new["pool"] != volume["spec"]["pool"] {
         volumes.verb(&volume, "move", &json!({"pool": new["pool"]})).await?;
     }
+
     if changes("size") {
         let patch = json!({"meta": {"uid": volume["meta"]["uid"]}, "spec": {"size": new["size"]}});
         volumes

@@ -18,6 +18,7 @@ pub(super) fn adapt_schema(attributes: &mut Vec<Attribute>) {
     for source in attributes.iter_mut().filter(|attribute| attribute.name == "source") {
         source.presence = Presence::Optional;
     }
+
     let description = "A local file to upload, instead of `source`. To follow its content, also set \
         `sha256 = filesha256(FILE)`.";
     let file = Attribute::new(FILE, Place::Provider, Type::TEXT, description);
@@ -44,10 +45,12 @@ pub(super) async fn complete_draft(planned: &Value, draft: &mut Value) -> Result
 pub(super) async fn upload(objects: Collection<'_>, planned: &Value, image: &Value) -> Result<()> {
     let Some(file) = file(planned) else { return Ok(()) };
     let name = text(&image["meta"]["name"]);
+
     let attempt = || async {
         if objects.get(name).await?["status"]["state"] == "ready" {
             return Ok(());
         }
+
         let (content, length) = body::open(&file).await?;
         let request =
             ApiRequest::new(http::Method::PUT, format!("{}/content", objects.path_of(name)))

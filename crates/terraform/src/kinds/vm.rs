@@ -20,6 +20,7 @@ pub(super) fn adapt_schema(attributes: &mut Vec<Attribute>) {
         state.change = Change::Verb;
         "Whether the guest runs. Defaults to `running`.".clone_into(&mut state.description);
     }
+
     let description = "Wait until the guest agent reports an address. Without this, a VM is ready \
         when its guest has been started.";
     attributes.push(Attribute::new(WAIT_FOR_ADDRESS, Place::Provider, Type::Bool, description));
@@ -44,6 +45,7 @@ pub(super) async fn before_patch(update: Update<'_>, vm: &Value, known: &Value) 
     if is_to_stop && vm["status"]["state"] != "stopped" {
         update.objects.verb(vm, "stop", &json!({})).await?;
     }
+
     if update.changes("disks") { disks::update(update, known).await } else { Ok(()) }
 }
 
@@ -51,6 +53,7 @@ pub(super) async fn start(update: Update<'_>, known: &Value) -> Result<()> {
     if !update.changes(DESIRED_STATE) {
         return Ok(());
     }
+
     let vm = update.objects.find_required(known).await?;
     let verbs: &[&str] =
         match (desired_state(update.planned).as_str(), text(&vm["status"]["state"])) {
@@ -60,6 +63,7 @@ pub(super) async fn start(update: Update<'_>, known: &Value) -> Result<()> {
             (_, "running") => &["pause"],
             _ => &["start", "pause"],
         };
+
     for verb in verbs {
         update.objects.verb(&vm, verb, &json!({})).await?;
     }
@@ -74,6 +78,7 @@ pub(super) async fn wait_for_address(
     if planned[WAIT_FOR_ADDRESS] != true || desired_state(planned) != "running" {
         return Ok(());
     }
+
     let name = objects.display_name(text(&known["name"]));
     let subject = format!("the guest agent of {name} to report an address");
     let mut backoff = objects.api.backoff();
@@ -92,7 +97,8 @@ pub(super) async fn wait_for_address(
 
 /// The server derives a NIC's MAC address from its position, unless it has one in `mac`.
 pub(super) fn moved_nic_warning(update: Update<'_>) -> Option<Diagnostic> {
-    let (before, after) = (items(&update.prior["nics"]), items(&update.planned["nics"]));
+    let before = items(&update.prior["nics"]);
+    let after = items(&update.planned["nics"]);
     let has_moved = |(index, nic): &(usize, &Value)| {
         !nic["mac"].is_string()
             && before.get(*index) != Some(nic)
@@ -102,6 +108,7 @@ pub(super) fn moved_nic_warning(update: Update<'_>) -> Option<Diagnostic> {
                 .any(|(old, was)| was == *nic && after.get(old) != Some(was))
     };
     let (index, _) = after.iter().enumerate().find(has_moved)?;
+
     let detail = "It moves to another position in the list. Set `mac` and `ip` to keep them.";
     Some(warning(format!("nics[{index}] gets new addresses"), detail))
 }
@@ -126,6 +133,7 @@ pub(super) async fn before_delete(objects: Collection<'_>, vm: &Value) -> Result
     if !keeps_a_volume || vm["status"]["state"] != "running" {
         return Ok(false);
     }
+
     // A VM that cannot be deleted keeps running.
     let is_allowed = objects.preview_delete(text(&vm["meta"]["name"])).await?["refusal"].is_null();
     if is_allowed {

@@ -21,6 +21,7 @@ pub fn warning(summary: impl Into<String>, detail: impl Into<String>) -> Diagnos
 pub fn error(ty: &Type, failure: Failure) -> Diagnostic {
     let field = failure.field.unwrap_or_default();
     let path = attribute_path(ty, &field);
+
     let mut summary = failure.message;
     let mut detail = Vec::new();
     if !path.steps.is_empty() {
@@ -31,6 +32,7 @@ pub fn error(ty: &Type, failure: Failure) -> Diagnostic {
         detail.push(format!("Attribute: {shown}"));
     }
     detail.extend(failure.hint.map(|hint| format!("Hint: {hint}")));
+
     let attribute = Some(path).filter(|path| !path.steps.is_empty());
     Diagnostic { severity: ERROR, summary, detail: detail.join("\n"), attribute }
 }
@@ -40,15 +42,17 @@ pub fn error(ty: &Type, failure: Failure) -> Diagnostic {
 pub fn attribute_path(mut ty: &Type, field: &str) -> AttributePath {
     let in_spec = field.strip_prefix("spec.");
     let rest = in_spec.or(field.strip_prefix("meta.")).unwrap_or(field);
+
     let mut steps = Vec::new();
     for segment in rest.split(['.', '[', ']']).filter(|segment| !segment.is_empty()) {
-        let by = |is_api_name: bool| {
+        let find_attribute = |is_api_name: bool| {
             let mut attributes = ty.attributes().iter();
             attributes.rfind(|attribute| {
                 segment == if is_api_name { &attribute.api_name } else { &attribute.name }
             })
         };
-        let found = in_spec.and_then(|_| by(true)).or_else(|| by(false));
+        let found = in_spec.and_then(|_| find_attribute(true)).or_else(|| find_attribute(false));
+
         let step = match (ty, found, segment.parse()) {
             (_, Some(found), _) => Step { attribute: Some(found.name.clone()), ..Step::default() },
             (Type::List(_), _, Ok(index)) => Step { index: Some(index), ..Step::default() },

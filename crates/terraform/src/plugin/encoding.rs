@@ -12,6 +12,7 @@ pub fn decode(ty: &Type, value: Option<&DynamicValue>) -> Result<Value> {
     let Some(value) = value.filter(|value| !value.msgpack.is_empty()) else {
         return Ok(Value::Null);
     };
+
     let packed = rmpv::decode::read_value(&mut value.msgpack.as_slice());
     let invalid = |error| Failure::failed(format!("Terraform sent an invalid value: {error}"));
     Ok(unpack(ty, packed.map_err(invalid)?))

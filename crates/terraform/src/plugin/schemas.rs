@@ -16,6 +16,7 @@ pub fn all() -> SchemaResponse {
         capabilities: Some(ServerCapabilities { get_provider_schema_optional: true }),
         ..SchemaResponse::default()
     };
+
     for resource in RESOURCES.iter() {
         let noun = resource.kind.descriptor().display_name;
         let managed = schema(&resource.ty, &format!("Manages one {noun}."));
@@ -38,6 +39,7 @@ fn attribute(attribute: &Attribute) -> messages::Attribute {
         Type::List(item) if !item.attributes().is_empty() => Some((item.attributes(), LIST)),
         _ => None,
     };
+
     let type_json = nested.map_or_else(|| type_json(&attribute.ty).to_string(), |_| String::new());
     let is_required = attribute.presence == Presence::Required;
     messages::Attribute {

@@ -27,8 +27,10 @@ pub(super) fn acceptor(client: &str) -> Result<(TlsAcceptor, String), Error> {
         certificate: CertificateDer::from_pem_slice(client.as_bytes())?,
         algorithms: crypto.signature_verification_algorithms,
     };
+
     let own = rcgen::generate_simple_self_signed(["localhost".to_owned()])?;
     let key = PrivatePkcs8KeyDer::from(own.signing_key.serialize_der());
+
     let mut config = ServerConfig::builder_with_provider(crypto)
         .with_safe_default_protocol_versions()?
         .with_client_cert_verifier(Arc::new(verifier))

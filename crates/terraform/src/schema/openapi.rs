@@ -40,6 +40,7 @@ pub(super) fn resources() -> Vec<Resource> {
 }
 
 impl Components {
+    /// Builds a kind's resource from its schemas; `None` if the document lacks them.
     fn resource(&self, kind: KindId) -> Option<Resource> {
         let capitalized = |word: &str| word[..1].to_uppercase() + &word[1..];
         let name: String = kind.name().split('-').map(capitalized).collect();
@@ -52,6 +53,8 @@ impl Components {
         let spec = self.attributes(self.resolve(&object["spec"]).1, spec_mode);
         attributes.extend(spec.into_iter().map(|field| Attribute { place: Place::Spec, ..field }));
         attributes.extend(self.attribute("status", &object["status"], status_mode));
+
+        // A field that only the response to the creation has is treated as a secret.
         let created = self.schemas.get(&format!("New{name}")).map(|new| &new["properties"]);
         for (field, property) in created.and_then(Value::as_object).into_iter().flatten() {
             if object.get(field).is_none() {
@@ -61,6 +64,7 @@ impl Components {
                 attributes.push(Attribute { presence: Presence::ReadOnly, ..attribute });
             }
         }
+
         kinds::adapt_schema(kind, &mut attributes);
         Some(Resource {
             name: format!("novacron_{}", kind.name().replace('-', "_")),
@@ -70,6 +74,7 @@ impl Components {
         })
     }
 
+    /// The attributes from an object's `meta`: those of a draft, its ID, and any project.
     fn meta(&self, kind: KindId, draft: &Value, mode: Mode) -> Vec<Attribute> {
         let descriptor = kind.descriptor();
         let mut attributes = self.attributes(self.resolve(draft).1, mode);
@@ -85,12 +90,14 @@ impl Components {
                 attribute.change = Change::REPLACE;
             }
         }
+
         let id = Attribute::new("id", Place::Meta, Type::TEXT, "The object's UID.");
         attributes.push(Attribute {
             api_name: "uid".to_owned(),
             presence: Presence::ReadOnly,
             ..id
         });
+
         if kind.info().scope == Scope::Project {
             let description = "The project. Defaults to that of the provider.";
             let project = Attribute::new("project", Place::Meta, Type::TEXT, description);
@@ -117,9 +124,11 @@ impl Components {
                 .as_array()
                 .is_some_and(|names| names.iter().any(|value| value == name))
         };
+
         // The variants of a union become optional attributes.
         let variants = schema["oneOf"].as_array().into_iter().flatten().filter(|_| !mode.is_status);
         let objects = variants.chain([schema]).filter_map(|value| value["properties"].as_object());
+
         let mut attributes = Vec::new();
         for (name, property) in objects.flatten() {
             let Some(mut attribute) = self.attribute(name, property, mode) else { continue };
@@ -136,6 +145,7 @@ impl Components {
         if is_marked("x-internal") {
             return None;
         }
+
         mode.ignores_immutable |= is_marked("x-mutable");
         let ty = self.ty(property, mode)?;
         let mut attribute = Attribute::new(name, Place::Field, ty, description(property));
@@ -143,11 +153,13 @@ impl Components {
             standard.clone_into(&mut attribute.name);
         }
         attribute.is_sensitive = is_marked("x-sensitive");
+
         if mode.is_status || is_marked("readOnly") {
             attribute.presence = Presence::ReadOnly;
         } else if is_marked("x-server-default") {
             attribute.presence = Presence::ServerDefault;
         }
+
         if is_marked("x-immutable") && !mode.ignores_immutable {
             attribute.change = match property.get("x-changed-by") {
                 Some(_) => Change::Verb,
@@ -163,6 +175,7 @@ impl Components {
         if let Some(spelling) = spelling(name, schema) {
             return Some(Type::Text(spelling));
         }
+
         let json_type = schema["type"].as_array().map_or(&schema["type"], |types| &types[0]);
         let entries = &schema["additionalProperties"];
         Some(match json_type.as_str() {

@@ -59,6 +59,7 @@ impl StringFormat {
             let unit = units.iter().find(|(_, size)| number > 0 && number.is_multiple_of(*size));
             unit.map_or(number.to_string(), |(unit, size)| format!("{}{unit}", number / size))
         };
+
         match (self, value.as_u64()) {
             (Self::Secret, _) => SECRET_IS_SET.into(),
             (Self::Size, Some(bytes)) => with_unit(bytes, &SIZE_UNITS).into(),
