@@ -110,6 +110,7 @@ impl LastReport {
             (self.rarity + 0.3).min(THRESHOLD_RARITY)
         };
         let is_new = rarity >= needed || sample - self.seen > QUIET_SAMPLES;
+
         if is_new {
             self.rarity = rarity;
         }
@@ -185,15 +186,18 @@ impl Detector {
         if !sample.is_usable() {
             return None;
         }
+
         let value = sample.value;
         self.count += 1;
         let phases = [0, 1].map(|index| self.profiles[index].observe(sample));
         let expected = self.predict(value, phases);
         let previous = self.values.mean(SHORT).unwrap_or(value);
+
         // A value that came at this time yesterday is no excuse once the week is known.
         let seasons = if self.season_in_use == Some(1) { &phases[1..] } else { &phases[..] };
         let in_context = self.expectation(expected, seasons, value);
         let after_steps = self.expectation(previous, &phases, value);
+
         let (steps, context) = self.describe(value, phases, in_context.resolution);
         let steps = self.steps.observe(&steps, &after_steps);
         let context = self.context.observe(&context, &in_context);
@@ -207,6 +211,7 @@ impl Detector {
         let history = 1.0 + self.count.min(tail::MEMORY) as f64 / 1000.0;
         let rarity = (finding.rarity - history.log10()).max(0.0);
         let rarity = if self.count > WARM_UP { rarity } else { 0.0 };
+
         let is_new = self.last_report.is_new(rarity, self.count);
         Some(Verdict {
             score: if is_new { rarity / (rarity + THRESHOLD_RARITY) } else { 0.0 },
@@ -224,11 +229,13 @@ impl Detector {
         let season = self.better_season(phases);
         let season = season.filter(|index| self.profiles[*index].gain() > GAIN_MIN);
         let profile = season.and_then(|index| phases[index]).map_or(0.0, |phase| phase.mean);
+
         if self.count == 1 || season != self.season_in_use {
             let last = self.values.mean(1).unwrap_or(value);
             self.offset.value = if season.is_some() { 0.0 } else { last };
             self.season_in_use = season;
         }
+
         let expected = profile + self.offset.value;
         self.offset.add(value - profile, 32);
         if self.seen.is_some_and(|(lowest, _)| lowest >= 0.0) {
@@ -270,6 +277,7 @@ impl Detector {
         let step = value - mean(&self.values, 1);
         let jump = value - mean(&self.values, SHORT);
         let level = mean(&self.values, MEDIUM);
+
         let (lowest, highest) = self.seen.unwrap_or((value, value));
         self.seen = Some((lowest.min(value), highest.max(value)));
         self.values.push(value);
@@ -282,9 +290,11 @@ impl Detector {
         let steps = [value, step, jump, short - level, mean(&self.movements, SHORT)];
         let medium = mean(&self.values, MEDIUM);
         let context = [value, short, medium, typical, mean(&self.typical, MEDIUM)];
+
         let jump_rarity = self.jumps.observe(jump, resolution);
         let level_rarity = self.levels.observe(short, resolution);
         let season_rarity = self.observe_residuals(value, phases, resolution);
+
         (
             Observation { value, shape: steps, size_rarity: jump_rarity },
             Observation { value, shape: context, size_rarity: level_rarity.max(season_rarity) },

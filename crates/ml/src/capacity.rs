@@ -43,16 +43,21 @@ pub fn outlook(samples: &[Sample], limit: f64) -> Result<Outlook, Error> {
     if points.len() < POINTS_MIN {
         return Err(Error::TooShort { found: points.len(), needed: POINTS_MIN });
     }
+
+    // The trend is used only if it predicts the latest third at least as well as no growth does.
     let (training, held_out) = points.split_at(points.len() * 2 / 3);
     let (start, level) = training[training.len() - 1];
     let error_of = |slope: f64| {
         let errors = held_out.iter().map(|(time, value)| value - level - slope * (time - start));
         errors.map(f64::abs).sum::<f64>() / held_out.len() as f64
     };
-    let (error, baseline_error) = (error_of(stats::median(&mut slopes(training))), error_of(0.0));
+    let error = error_of(stats::median(&mut slopes(training)));
+    let baseline_error = error_of(0.0);
+
     let mut slopes = slopes(&points);
     let [slow, typical, fast] = [0.05, 0.5, 0.95].map(|p| stats::quantile(&mut slopes, p));
     let typical = if error <= baseline_error { typical } else { 0.0 };
+
     let until = |slope: f64| {
         if last.value >= limit {
             return Some(0);
@@ -60,6 +65,7 @@ pub fn outlook(samples: &[Sample], limit: f64) -> Result<Outlook, Error> {
         let time = (limit - last.value) / slope;
         (slope > 0.0 && time <= REACH * span as f64).then_some(time as i64)
     };
+
     Ok(Outlook {
         current: last.value,
         growth_per_day: typical * DAY as f64,

@@ -53,11 +53,14 @@ pub fn rank(target: &[Sample], suspects: &[Suspect], events: &[i64]) -> Vec<Caus
     let target: Vec<Sample> = target.iter().copied().filter(Sample::is_usable).collect();
     let values: Vec<f64> = target.iter().map(|sample| sample.value).collect();
     let Some(change) = change_point(&values) else { return Vec::new() };
+
     let mut causes: Vec<Cause> = suspects
         .iter()
         .enumerate()
         .map(|(index, suspect)| assess(index, suspect, &target, &values, change))
         .collect();
+
+    // Of several suspects that rose together, the one with most of the group's rise is likelier.
     let rise = |cause: &Cause| (cause.after - cause.before).max(0.0);
     let mut totals: BTreeMap<usize, f64> = BTreeMap::new();
     for (cause, suspect) in causes.iter().zip(suspects) {
@@ -66,9 +69,11 @@ pub fn rank(target: &[Sample], suspects: &[Suspect], events: &[i64]) -> Vec<Caus
     for (cause, suspect) in causes.iter_mut().zip(suspects) {
         cause.score *= (rise(cause) / totals[&suspect.group].max(f64::MIN_POSITIVE)).sqrt();
     }
+
     let step = crate::typical_step(&target).unwrap_or(1) as f64;
     for (index, time) in events.iter().enumerate() {
         let steps_before = (target[change].time as f64 - *time as f64) / step;
+        // An event more than a step after the change cannot have caused it.
         let score = if steps_before < -1.0 {
             0.0
         } else {
@@ -76,6 +81,7 @@ pub fn rank(target: &[Sample], suspects: &[Suspect], events: &[i64]) -> Vec<Caus
         };
         causes.push(Cause { source: Source::Event(index), score, before: 0.0, after: 0.0 });
     }
+
     causes.retain(|cause| cause.score >= SCORE_MIN);
     causes.sort_by(|a, b| b.score.total_cmp(&a.score));
     causes
@@ -91,17 +97,23 @@ fn change_point(values: &[f64]) -> Option<usize> {
 }
 
 fn assess(index: usize, suspect: &Suspect, target: &[Sample], values: &[f64], at: usize) -> Cause {
-    let by_time: BTreeMap<i64, f64> =
-        suspect.samples.iter().filter(|s| s.is_usable()).map(|s| (s.time, s.value)).collect();
+    let by_time: BTreeMap<i64, f64> = suspect
+        .samples
+        .iter()
+        .filter(|sample| sample.is_usable())
+        .map(|sample| (sample.time, sample.value))
+        .collect();
     // Before its first sample a suspect did not exist, and so used nothing.
     let value_at = |time: i64| by_time.range(..=time).next_back().map_or(0.0, |(_, value)| *value);
     let aligned: Vec<f64> = target.iter().map(|sample| value_at(sample.time)).collect();
+
     let before = stats::median(&mut aligned[..at].to_vec());
     let after = stats::median(&mut aligned[at..].to_vec());
     // The cause may lead the effect by a step or two.
     let noise = stats::standard_deviation(&aligned[..at - 2]);
     let deviations = (after - before - suspect.resolution).max(0.0) / noise.max(f64::MIN_POSITIVE);
     let significance = 1.0 - HALF_SIGNIFICANT / (deviations + HALF_SIGNIFICANT);
+
     let together =
         |lead: usize| stats::correlation(&aligned[..aligned.len() - lead], &values[lead..]);
     let correlation = together(0).abs().max(together(1).abs());

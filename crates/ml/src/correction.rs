@@ -48,10 +48,12 @@ pub fn learn(cases: &[Case]) -> Option<Learned> {
     if cases.len() < CASES_MIN {
         return None;
     }
+
     let before = |index: usize| &cases[index.saturating_sub(FIT_MAX)..index];
     let scored = FIT_MIN.max(cases.len().saturating_sub(FIT_MAX))..cases.len();
     let (mut errors, mut baseline_errors): (Vec<f64>, Vec<f64>) =
         scored.map(|i| (fit(before(i)).error(cases[i]), IDENTITY.error(cases[i]))).unzip();
+
     Some(Learned {
         correction: fit(before(cases.len())),
         error: stats::median(&mut errors),
@@ -65,7 +67,9 @@ fn fit(cases: &[Case]) -> Correction {
     let mut lines = vec![IDENTITY];
     for (index, (formula, result)) in cases.iter().enumerate() {
         let slopes = cases[..index].iter().map(|other| (result - other.1) / (formula - other.0));
-        for factor in slopes.chain([1.0, result / formula]).filter(|it| FACTORS.contains(it)) {
+        for factor in
+            slopes.chain([1.0, result / formula]).filter(|factor| FACTORS.contains(factor))
+        {
             let offset = result - factor * formula;
             lines.extend((offset > -1e-6).then_some(Correction {
                 offset: offset.max(0.0),
@@ -74,6 +78,7 @@ fn fit(cases: &[Case]) -> Correction {
             }));
         }
     }
+
     let cost = |line: &Correction| cases.iter().map(|case| line.error(*case)).sum::<f64>();
     let costs = lines.into_iter().map(|line| (cost(&line), line));
     costs.min_by(|a, b| a.0.total_cmp(&b.0)).map_or(IDENTITY, |(_, line)| line)

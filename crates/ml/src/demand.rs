@@ -105,6 +105,7 @@ impl DemandPredictor {
         if !sample.is_usable() {
             return;
         }
+
         let step = self.step;
         while self.history.back().is_some_and(|(last, _)| last.time > sample.time) {
             self.history.pop_back();
@@ -117,6 +118,7 @@ impl DemandPredictor {
             }
             _ => self.history.push_back((sample, 1)),
         }
+
         let oldest = sample.time - self.history_needed().1;
         while self.history.front().is_some_and(|(first, _)| first.time < oldest) {
             self.history.pop_front();
@@ -129,24 +131,31 @@ impl DemandPredictor {
         if !sample.is_usable() {
             return None;
         }
+
         let lead = lead.clamp(self.interval, self.season);
         // After a long gap or a change of the clock, levels and the forecast are out of date.
         let previous = self.last.replace(sample.time);
-        let previous = previous.filter(|it| (0..=self.season / 8).contains(&(sample.time - it)));
+        let previous =
+            previous.filter(|time| (0..=self.season / 8).contains(&(sample.time - time)));
         self.remember(sample);
+
         if previous.is_none() {
             self.unscored.clear();
         }
         if previous.is_none() || sample.time >= self.next_fit {
             self.fit(sample.time, lead);
         }
+
         self.score(sample);
         self.update_levels(sample, previous);
+
         let due = sample.time + lead;
         let predictions = std::array::from_fn(|index| self.predict(index, sample.time, due));
         self.unscored.push_back((due, predictions));
+
         let score = |index: &usize| self.candidates[*index].absolute_sum;
         let best = (0..METHODS.len()).min_by(|a, b| score(a).total_cmp(&score(b)))?;
+
         let between = self.curve.iter().map(|point| point.time);
         let times = between.filter(|time| (sample.time + self.interval..due).contains(time));
         let peak = times.map(|time| self.predict(best, sample.time, time));
@@ -164,10 +173,12 @@ impl DemandPredictor {
     fn fit(&mut self, now: i64, lead: i64) {
         let period = (self.season / FITS_PER_SEASON).max(4 * self.step);
         self.next_fit = now + period;
+
         let known = self.history.len().saturating_sub(2);
         let samples: Vec<_> = self.history.iter().take(known).map(|(mean, _)| *mean).collect();
         let end = samples.last().map_or(now, |last| last.time);
         let horizon = ((now - end + period + 2 * lead) / self.step + 2) as usize;
+
         let options = Options { seasons: self.seasons, ..Options::new(self.step, horizon) };
         self.curve = forecast(&samples, &options).map(|fitted| fitted.points).unwrap_or_default();
     }
@@ -218,6 +229,7 @@ impl DemandPredictor {
             latest = self.unscored.pop_front();
         }
         let Some((_, predictions)) = latest else { return };
+
         for (candidate, predicted) in self.candidates.iter_mut().zip(predictions) {
             let error = sample.value - predicted;
             candidate.errors.push_back(error / predicted.sqrt().max(f64::EPSILON));
@@ -237,6 +249,7 @@ impl Candidate {
         if self.errors.len() < ERRORS_MIN || mean_load <= 0.0 {
             return 0.0;
         }
+
         let mut errors: Vec<f64> = self.errors.iter().copied().collect();
         errors.sort_unstable_by(f64::total_cmp);
         let cost = |rank: &usize| {
@@ -245,6 +258,7 @@ impl Candidate {
         };
         let best = (errors.len() / 2..errors.len()).min_by(|a, b| cost(a).total_cmp(&cost(b)));
         let error = best.map_or(0.0, |rank| errors[rank]);
+
         let limit = if self.errors.len() < EARLY_ERRORS { EARLY_MARGIN_MAX } else { MARGIN_MAX };
         (error * prediction.sqrt()).clamp(0.0, limit * prediction)
     }

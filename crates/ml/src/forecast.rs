@@ -140,6 +140,7 @@ pub fn forecast(samples: &[Sample], options: &Options) -> Result<Forecast, Error
     forecast_with(Network::built_in(), samples, options)
 }
 
+/// Backtests the ensemble that `network` weighs, and forecasts each step of the horizon.
 fn forecast_with(
     network: &Network,
     samples: &[Sample],
@@ -151,10 +152,12 @@ fn forecast_with(
     let predictors = Predictors::new(&grid.values, seasons);
     let floor = if predictors.non_negative { 0.0 } else { f64::NEG_INFINITY };
     let evidence = Evidence::new(predictors, &grid.observed, options.horizon);
+
     let records = evidence.records.iter().take_while(|record| record.trials.len() >= TRIALS_MIN);
     let fits: Vec<Fit> =
         records.map(|record| Fit::new(&evidence, network, record, options.level)).collect();
     let (model, backtest) = backtest::summarize(&fits);
+
     let mut points = Vec::with_capacity(options.horizon);
     let short_history = fits.is_empty().then(|| random_walk_margin(&grid, options.level));
     for ahead in 1..=options.horizon {
@@ -169,6 +172,7 @@ fn forecast_with(
         let (lower, upper) = (lower.min(value), upper.max(value));
         points.push(Point { time: grid.end + ahead as i64 * options.step, value, lower, upper });
     }
+
     let found = seasons::detect(&grid, &seasons.all());
     let seasons = found.iter().map(|steps| *steps as i64 * options.step).collect();
     Ok(Forecast { points, model, seasons, backtest })

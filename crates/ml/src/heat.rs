@@ -152,9 +152,11 @@ impl Volume {
         if self.age < HORIZON {
             return;
         }
+
         let (estimates, weights) = &self.predictions[self.age % HORIZON];
         let actual = self.counts.iter().sum::<f64>() / HORIZON as f64;
         let ratio = actual / (dot(estimates, weights) + 1e-9);
+
         self.evidence.decay(OWN_DECAY);
         for (index, (estimate, weight)) in estimates.iter().zip(weights).enumerate() {
             for evidence in [&mut self.evidence, &mut *shared] {
@@ -170,8 +172,10 @@ impl Volume {
             *average += (count - *average) / window.min(steps);
         }
         self.root_average += (count.sqrt() - self.root_average) / steps.min(16.0);
+
         let burst = (count - BURST_FACTOR * self.prediction).max(0.0);
         self.bursts += (burst - self.bursts) / steps.min(BURST_WINDOW);
+
         self.day.add(self.age, count, 5);
         self.week.add(self.age, count, 2);
         self.recency = if count > 0.0 { count } else { self.recency.min(1.0) * 0.5 };
@@ -179,21 +183,26 @@ impl Volume {
     }
 
     fn predict(&mut self, shared: &Vector) {
-        let (mut daily, mut weekly) = (0.0, 0.0);
+        let mut daily = 0.0;
+        let mut weekly = 0.0;
         for age in self.age..self.age + HORIZON {
             let of_day = self.day.at(age).unwrap_or(self.mean());
             daily += of_day / HORIZON as f64;
             weekly += self.week.at(age).unwrap_or(of_day) / HORIZON as f64;
         }
+
         let trend = (2.0 * self.averages[1] - self.averages[2]).max(0.0);
         let mut estimates = [0.0; ESTIMATES];
         let (averages, others) = estimates.split_at_mut(WINDOWS.len());
         averages.copy_from_slice(&self.averages);
         others.copy_from_slice(&[daily, weekly, self.root_average.powi(2), trend]);
-        let (prior, own) = (PRIOR_STEPS * (self.mean() + 1e-6), &self.evidence);
+
+        let prior = PRIOR_STEPS * (self.mean() + 1e-6);
+        let own = &self.evidence;
         let weights: Vector = std::array::from_fn(|index| {
             (own.explained[index] + prior * shared[index]) / (own.predicted[index] + prior)
         });
+
         self.prediction = dot(&estimates, &weights);
         self.predictions[(self.age - 1) % HORIZON] = (estimates, weights);
     }
@@ -228,6 +237,7 @@ impl HeatModel {
             bursts: 0.0,
             move_cost: 0.0,
         };
+
         let with_size =
             |bytes: &u64| Volume { move_cost: *bytes as f64 * MOVE_COST, ..volume.clone() };
         let volumes = sizes.iter().map(with_size).collect();
@@ -257,11 +267,13 @@ impl HeatModel {
                 volume.add(usable(*count));
             }
         }
+
         let Evidence { explained, predicted } = &self.shared;
         let shared: Vector = std::array::from_fn(|index| {
             let weight = (explained[index] + 1e-3 / ESTIMATES as f64) / (predicted[index] + 1e-3);
             weight.max(WEIGHT_MIN)
         });
+
         for volume in self.volumes.iter_mut().filter(|volume| volume.age > 0) {
             volume.predict(&shared);
         }

@@ -74,7 +74,10 @@ impl Prefetcher {
         if bytes.is_empty() {
             return Vec::new();
         }
-        let (stream, last, mut is_new) = (self.extend_stream(&bytes), bytes.end - 1, false);
+
+        let stream = self.extend_stream(&bytes);
+        let last = bytes.end - 1;
+        let mut is_new = false;
         for block in bytes.start / BLOCK_SIZE..=last / BLOCK_SIZE {
             self.confirm(block);
             is_new = self.history.visit(last.min(block * BLOCK_SIZE + (BLOCK_SIZE - 1)));
@@ -83,16 +86,20 @@ impl Prefetcher {
         if !is_new {
             return Vec::new();
         }
+
         let (known, found) = self.history.candidates(last, is_wanted);
         let read = CurrentRead { bytes, stream, known, foreseen: self.foreseen };
         let mut recommended = Vec::new();
         for (block, evidence) in found {
-            let earlier = self.unread_candidate(block).map(|it| (it.proposals, it.probability));
+            let earlier = self
+                .unread_candidate(block)
+                .map(|candidate| (candidate.proposals, candidate.probability));
             let features = read.describe(&self.history, block, &evidence, earlier);
             if self.propose(block, features) {
                 recommended.push((evidence.steps, block));
             }
         }
+
         recommended.sort_unstable();
         recommended.into_iter().map(|(_, block)| block).collect()
     }
@@ -102,6 +109,7 @@ impl Prefetcher {
         let continued = self.streams.iter().position(|stream| stream.end == bytes.start);
         let stream = continued.and_then(|index| self.streams.remove(index));
         let start = stream.map_or(bytes.start, |stream| stream.start);
+
         self.streams.truncate(STREAMS - 1);
         self.streams.push_front(start..bytes.end);
         bytes.end - start
@@ -127,11 +135,13 @@ impl Prefetcher {
     fn propose(&mut self, block: u64, features: Features) -> bool {
         let probability = self.classifier.probability(&features);
         let is_recommended = probability >= self.classifier.threshold();
+
         if let Some(candidate) = self.unread_candidate(block) {
             candidate.proposals += 1;
             candidate.is_recommended |= is_recommended;
             if probability > candidate.probability {
-                (candidate.features, candidate.probability) = (features, probability);
+                candidate.features = features;
+                candidate.probability = probability;
             }
         } else {
             self.unread.insert(block, self.expired + self.candidates.len());
@@ -152,10 +162,12 @@ impl Prefetcher {
     /// once, the classifier would see only successes after each change of the workload.
     fn learn_from_expired(&mut self) {
         let clock = self.history.clock();
-        while let Some(candidate) = self.candidates.pop_front_if(|it| it.created + LIFETIME < clock)
+        while let Some(candidate) =
+            self.candidates.pop_front_if(|oldest| oldest.created + LIFETIME < clock)
         {
             let Candidate { block, was_read, .. } = candidate;
             self.expired += 1;
+
             self.classifier.learn(&candidate.features, was_read);
             if candidate.is_recommended {
                 self.classifier.adjust_threshold(was_read);

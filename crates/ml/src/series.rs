@@ -30,7 +30,8 @@ impl Sample {
 
 /// The median time between samples in milliseconds; `None` without two distinct times.
 pub fn typical_step(samples: &[Sample]) -> Option<i64> {
-    let mut times: Vec<i64> = samples.iter().filter(|s| s.is_usable()).map(|s| s.time).collect();
+    let mut times: Vec<i64> =
+        samples.iter().filter(|sample| sample.is_usable()).map(|sample| sample.time).collect();
     times.sort_unstable();
     times.dedup();
     let mut steps: Vec<f64> = times.windows(2).map(|pair| (pair[1] - pair[0]) as f64).collect();
@@ -53,6 +54,7 @@ impl Grid {
         if !(1..=TIME_MAX / 1_000_000).contains(&step) {
             return Err(Error::InvalidOption("the step must be between 1 ms and 11 days".into()));
         }
+
         let usable = || samples.iter().filter(|sample| sample.is_usable());
         let end = usable().map(|sample| sample.time).max().ok_or(Error::Empty)?;
         let aged = || {
@@ -60,6 +62,7 @@ impl Grid {
                 .map(|sample| (((end - sample.time + step / 2) / step) as usize, sample.value))
                 .filter(|(age, _)| *age < STEPS_MAX)
         };
+
         let last = aged().map(|(age, _)| age).max().unwrap_or(0);
         let mut values = vec![0.0; last + 1];
         let mut counts = vec![0_u32; last + 1];
@@ -67,6 +70,7 @@ impl Grid {
             values[last - age] += value;
             counts[last - age] += 1;
         }
+
         let mut gap = 0;
         for (index, count) in counts.iter().enumerate() {
             gap = if *count == 0 { gap + 1 } else { 0 };
@@ -76,11 +80,17 @@ impl Grid {
                 _ => values[index - 1],
             };
         }
+
         Ok(Self { values, observed: counts.iter().map(|count| *count > 0).collect(), end })
     }
 
     /// The values that were measured.
     pub fn observed_values(&self) -> Vec<f64> {
-        self.values.iter().zip(&self.observed).filter(|(_, seen)| **seen).map(|(v, _)| *v).collect()
+        self.values
+            .iter()
+            .zip(&self.observed)
+            .filter(|(_, seen)| **seen)
+            .map(|(value, _)| *value)
+            .collect()
     }
 }

@@ -9,6 +9,7 @@ pub fn quantile(values: &mut [f64], probability: f64) -> f64 {
     if values.is_empty() {
         return 0.0;
     }
+
     let position = probability.clamp(0.0, 1.0) * (values.len() - 1) as f64;
     let (_, below, rest) = values.select_nth_unstable_by(position as usize, f64::total_cmp);
     let above = rest.iter().copied().reduce(f64::min).unwrap_or(*below);

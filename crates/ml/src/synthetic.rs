@@ -67,18 +67,23 @@ impl Load {
 
     /// `count` samples from time 0, `step` milliseconds apart.
     pub fn generate(&self, random: &mut Random, step: i64, count: usize) -> Vec<Sample> {
-        let (phase, overtone) = (random.between(0.0, TAU), random.between(0.0, 0.5));
-        let (mut drift, mut burst) = (0.0, 0.0);
+        let phase = random.between(0.0, TAU);
+        let overtone = random.between(0.0, 0.5);
+        let mut drift = 0.0;
+        let mut burst = 0.0;
+
         let sample = |index: usize| {
             let time = index as i64 * step;
             let angle = TAU * time as f64 / DAY as f64 + phase;
             let wave = (angle.sin() + overtone * (2.0 * angle).sin()) / (1.0 + overtone);
             let week = if time / DAY % 7 >= 5 { 1.0 - self.weekend } else { 1.0 };
+
             drift = 0.99 * drift + 0.141 * self.drift * random.normal();
             burst *= 0.6;
             if random.chance(self.bursts) {
                 burst += (0.6 * random.normal()).exp();
             }
+
             let noise = (drift + self.noise * random.normal()).exp();
             Sample::new(time, (1.0 + self.daily * wave) * week * noise + burst)
         };

@@ -87,27 +87,33 @@ struct Planner<'a> {
     moves: Vec<Move>,
 }
 
-/// Each volume moves at most once. All indexes must be in range.
+/// Plans moves within the budget. Each volume moves at most once. All indexes must be in range.
 pub fn plan(
     stores: &[Store],
     reach: &[Vec<usize>],
     volumes: &[Volume],
     budget: Budget,
 ) -> Vec<Move> {
-    let mut order: Vec<usize> = (0..volumes.len()).collect();
-    order.sort_by(|a, b| volumes[*b].density().total_cmp(&volumes[*a].density()));
-    let (mut movable, mut residents) = (order.clone(), vec![Vec::new(); stores.len()]);
+    let mut by_density: Vec<usize> = (0..volumes.len()).collect();
+    by_density.sort_by(|a, b| volumes[*b].density().total_cmp(&volumes[*a].density()));
+
+    let mut movable = by_density.clone();
+    let mut residents = vec![Vec::new(); stores.len()];
     movable.retain(|index| matches!(volumes[*index].rule, Rule::Movable | Rule::Idle));
     for index in &movable {
         residents[volumes[*index].store].push(*index);
     }
-    let (stores, is_moved) = (stores.to_vec(), vec![false; volumes.len()]);
+
+    let stores = stores.to_vec();
+    let is_moved = vec![false; volumes.len()];
     let mut planner =
         Planner { stores, reach, volumes, residents, is_moved, budget, moves: Vec::new() };
+
+    // The phases share the budget, so their order is their priority.
     for store in 0..planner.stores.len() {
         planner.relieve(store);
     }
-    for index in order {
+    for index in by_density {
         planner.apply_pin(index);
     }
     for index in &movable {
@@ -125,6 +131,7 @@ impl Planner<'_> {
         if self.stores[store].below_high >= 0 {
             return;
         }
+
         for index in self.residents[store].clone().into_iter().rev() {
             if self.stores[store].below_low < 0 {
                 self.demote(index, Cause::Watermark);
@@ -140,7 +147,8 @@ impl Planner<'_> {
     }
 
     fn promote(&mut self, index: usize) {
-        let (volume, tier) = (self.volumes[index], self.tier_of(index));
+        let volume = self.volumes[index];
+        let tier = self.tier_of(index);
         if !self.is_moved[index] && volume.heat > volume.cost() {
             self.enter_first(index, |other| other < tier, volume.heat - volume.cost(), Cause::Busy);
         }
@@ -167,21 +175,27 @@ impl Planner<'_> {
 
     /// Moves a volume to the next slower store with space, or an idle one to the slowest.
     fn demote(&mut self, index: usize, cause: Cause) -> bool {
-        let (tier, bytes) = (self.tier_of(index), self.volumes[index].bytes as i64);
+        let tier = self.tier_of(index);
+        let bytes = self.volumes[index].bytes as i64;
         let mut targets = self.targets(index, |other| other > tier);
         targets.retain(|store| self.stores[*store].below_high >= bytes);
         if cause == Cause::Idle {
             targets.sort_by_key(|store| u8::MAX - self.stores[*store].tier);
         }
+
         targets.first().is_some_and(|to| self.push(Move { volume: index, to: *to, cause }))
     }
 
     fn enter_first(&mut self, index: usize, tiers: impl Fn(u8) -> bool, gain: f64, cause: Cause) {
         for to in self.targets(index, tiers) {
-            let (start, step) = (self.moves.len(), Move { volume: index, to, cause });
+            let start = self.moves.len();
+            let step = Move { volume: index, to, cause };
             if self.make_space(step, gain) && self.push(step) {
                 return;
             }
+
+            // The volume does not move here, so the demotions that made space for it are taken
+            // back.
             while self.moves.len() > start {
                 self.undo();
             }
@@ -190,9 +204,11 @@ impl Planner<'_> {
 
     /// Displaces less busy volumes for as long as the gain pays for their I/O and their moves.
     fn make_space(&mut self, step: Move, mut gain: f64) -> bool {
-        let (bytes, store) = (self.volumes[step.volume].bytes as i64, self.stores[step.to]);
+        let bytes = self.volumes[step.volume].bytes as i64;
+        let store = self.stores[step.to];
         // A store between its watermarks may exchange volumes, but may not fill further.
         let floor = store.below_low.min(0).max(store.below_low - store.below_high);
+
         let residents =
             self.residents[step.to].iter().rev().filter(|index| !self.is_moved[**index]);
         let residents: Vec<usize> = residents.take(DISPLACED_MAX).copied().collect();
@@ -205,6 +221,7 @@ impl Planner<'_> {
                 gain -= loss;
             }
         }
+
         self.stores[step.to].below_low - bytes >= floor
     }
 
@@ -214,6 +231,7 @@ impl Planner<'_> {
         if bytes > self.budget.bytes || self.moves.len() >= self.budget.moves {
             return false;
         }
+
         self.budget.bytes -= bytes;
         self.transfer(step, bytes as i64);
         self.is_moved[step.volume] = true;

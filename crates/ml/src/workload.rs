@@ -38,9 +38,11 @@ pub fn classify(samples: &[Sample], step: i64) -> Result<Workload, Error> {
     if values.len() < SAMPLES_MIN {
         return Err(Error::TooShort { found: values.len(), needed: SAMPLES_MIN });
     }
+
     let [low, high, peak] = [0.05, 0.99, 1.0].map(|p| stats::quantile(&mut values, p));
     let lengths = [HOUR, DAY, WEEK].map(|length| (length / step) as usize);
     let candidates: Vec<usize> = lengths.into_iter().filter(|steps| *steps >= 4).collect();
+
     // A short nightly job is below the 99th percentile, but its VM is not idle.
     let class = if high < IDLE && peak < 4.0 * IDLE {
         Class::Idle

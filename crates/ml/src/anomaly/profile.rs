@@ -79,8 +79,10 @@ impl Profile {
             self.replaced_extremes = if slot == self.current.0 + 1 { replaced } else { EMPTY };
             self.current = (slot, MovingAverage::default());
         }
+
         self.current.1.add(value, u32::MAX);
         self.current_extremes = union(self.current_extremes, (value as f32, value as f32));
+
         let index = self.index(slot);
         let predicted = (self.cycles[index] > 0).then(|| f64::from(self.values[index]));
         if let Some(predicted) = predicted {
@@ -88,6 +90,7 @@ impl Profile {
             self.baseline_error.add((value - self.mean.value).abs(), ERROR_WINDOW);
         }
         self.mean.add(value, ERROR_WINDOW);
+
         let neighbours = union(self.replaced_extremes, self.extremes[self.index(slot + 1)]);
         let (lowest, highest) = union(self.extremes[index], neighbours);
         predicted.map(|predicted| Phase {
@@ -107,12 +110,14 @@ impl Profile {
         if mean.count == 0 {
             return EMPTY;
         }
+
         let index = self.index(slot);
         let mut change = mean.value - f64::from(self.values[index]);
         if self.cycles[index] >= 2 {
             let limit = CLIP_ERRORS * self.error.value;
             change = change.clamp(-limit, limit);
         }
+
         self.cycles[index] = CYCLES.min(self.cycles[index] + 1);
         self.values[index] += (change / f64::from(self.cycles[index])) as f32;
         let extremes = std::mem::replace(&mut self.current_extremes, EMPTY);

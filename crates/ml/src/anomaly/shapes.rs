@@ -48,9 +48,11 @@ impl Shapes {
         {
             self.remember(old);
         }
+
         if let Some(stale) = self.last_seen.iter().position(|seen| self.count - seen > MEMORY) {
             self.forget(stale);
         }
+
         nearest(&self.known, &shape).map(|(_, distance)| f64::from(distance))
     }
 
@@ -65,6 +67,7 @@ impl Shapes {
             self.last_seen[index] = self.count;
             return;
         }
+
         if self.known.len() == CAPACITY {
             let gaps = (0..CAPACITY).filter_map(|index| {
                 let (_, gap) = nearest(&self.known[index + 1..], &self.known[index])?;
@@ -75,6 +78,7 @@ impl Shapes {
                 self.radius = gap;
             }
         }
+
         self.known.push(shape);
         self.last_seen.push(self.count);
     }

@@ -67,6 +67,7 @@ impl Tail {
                 .insert(self.peaks.partition_point(|(other, _)| *other > peak), (peak, block));
             self.peaks.truncate(PEAKS + 5);
         }
+
         if self.peaks.len() < 3 {
             return;
         }
@@ -102,11 +103,13 @@ impl Extremes {
     pub fn observe(&mut self, value: f64, resolution: f64) -> f64 {
         let samples = self.count.min(MEMORY);
         self.count += 1;
+
         // Clipping keeps an outlier from moving the center.
         let ceiling = self.upper.threshold;
         let floor = self.lower.as_ref().map_or(f64::NEG_INFINITY, |tail| -tail.threshold);
         let clipped = if floor < ceiling { value.clamp(floor, ceiling) } else { value };
         self.center.add(clipped, MEMORY as u32 / 4);
+
         let mut rarity = 0.0_f64;
         for (tail, sign) in [(Some(&mut self.upper), 1.0), (self.lower.as_mut(), -1.0)] {
             let Some(tail) = tail else { continue };

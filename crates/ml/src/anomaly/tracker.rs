@@ -74,8 +74,10 @@ impl Tracker {
             self.recent.push_back((sample, true));
             return;
         }
+
         let Some(verdict) = self.detector.observe(sample) else { return };
         self.follow(sample, &verdict);
+
         if self.recent.len() == CONTEXT {
             self.recent.pop_front();
         }
@@ -90,6 +92,7 @@ impl Tracker {
             let is_reversed = onset.excess(value) * onset.excess(onset.value) < 0.0;
             *calm >= RECOVERY || (is_rare && is_reversed && *length >= PERSISTENCE)
         });
+
         if let Some(Deviation { onset, length, calm }) = &mut self.deviation {
             let is_farther = onset.excess(value).abs() > onset.excess(onset.value).abs();
             if *length < PERSISTENCE && is_farther {

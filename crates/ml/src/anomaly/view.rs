@@ -63,10 +63,12 @@ impl View {
     pub fn observe(&mut self, observation: &Observation, expectation: &Expectation) -> Finding {
         let (lower, upper) = self.range(expectation);
         self.error.add((observation.value - expectation.center).abs(), ERROR_WINDOW);
+
         let resolution = expectation.resolution;
         let distance = self.shapes.observe(observation.shape);
         let novelty = distance.map_or(0.0, |distance| self.novelty.observe(distance, resolution));
         let size = observation.size_rarity - SIZE_DISCOUNT;
+
         let is_expected = (lower..=upper).contains(&observation.value);
         Finding { rarity: if is_expected { 0.0 } else { novelty.max(size) }, lower, upper }
     }
@@ -78,6 +80,7 @@ impl View {
             let noise = (RANGE_ERRORS * self.error.value).min(to_seen + resolution);
             noise.max(REPETITION * to_repeated).max(resolution)
         };
+
         let lower = center - reach(center - repeated.0, center - seen.0);
         let upper = center + reach(repeated.1 - center, seen.1 - center);
         (if seen.0 >= 0.0 { lower.max(0.0) } else { lower }, upper)

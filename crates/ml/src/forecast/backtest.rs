@@ -27,6 +27,8 @@ pub struct Fit<'a> {
 }
 
 impl<'a> Fit<'a> {
+    /// Backtests the ensemble on the trials of `record`, and calibrates its interval.
+    ///
     /// The network is not fitted to the series, and reads only what was known at each origin, so
     /// every trial is a held-out one.
     pub fn new(
@@ -96,7 +98,8 @@ fn combine(
     let shares = network.activate(&evidence.features(record, origin, ahead, row)).shares;
     // The shares have single precision, so they must not multiply the level of the series.
     let last = row.values[NAIVE];
-    let changes = row.values.iter().zip(shares).map(|(v, share)| (v - last) * f64::from(share));
+    let changes =
+        row.values.iter().zip(shares).map(|(value, share)| (value - last) * f64::from(share));
     last + changes.sum::<f64>()
 }
 
@@ -111,6 +114,7 @@ fn is_worse(errors: &[f64], baseline_errors: &[f64], periods: usize) -> bool {
     if periods < PERIODS_MIN {
         return false;
     }
+
     let bound = |period: usize| period * differences.len() / periods;
     let mean = |period: usize| stats::mean(&differences[bound(period)..bound(period + 1)]);
     let means: Vec<f64> = (0..periods).map(mean).collect();
@@ -124,6 +128,7 @@ pub fn summarize(fits: &[Fit]) -> (Model, Option<Backtest>) {
     let Some(longest) = fits.last() else { return (Model::Naive, None) };
     let mut backtest =
         Backtest { error: 0.0, baseline_error: 0.0, origins: 0, ..longest.comparison };
+
     let mut previous = 0;
     for fit in fits {
         let share = (fit.record.horizon - previous) as f64 / longest.record.horizon as f64;
@@ -132,6 +137,7 @@ pub fn summarize(fits: &[Fit]) -> (Model, Option<Backtest>) {
         backtest.origins += fit.comparison.origins;
         previous = fit.record.horizon;
     }
+
     let uses_ensemble = fits.iter().any(|fit| fit.replacement.is_none());
     (if uses_ensemble { Model::Ensemble } else { backtest.baseline }, Some(backtest))
 }

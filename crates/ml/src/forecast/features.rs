@@ -60,6 +60,7 @@ impl<'a> Evidence<'a> {
         };
         let hourly = predictors.means.all_trailing(hour_steps(predictors.cycle));
         let seasons = [predictors.seasons.main, predictors.seasons.long];
+
         Self {
             records: Record::up_to(horizon, &predictors, observed),
             changes: changes(predictors.values, 1),
@@ -88,10 +89,13 @@ impl<'a> Evidence<'a> {
                 record.known_at(center.saturating_sub(cycle / 8))..end
             })
         };
+
         let regrets = Regrets::new(record, &(0..known), &since(2 * cycle), row);
         let distance = |from: f64| row.values.map(|value| compress((value - from) / regrets.scale));
         let offsets = distance(regrets.consensus);
         let shortest = &self.records[0];
+
+        // The trained weights in `network.txt` depend on this order.
         let predictors = [
             regrets.overall,
             regrets.recent,
@@ -106,11 +110,13 @@ impl<'a> Evidence<'a> {
             offsets.map(f32::abs),
             distance(row.values[columns::HOUR_MEDIAN]).map(f32::abs),
         ];
+
         let context = self.context([origin, ahead], known, row, &regrets);
         let mut available = row.available;
         if !self.trusts_week(origin, ahead) {
             available[columns::WEEKLY_NAIVE..].fill(false);
         }
+
         let position = |value: f64| ((value - regrets.consensus) / regrets.scale).clamp(-1e6, 1e6);
         let positions = row.values.map(|value| position(value) as f32);
         Features { predictors, context, available, positions }
@@ -126,6 +132,7 @@ impl<'a> Evidence<'a> {
             || daily < DAILY_CHANGE_MAX * self.opposite_changes.trailing(origin, length)
     }
 
+    /// The features that all predictors share. The trained weights depend on their order.
     fn context(
         &self,
         [origin, ahead]: [usize; 2],
@@ -140,6 +147,7 @@ impl<'a> Evidence<'a> {
         let cycles = |steps: usize| steps as f64 / cycle as f64;
         let day_mean = self.predictors.means.trailing(origin, cycle);
         let [weekly_gain, weekly_event] = self.weekly_signs(origin, ahead, regrets.scale);
+
         [
             (cycles(ahead).clamp(0.002, 8.0).ln() / 2.0 + 1.0) as f32,
             (1.0 / ahead as f64).sqrt() as f32,
@@ -179,9 +187,11 @@ impl<'a> Evidence<'a> {
         let Some(week) = self.predictors.seasons.long.filter(|week| *week < origin) else {
             return [0.0; 2];
         };
+
         let [daily, weekly] = &self.seasonal_changes;
         let change = |changes: &Means| changes.trailing(origin, origin - week).max(0.0);
         let gain = ((change(daily) + scale / 20.0) / (change(weekly) + scale / 20.0)).ln();
+
         let then = origin + ahead - ahead.next_multiple_of(week);
         let length = self.predictors.cycle.div_ceil(6);
         let event = daily.trailing((then + length / 2).min(origin), length);
@@ -197,6 +207,7 @@ impl<'a> Evidence<'a> {
             let now = origin.saturating_sub(hours * hour);
             means.trailing(now, hour) - means.trailing(now.saturating_sub(*cycle), hour)
         });
+
         let low = differences.into_iter().fold(f64::INFINITY, f64::min);
         let high = differences.into_iter().fold(f64::NEG_INFINITY, f64::max);
         (low.max(-high).max(0.0) / (high.max(-low) + scale)) as f32
@@ -209,10 +220,12 @@ impl Regrets {
         let blended: [f64; COUNT] = std::array::from_fn(|i| all[i].midpoint(latest[i]));
         let lowest = blended.into_iter().fold(f64::INFINITY, f64::min);
         let consensus = consensus(row, &blended, lowest);
+
         let spread = row.values.iter().map(|value| (value - consensus).abs()).sum::<f64>();
         let spread = spread / COUNT as f64;
         let error = lowest + record.best_error(overall).midpoint(record.best_error(recent));
         let scale = (error + spread / 10.0).max(consensus.abs() * 1e-9).max(1e-100);
+
         Self {
             overall: against_best(&all),
             recent: against_best(&latest),

@@ -38,7 +38,8 @@ pub struct Interval {
 }
 
 impl Interval {
-    /// `residuals` has one entry for each trial of the record.
+    /// Calibrates the interval for the probability `level` from past errors. `residuals` has one
+    /// entry for each trial of the record.
     pub fn new(evidence: &Evidence, record: &Record, residuals: &[Residual], level: f64) -> Self {
         let cycle = evidence.predictors.cycle;
         let sizes: Vec<f64> = residuals.iter().map(|residual| residual.error.abs()).collect();
@@ -52,6 +53,7 @@ impl Interval {
             let noise = evidence.noise(origin, cycle.div_ceil(12).max(4));
             ALL_ERRORS * error(known) + RECENT_ERRORS * error(recent) + NOISE * noise
         };
+
         let mut scaled = Vec::new();
         for (trial, residual) in record.trials.iter().zip(residuals) {
             let scale = base_scale(trial.origin) + disagreement(&trial.row, residual.value);
@@ -60,6 +62,7 @@ impl Interval {
                 scaled.push(residual.error / scale);
             }
         }
+
         // Forecasts that overlap are not independent, and quantiles of few errors are too narrow.
         let span = record.trials[record.trials.len() - 1].target - record.trials[0].target;
         let share = scaled.len() as f64 / record.trials.len() as f64;
@@ -67,12 +70,14 @@ impl Interval {
         let tail = (1.0 - level) / 2.0;
         let prior = PRIOR_ERROR * -(1.0 - level).ln();
         let trust = independent / (independent + PRIOR_TRIALS);
+
         let widths =
             [-stats::quantile(&mut scaled, tail), stats::quantile(&mut scaled, 1.0 - tail)].map(
                 |width| {
                     (trust * width.clamp(0.0, WIDTH_MAX * prior) + (1.0 - trust) * prior) * WIDENING
                 },
             );
+
         Self { base_scale: base_scale(evidence.predictors.values.len() - 1), widths }
     }
 

@@ -62,11 +62,13 @@ impl Network {
         Self { rows: vec![[0.0; HIDDEN]; ROWS] }
     }
 
+    /// Runs the forward pass, which gives each available predictor its share of the forecast.
     pub(super) fn activate(&self, features: &Features) -> Activations {
         let mut common = [0.0; HIDDEN];
         for (weights, input) in self.rows[CONTEXT_ROWS..].iter().zip(features.context) {
             add_scaled(&mut common, weights, input);
         }
+
         let mut hidden = [[0.0; HIDDEN]; COUNT];
         let mut scores = [f32::NEG_INFINITY; COUNT];
         for column in (0..COUNT).filter(|column| features.available[*column]) {
@@ -79,10 +81,12 @@ impl Network {
             let output = self.output_weights(column);
             scores[column] = hidden[column].iter().zip(output).map(|(a, b)| a * b).sum();
         }
+
         let highest = scores.into_iter().fold(f32::NEG_INFINITY, f32::max);
         // Smaller shares would be subnormal numbers in training, which are slow.
         let shares = scores.map(|score| score - highest);
         let shares = shares.map(|score| if score > -20.0 { score.exp() } else { 0.0 });
+
         let shares = discount_outliers(shares, &features.positions);
         let sum: f32 = shares.iter().sum();
         Activations { hidden, shares: shares.map(|share| share / sum) }

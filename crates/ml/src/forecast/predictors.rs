@@ -147,6 +147,7 @@ impl<'a> Predictors<'a> {
         let lengths =
             [3, hour, (cycle / 6).max(5), (cycle / 2).max(7), cycle, 3 * cycle, 7 * cycle];
         let means = Means::new(values);
+
         Self {
             values,
             seasons,
@@ -165,12 +166,14 @@ impl<'a> Predictors<'a> {
         let mut row = Row { values: [self.values[origin]; COUNT], available: [false; COUNT] };
         row.values[PLAIN].copy_from_slice(&self.plain(origin, ahead));
         row.available[PLAIN].fill(true);
+
         let lags = |season: Option<usize>, count| past_cycles(origin, ahead, season, count);
         let hours = lags(self.seasons.short, HOURS_MAX);
         self.fill(&mut row, HOURLY, &HOURLY_PROFILES, [origin, ahead], &hours);
         let days = lags(self.seasons.main, CANDIDATE_DAYS);
         self.fill(&mut row, DAILY, &PROFILES, [origin, ahead], &days[..days.len().min(DAYS_MAX)]);
 
+        // Without a past week, the weekly and similar-day predictors repeat the daily ones.
         row.values.copy_within(DAILY.start..DAILY.start + WEEKLY.len(), WEEKLY.start);
         let first = DAILY.start + SIMILAR_DAY_PROFILES.start;
         row.values.copy_within(first..first + SIMILAR_DAYS.len(), SIMILAR_DAYS.start);
@@ -181,6 +184,7 @@ impl<'a> Predictors<'a> {
             let profiles = &PROFILES[SIMILAR_DAY_PROFILES];
             self.fill(&mut row, SIMILAR_DAYS, profiles, [origin, ahead], &similar);
         }
+
         if self.non_negative {
             row.values = row.values.map(|value| value.max(0.0));
         }
@@ -222,8 +226,10 @@ impl<'a> Predictors<'a> {
             };
             difference(near) + difference(far)
         };
+
         let mut ranked: Vec<(f64, usize)> = days.iter().map(|lag| (distance(*lag), *lag)).collect();
         ranked.sort_by(|a, b| a.0.total_cmp(&b.0));
+
         let count = (days.len() / 3).clamp(1, SIMILAR_DAYS_MAX);
         let mut lags: Vec<usize> = ranked.iter().take(count).map(|(_, lag)| *lag).collect();
         lags.sort_unstable();
@@ -242,12 +248,14 @@ impl<'a> Predictors<'a> {
         if lags.is_empty() {
             return;
         }
+
         for (column, profile) in columns.zip(profiles) {
             let count = match profile {
                 Latest(_) => 1,
                 Typical(_) => lags.len(),
                 Shifted(..) | Scaled(..) => lags.partition_point(|lag| *lag <= origin).max(1),
             };
+
             let mut cycles = [0.0; HOURS_MAX];
             for (value, lag) in cycles.iter_mut().zip(&lags[..count]) {
                 *value = self.project_cycle(*profile, origin, ahead, *lag);
@@ -265,6 +273,7 @@ impl<'a> Predictors<'a> {
             Shape::Smooth => self.smooth[(target + smooth_radius(self.cycle)).min(origin)],
             Shape::Robust => self.medians[1][(target + hour_steps(self.cycle) / 2).min(origin)],
         };
+
         let (Shifted(_, level) | Scaled(_, level)) = profile else { return value };
         let levels = match level {
             Level::Last => self.values,
@@ -272,6 +281,7 @@ impl<'a> Predictors<'a> {
             Level::FourHours => &self.medians[2],
             Level::Day => &self.day_means,
         };
+
         let present = levels[origin];
         let past = origin.checked_sub(lag).map_or(present, |then| levels[then]);
         if matches!(profile, Scaled(..)) && self.non_negative && past > 0.0 {

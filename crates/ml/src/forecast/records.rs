@@ -49,11 +49,14 @@ impl Record {
         horizons.into_iter().map(|horizon| Self::new(horizon, predictors, observed)).collect()
     }
 
+    /// Replays the predictors from up to [`ORIGINS_MAX`] past origins, and accumulates their
+    /// errors.
     fn new(horizon: usize, predictors: &Predictors, observed: &[bool]) -> Self {
         let earliest = observed.len().saturating_sub(CYCLES * predictors.cycle);
         let earliest = earliest.max(predictors.cycle.min(observed.len() / 4));
         let targets: Vec<usize> = (earliest..observed.len()).filter(|i| observed[*i]).collect();
         let count = targets.len().min(ORIGINS_MAX);
+
         let trial = |index: usize| {
             // The offsets keep targets and horizons from locking to the phase of a season.
             let offset = |factor: f64| (index as f64 * factor).fract();
@@ -64,6 +67,7 @@ impl Record {
             Some(Trial { origin, target, row: predictors.predict(origin, ahead) })
         };
         let trials: Vec<Trial> = (0..count).filter_map(trial).collect();
+
         let mut sums = Totals {
             best_error: 0.0,
             regret: [0.0; COUNT],
@@ -118,11 +122,13 @@ impl Totals {
         let best = errors.iter().copied().fold(f64::INFINITY, f64::min);
         let mean_regret = errors.iter().map(|error| error - best).sum::<f64>() / COUNT as f64;
         self.best_error += best;
+
         // Below this, predictions differ only by rounding.
         let rounding = actual.abs() * 1e-9;
         if mean_regret <= rounding {
             return;
         }
+
         for (column, error) in errors.into_iter().enumerate() {
             let regret = error - best;
             self.regret[column] += regret;

@@ -27,6 +27,7 @@ fn strength(grid: &Grid, season: usize, unit: usize) -> Option<f64> {
     if grid.values.len() < season + season / 2 {
         return None;
     }
+
     let (at_season, pairs) = difference(grid, season, season)?;
     let lags = [2, 3, 4, 5].map(|sevenths| (season * sevenths / 7 / unit).max(1) * unit);
     let others: Vec<f64> =
@@ -47,6 +48,7 @@ fn difference(grid: &Grid, lag: usize, first: usize) -> Option<(f64, usize)> {
         .filter(|index| grid.observed[*index] && grid.observed[index - lag])
         .map(|index| grid.values[index] - grid.values[index - lag])
         .collect();
+
     let trend = stats::median(&mut changes);
     let sum: f64 = changes.iter().map(|change| (change - trend).abs()).sum();
     (changes.len() >= 4).then(|| (sum / changes.len() as f64, changes.len()))

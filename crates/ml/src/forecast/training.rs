@@ -54,12 +54,14 @@ pub fn examples(
     let grid = Grid::new(samples, options.step, seasons.main)?;
     let predictors = Predictors::new(&grid.values, seasons);
     let evidence = Evidence::new(predictors, &grid.observed, options.horizon);
+
     let mut examples = Vec::new();
     for ahead in horizons.iter().copied().filter(|ahead| *ahead > 0) {
         let origins: Vec<usize> = (grid.values.len() / 2..grid.values.len().saturating_sub(ahead))
             .filter(|origin| grid.observed[*origin] && grid.observed[origin + ahead])
             .collect();
         let Some(unit) = baseline_error(&evidence.predictors, &origins, ahead) else { continue };
+
         let (before, after, share) = super::neighbours(&evidence.records, ahead);
         for _ in 0..count.min(origins.len()) {
             let origin = origins[random.index(origins.len())];
@@ -89,6 +91,7 @@ fn baseline_error(predictors: &Predictors, origins: &[usize], ahead: usize) -> O
             *sum += (predictors.values[origin + ahead] - value).abs();
         }
     }
+
     let worst = sums.into_iter().fold(0.0, f64::max);
     let best = sums.into_iter().fold(worst, f64::min);
     (worst > 0.0).then(|| best.max(worst / 50.0) / origins.len() as f64)
@@ -102,15 +105,18 @@ pub fn train(examples: &[&Example]) -> Network {
     if examples.is_empty() {
         return network;
     }
+
     for parameter in network.rows[..BIAS_ROWS].as_flattened_mut() {
         *parameter = (0.15 * random.normal()) as f32;
     }
+
     let mut moments = vec![(0.0, 0.0); network.rows.len() * HIDDEN];
     for step in 1..=STEPS {
         let mut gradient = Network::zero();
         for _ in 0..BATCH {
             add_gradient(&network, examples[random.index(examples.len())], &mut gradient);
         }
+
         let rate = RATE * (1.0 - step as f32 / STEPS as f32);
         let corrections = [MEAN_DECAY, SQUARE_DECAY].map(|decay| 1.0 - decay.powi(step));
         let slopes = gradient.rows.as_flattened();
@@ -130,22 +136,27 @@ pub fn train(examples: &[&Example]) -> Network {
 fn add_gradient(network: &Network, example: &Example, gradient: &mut Network) {
     let Example { features, errors } = example;
     let activations = network.activate(features);
-    let error: f32 = activations.shares.iter().zip(errors).map(|(share, e)| share * e).sum();
+    let error: f32 =
+        activations.shares.iter().zip(errors).map(|(share, error)| share * error).sum();
     let score_slopes: [f32; COUNT] = std::array::from_fn(|column| {
         error.signum() * activations.shares[column] * (errors[column] - error)
     });
+
     let size: f32 = score_slopes.iter().map(|slope| slope.abs()).sum();
     let limit = GRADIENT_MAX / size.max(GRADIENT_MAX);
+
     let mut common = [0.0; HIDDEN];
     for (column, slope) in score_slopes.into_iter().enumerate() {
         // Most predictors have a negligible share.
         if slope.abs() <= size * 1e-3 {
             continue;
         }
+
         let slope = slope * limit;
         let hidden = &activations.hidden[column];
         add_scaled(&mut gradient.rows[OUTPUT_ROW], hidden, slope);
         add_scaled(&mut gradient.rows[OWN_OUTPUT_ROWS + column], hidden, slope);
+
         let output = network.output_weights(column);
         let units = std::array::from_fn(|i| if hidden[i] > 0.0 { slope * output[i] } else { 0.0 });
         add_scaled(&mut gradient.rows[BIAS_ROWS + column], &units, 1.0);
@@ -154,6 +165,7 @@ fn add_gradient(network: &Network, example: &Example, gradient: &mut Network) {
             add_scaled(row, &units, inputs[column]);
         }
     }
+
     for (row, input) in gradient.rows[CONTEXT_ROWS..].iter_mut().zip(features.context) {
         add_scaled(row, &common, input);
     }

@@ -37,6 +37,7 @@ pub fn trailing_medians(values: &[f64], length: usize) -> Vec<f64> {
     // An odd stride visits more phases of an even season.
     let stride = (length / MEDIAN_VALUES_MAX) | 1;
     let span = length.next_multiple_of(stride);
+
     let mut sorted: Vec<f64> = Vec::new();
     let mut medians = Vec::with_capacity(values.len());
     for (index, value) in values.iter().enumerate() {

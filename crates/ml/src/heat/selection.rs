@@ -42,6 +42,7 @@ impl SimulatedTier {
         let capacity = (observations.len() as f64 * FAST_SHARE).ceil() as usize;
         let (mut fast, mut slow): (Vec<_>, Vec<_>) =
             observations.iter().partition(|observation| self.is_fast[observation.volume]);
+
         let busiest_first = |a: &&Observation, b: &&Observation| heat(b).total_cmp(&heat(a));
         let mut free = capacity.saturating_sub(fast.len());
         let candidates = free.max(capacity.div_ceil(4));
@@ -51,6 +52,7 @@ impl SimulatedTier {
         }
         slow.sort_unstable_by(busiest_first);
         fast.sort_unstable_by(busiest_first);
+
         let mut operations = 0.0;
         for candidate in slow.into_iter().filter(|candidate| heat(candidate) > 0.0) {
             if free > 0 {
@@ -61,6 +63,7 @@ impl SimulatedTier {
                 if heat(candidate) <= MARGIN * heat(resident) + cost {
                     continue;
                 }
+
                 self.is_fast[resident.volume] = false;
                 operations += cost;
                 fast.pop();
@@ -92,12 +95,14 @@ impl Selection {
         if total <= 0.0 {
             return;
         }
+
         for (tier, method) in self.tiers.iter_mut().zip(Method::ALL) {
             let moved = tier.rearrange(method, observations);
             let slow = observations.iter().filter(|observation| !tier.is_fast[observation.volume]);
             let missed: f64 = slow.map(|observation| observation.operations).sum();
             tier.missed = tier.missed * DECAY + missed + moved;
         }
+
         self.total = self.total * DECAY + total;
         self.scored_steps += 1;
         if self.scored_steps >= WARM_UP {

@@ -64,6 +64,7 @@ impl Classifier {
         if features.is_expected {
             self.expected += 0.01 * error;
         }
+
         for index in features.indexes {
             let (weight, squares) = &mut self.weights[usize::from(index)];
             *squares = (*squares + error * error).min(SQUARES_MAX);

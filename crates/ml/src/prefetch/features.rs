@@ -31,7 +31,8 @@ fn share(some: &Visits, all: &Visits) -> usize {
 }
 
 impl CurrentRead {
-    /// `earlier` has the number of the candidate's earlier proposals, and their best probability.
+    /// The features of the block `candidate` for this read. `earlier` has the number of its earlier
+    /// proposals, and their best probability.
     pub fn describe(
         &self,
         history: &History,
@@ -39,18 +40,22 @@ impl CurrentRead {
         evidence: &Evidence,
         earlier: Option<(usize, f64)>,
     ) -> Features {
-        let (last, known) = (self.bytes.end - 1, &self.known);
-        let (current, target) = (history.block(last / BLOCK_SIZE), history.block(candidate));
+        let last = self.bytes.end - 1;
+        let known = &self.known;
+        let current = history.block(last / BLOCK_SIZE);
+        let target = history.block(candidate);
         // 1 to 4 ahead of the current block, 5 just before it, and 0 elsewhere.
         let distance = match candidate.wrapping_sub(last / BLOCK_SIZE) {
             ahead @ 1..=READ_AHEAD => magnitude(ahead),
             u64::MAX => 5,
             _ => 0,
         };
-        let (near, eighth) = (distance.min(2), (last % BLOCK_SIZE * 8 / BLOCK_SIZE) as usize);
-        let (votes, visits) = (evidence.segment.count(), known.segment.count());
-        let (support, similarity) =
-            (share(&evidence.segment, &known.segment), evidence.segment.similarity);
+        let near = distance.min(2);
+        let eighth = (last % BLOCK_SIZE * 8 / BLOCK_SIZE) as usize;
+        let votes = evidence.segment.count();
+        let visits = known.segment.count();
+        let support = share(&evidence.segment, &known.segment);
+        let similarity = evidence.segment.similarity;
         let (proposals, best) = earlier.unwrap_or_default();
         let is_recent = |block: u64| usize::from(history.is_recent(block));
         let neighbours = 2 * is_recent(candidate.wrapping_sub(1)) + is_recent(candidate + 1);

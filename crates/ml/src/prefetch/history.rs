@@ -93,6 +93,7 @@ impl History {
         for segment in profile.iter().take(PROFILE_MAX) {
             self.visit(segment.saturating_mul(SEGMENT_SIZE));
         }
+
         for block in self.blocks.values_mut() {
             block.visited = None;
         }
@@ -131,14 +132,17 @@ impl History {
 
     /// Records a read of the byte at `offset`. Returns whether it is a new visit of its segment.
     pub fn visit(&mut self, offset: u64) -> bool {
-        let (block, segment) = (offset / BLOCK_SIZE, offset / SEGMENT_SIZE);
+        let block = offset / BLOCK_SIZE;
+        let segment = offset / SEGMENT_SIZE;
         if !self.is_recent(block) {
             self.start_visit(block);
         }
+
         let entry = self.blocks.entry(block).or_default();
         let bit = 1 << (offset % BLOCK_SIZE / SEGMENT_SIZE);
         let is_new = entry.segments & bit == 0;
         entry.segments |= bit;
+
         if is_new && entry.run < BULK_RUN {
             remember(self.by_segment.entry(segment).or_default(), self.order.len());
             if self.profile.len() < PROFILE_MAX {
@@ -153,12 +157,16 @@ impl History {
             let profile = std::mem::take(&mut self.profile);
             *self = Self { clock: self.clock, profile, ..Self::default() };
         }
+
         self.clock += 1;
         let before = block.checked_sub(1).filter(|before| self.is_recent(*before));
         let run = before.map_or(0, |before| self.block(before).run + 1);
         let entry = self.blocks.entry(block).or_default();
-        (entry.visited, entry.run, entry.segments) = (Some(self.clock), run, 0);
+        entry.visited = Some(self.clock);
+        entry.run = run;
+        entry.segments = 0;
         entry.visits += 1;
+
         if run < BULK_RUN {
             self.order.push(block);
             remember(self.by_block.entry(block).or_default(), self.order.len());
@@ -171,28 +179,36 @@ impl History {
         offset: u64,
         is_wanted: impl Fn(u64) -> bool,
     ) -> (Evidence, BTreeMap<u64, Evidence>) {
-        let (block, mut all) = (offset / BLOCK_SIZE, Evidence::default());
-        let (run, unseen) = (self.block(block).run, Evidence { steps: usize::MAX, ..all });
+        let block = offset / BLOCK_SIZE;
+        let mut all = Evidence::default();
+        let run = self.block(block).run;
+        let unseen = Evidence { steps: usize::MAX, ..all };
         let ahead = (1..=READ_AHEAD.min(run + 1)).map(|distance| block + distance);
         let mut found: BTreeMap<u64, Evidence> =
             ahead.chain(block.checked_sub(1)).map(|neighbour| (neighbour, unseen)).collect();
-        let mut consult = |positions: Option<&Vec<u32>>, of: fn(&mut Evidence) -> &mut Visits| {
+
+        let mut consult = |positions: Option<&Vec<u32>>,
+                           visits_of: fn(&mut Evidence) -> &mut Visits| {
             // The last position is that of the current visit.
             for (age, position) in positions.into_iter().flatten().rev().skip(1).enumerate() {
                 let visit = self.weigh(age, *position as usize);
-                of(&mut all).add(&visit);
+                visits_of(&mut all).add(&visit);
                 let followers = self.order[*position as usize..].iter().take(FOLLOWERS);
                 for (steps, follower) in followers.enumerate() {
                     let evidence = found.entry(*follower).or_insert(unseen);
                     evidence.steps = evidence.steps.min(steps);
-                    of(evidence).add(&visit);
+                    visits_of(evidence).add(&visit);
                 }
             }
         };
+
         if run < BULK_RUN {
-            consult(self.by_segment.get(&(offset / SEGMENT_SIZE)), |it| &mut it.segment);
-            consult(self.by_block.get(&block), |it| &mut it.block);
+            consult(self.by_segment.get(&(offset / SEGMENT_SIZE)), |evidence| {
+                &mut evidence.segment
+            });
+            consult(self.by_block.get(&block), |evidence| &mut evidence.block);
         }
+
         found.retain(|candidate, _| *candidate != block && is_wanted(*candidate));
         (all, found)
     }
