@@ -72,6 +72,7 @@ impl Connection {
         if socket.url.start_tls {
             start_tls(&mut socket.stream).await?;
         }
+
         let trust = ServerTrust {
             fingerprint: spec.fingerprint.as_deref(),
             ca: spec.ca.as_deref(),
@@ -81,12 +82,14 @@ impl Connection {
         let settings = LdapConnSettings::new()
             .set_config(Arc::new(client_config(&trust).map_err(Error::unavailable)?))
             .set_std_stream(StdStream::Tcp(stream));
+
         let url = format!("ldaps://{}", socket.url.host);
         let opened = LdapConnAsync::with_settings(settings, &url).await;
         let (connection, ldap) = opened.map_err(|error| {
             let reason = failure(&error).message.replace("unexpected error: ", "");
             Error::unavailable(format!("TLS failed: {reason}"))
         })?;
+
         // An error also fails the operation that is waiting, which reports it.
         let driver = tokio::spawn(async move { drop(connection.drive().await) });
         Ok(Self { ldap, driver })
@@ -139,6 +142,7 @@ impl Connection {
         }
         let mut stream =
             self.ldap.streaming_search_with(adapters, base, scope, filter, attributes).await?;
+
         let mut entries = Vec::new();
         while let Some(entry) = stream.next().await? {
             entries.push(Entry::from(SearchEntry::construct(entry)));
@@ -147,6 +151,7 @@ impl Connection {
                 return Ok(entries);
             }
         }
+
         stream.finish().await.success()?;
         Ok(entries)
     }
@@ -170,7 +175,9 @@ async fn start_tls(stream: &mut TcpStream) -> Result<()> {
         Error::unavailable(format!("StartTLS failed: {reason}"))
             .hint("give the server a certificate; for its LDAPS port, write ldaps://")
     };
+
     stream.write_all(START_TLS).await.map_err(|error| refused(&error.to_string()))?;
+
     let mut response = Vec::new();
     while response.len() < START_TLS_RESPONSE_MAX {
         response.push(stream.read_u8().await.map_err(|error| refused(&error.to_string()))?);

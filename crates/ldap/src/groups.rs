@@ -40,6 +40,7 @@ impl Directory {
     pub async fn groups(&mut self, found: &UserEntry) -> Result<Vec<DirectoryGroup>> {
         let is_active_directory = self.schema.is_active_directory;
         let name_attribute = if is_active_directory { "sAMAccountName" } else { "cn" };
+
         let mut groups = BTreeMap::new();
         let mut conditions = self.lists(&found.user.dn);
         conditions.extend(self.implicit_groups(&found.entry));
@@ -55,21 +56,25 @@ impl Directory {
                 };
                 let entries = self.connection.search(search).await?;
                 let is_cut_short = entries.len() > GROUPS_MAX;
+
                 for entry in entries {
                     // Users can often join or create distribution groups on their own.
                     if is_active_directory && !is_security_group(&entry) {
                         continue;
                     }
                     let name = entry.text(name_attribute).unwrap_or_default().to_owned();
+                    // Only a new group is followed, so a cycle of groups ends.
                     if groups.insert(entry.dn.clone(), name).is_none() {
                         next.extend(self.lists(&entry.dn));
                     }
                 }
+
                 if is_cut_short || groups.len() > GROUPS_MAX {
                     let message = format!("the user is in more than {GROUPS_MAX} groups");
                     return Err(Error::conflict(message).hint("narrow the group base"));
                 }
             }
+
             if next.is_empty() {
                 return Ok(groups
                     .into_iter()
@@ -78,6 +83,7 @@ impl Directory {
             }
             conditions = next;
         }
+
         Err(Error::conflict(format!(
             "the user's groups are nested {DEPTH_MAX} or more levels deep"
         )))
@@ -100,6 +106,7 @@ impl Directory {
                 .into_iter()
                 .collect();
         }
+
         let primary = user.text("gidNumber").map(|gid| equals("gidNumber", gid));
         let listed = user.text("uid").map(|uid| equals("memberUid", uid));
         let conditions = primary.into_iter().chain(listed);

@@ -63,14 +63,18 @@ impl Directory {
         steps: &mut Vec<ProviderTestStep>,
     ) -> Result<Self> {
         const STEPS: [&str; 4] = ["connect", "tls", "bind", "search"];
+
         let bind_password = spec.bind_password.as_ref().map(|secret| keys.open(secret));
         let bind_password = bind_password.transpose()?.unwrap_or_default();
+
         let mut passed = Vec::new();
         let attempt = Self::open(url, spec, bind_password, &mut passed);
-        let silent = || Error::unavailable(format!("no answer in {} s", SERVER_TIMEOUT.as_secs()));
-        let result = timeout(SERVER_TIMEOUT, attempt).await.unwrap_or_else(|_| Err(silent()));
+        let timed_out =
+            || Error::unavailable(format!("no answer in {} s", SERVER_TIMEOUT.as_secs()));
+        let result = timeout(SERVER_TIMEOUT, attempt).await.unwrap_or_else(|_| Err(timed_out()));
         let result =
             result.map_err(|error| Error { message: format!("{url}: {}", error.message), ..error });
+
         let outcomes = passed.into_iter().map(|text| Ok(format!("{url}: {text}")));
         let outcomes = outcomes.chain(result.as_ref().err().cloned().map(Err));
         let named = STEPS.into_iter().zip(outcomes);
@@ -86,13 +90,16 @@ impl Directory {
     ) -> Result<Self> {
         let socket = connection::dial(url).await?;
         passed.push("connected".to_owned());
+
         let mut connection = Connection::secure(socket, spec).await?;
         passed.push("the certificate is trusted".to_owned());
+
         connection.bind_search_account(spec, &bind_password).await?;
         passed.push(match &spec.bind_user {
             Some(user) => format!("signed in as {user}"),
             None => "searching anonymously".to_owned(),
         });
+
         let schema = Schema::detect(&mut connection, spec).await?;
         passed.push(schema.describe(spec));
         Ok(Self { connection, spec: spec.clone(), bind_password, schema })

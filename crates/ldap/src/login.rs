@@ -19,11 +19,13 @@ impl Login {
         if typed.len() > LOGIN_BYTES_MAX || typed.chars().any(char::is_control) {
             return None;
         }
+
         let (user, qualifier, principal) = match (typed.split_once('\\'), typed.rsplit_once('@')) {
             (Some((domain, user)), _) => (user, Some(domain), None),
             (None, Some((user, realm))) => (user, Some(realm), Some(typed)),
             (None, None) => (typed, None, None),
         };
+
         (!user.is_empty()).then(|| Self {
             user: user.to_owned(),
             qualifier: qualifier.map(str::to_lowercase),

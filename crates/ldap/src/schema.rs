@@ -28,18 +28,22 @@ impl Schema {
         let root = connection.read("", ANY_ENTRY, &attributes).await?.unwrap_or_default();
         let is_active_directory = root.texts("supportedCapabilities").contains(&ACTIVE_DIRECTORY);
         let domain = root.text("defaultNamingContext").filter(|_| is_active_directory);
+
         let group_base = spec.group_base.as_deref().or(domain).unwrap_or(&spec.base).to_owned();
+        // The attribute `1.1` asks for no attributes (RFC 4511, section 4.5.1.8).
         let other_base = Some(&group_base).filter(|base| **base != spec.base);
         for base in [Some(&spec.base), other_base].into_iter().flatten() {
             if connection.read(base, ANY_ENTRY, &["1.1"]).await?.is_none() {
                 return Err(Error::unavailable(format!("{base:?} may not be read")));
             }
         }
+
         if let Some(filter) = &spec.user_filter
             && ldap3::parse_filter(filter).is_err()
         {
             return Err(Error::unavailable(format!("the user filter {filter:?} is not valid")));
         }
+
         let domain_names = match domain {
             Some(domain) => registered_names(connection, &root, domain).await?,
             None => names_of_base(&spec.base),
@@ -71,6 +75,7 @@ async fn registered_names(
     let Some(configuration) = root.text("configurationNamingContext") else {
         return Ok(names_of_base(domain));
     };
+
     let search = Search {
         base: &format!("CN=Partitions,{configuration}"),
         scope: Scope::OneLevel,

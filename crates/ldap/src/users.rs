@@ -62,6 +62,7 @@ impl Directory {
         if login.has_realm() && login.qualifier().is_some_and(|realm| !realm.contains('.')) {
             return Ok(None);
         }
+
         let attribute = self.schema.user_attribute.clone();
         let principal_attribute =
             if self.schema.is_active_directory { "userPrincipalName" } else { &attribute };
@@ -71,6 +72,7 @@ impl Directory {
         {
             return Ok(Some(found));
         }
+
         if login.qualifier.as_ref().is_some_and(|name| !self.schema.domain_names.contains(name)) {
             return Ok(None);
         }
@@ -82,6 +84,8 @@ impl Directory {
         self.find(&format!("({subject})"), now).await
     }
 
+    /// Finds the only user that matches `condition`. One whom the user filter excludes is returned
+    /// as disabled.
     async fn find(&mut self, condition: &str, now: Time) -> Result<Option<UserEntry>> {
         let class = if self.schema.is_active_directory {
             "(objectClass=user)(!(objectClass=computer))"
@@ -96,16 +100,19 @@ impl Directory {
             attributes: &[&ID_ATTRIBUTES[..], &OTHER_ATTRIBUTES, &[name_attribute, "uid"]].concat(),
             limit: 2,
         };
+
         let mut entries = self.connection.search(search).await?;
         if let [first, second] = entries.as_slice() {
             let message = format!("both {:?} and {:?} have this name", first.dn, second.dn);
             return Err(Error::conflict(message).hint("narrow the base or change the attribute"));
         }
         let Some(entry) = entries.pop() else { return Ok(None) };
+
         // Without it, a disabled account would look enabled.
         if self.schema.is_active_directory && entry.number("userAccountControl").is_none() {
             return Err(unreadable(&entry, "userAccountControl"));
         }
+
         let mut user = describe(&entry, name_attribute, now)?;
         if let Some(filter) = &self.spec.user_filter
             && user.disabled_reason.is_none()
@@ -128,6 +135,7 @@ impl Directory {
         if password.is_empty() || password.contains('\0') || found.user.dn.is_empty() {
             return Ok(PasswordCheck::Wrong);
         }
+
         let result = self.connection.bind(&found.user.dn, password).await?;
         let check = match result.rc {
             SUCCESS => PasswordCheck::Correct,
@@ -140,6 +148,7 @@ impl Directory {
             code if OTHER_REFUSALS.contains(&code) => PasswordCheck::Wrong,
             _ => return Err(Error::unavailable(format!("cannot check the password: {result}"))),
         };
+
         let rebound = self.connection.bind_search_account(&self.spec, &self.bind_password).await;
         rebound.map_err(|error| Error::unavailable(error.message))?;
         Ok(check)
@@ -156,6 +165,7 @@ fn describe(entry: &Entry, name_attribute: &str, now: Time) -> Result<DirectoryU
         entry.bytes(attribute).map(|id| format!("{attribute}={}", escape(id)))
     });
     let subject = subject.ok_or_else(|| unreadable(entry, &ID_ATTRIBUTES.join(" or ")))?;
+
     let text = |attribute: &str| entry.text(attribute).map(str::to_owned);
     Ok(DirectoryUser {
         subject,
@@ -173,6 +183,7 @@ fn disabled_reason(entry: &Entry, now: Time) -> Option<&'static str> {
     let is_disabled = entry.number("userAccountControl").unwrap_or(0) & ACCOUNT_DISABLED != 0
         || entry.text("nsAccountLock").is_some_and(|lock| lock.eq_ignore_ascii_case("true"))
         || entry.text("pwdAccountLockedTime") == Some(LOCKED_BY_ADMINISTRATOR);
+
     // Zero and negative values mean that the account does not expire.
     let positive = |attribute: &str| entry.number(attribute).filter(|value| *value > 0);
     let expiries = [
@@ -181,6 +192,7 @@ fn disabled_reason(entry: &Entry, now: Time) -> Option<&'static str> {
         positive("shadowExpire").map(|days| days.saturating_mul(MILLISECONDS_PER_DAY)),
     ];
     let has_expired = expiries.into_iter().flatten().any(|expiry| expiry <= now.0);
+
     let expired = has_expired.then_some("the account has expired");
     is_disabled.then_some("the account is disabled").or(expired)
 }
