@@ -40,10 +40,13 @@ pub fn list(state: &Snapshot, shown: &Projects, readable: &Projects) -> Vec<Anom
     all.retain(|anomaly| !is_orphaned(state, anomaly));
     if let Projects::Only(names) = shown {
         let is_shown = |project: &str| names.iter().any(|name| name == project);
-        all.retain(|it| it.subject.project.as_ref().is_some_and(|name| is_shown(name.as_str())));
+        all.retain(|anomaly| {
+            anomaly.subject.project.as_ref().is_some_and(|name| is_shown(name.as_str()))
+        });
     }
+
     match readable {
         Projects::All => all,
-        Projects::Only(names) => all.into_iter().map(|it| it.for_tenant(names)).collect(),
+        Projects::Only(names) => all.into_iter().map(|anomaly| anomaly.for_tenant(names)).collect(),
     }
 }

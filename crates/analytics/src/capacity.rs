@@ -46,14 +46,18 @@ pub async fn plan(
     let step = (crate::millis("window", window)? / STEPS / 1000).max(1) * 1000;
     let range = Range::ending(now.0, step, STEPS.min(window.0 as i64));
     let pools = object::list::<Pool>(state, None).len() * object::list::<Node>(state, None).len();
-    let (mut inputs, mut warnings) = (BTreeMap::new(), Vec::new());
+
+    let mut inputs = BTreeMap::new();
+    let mut warnings = Vec::new();
     for (resource, unit, used, limit) in RESOURCES {
         let by_pool = |expression: &str| format!("max by (pool, node) ({expression})");
         let limits = metrics.query(Query::instant(by_pool(limit), now)).await?;
         let count = if resource == "pool" { pools } else { 1 };
         let mut history = History::read(metrics, &by_pool(used), range, count).await?;
+
         for series in &limits.series {
-            let samples = history.series.remove(&series.labels).filter(|it| !it.is_empty());
+            let samples =
+                history.series.remove(&series.labels).filter(|samples| !samples.is_empty());
             if let (Some(samples), Some(limit)) = (samples, series.last_value()) {
                 // Every node reports a shared pool; the first one stands for all.
                 let name = name_of(state, resource, &series.labels);
@@ -62,11 +66,15 @@ pub async fn plan(
         }
         warnings.extend(limits.warnings);
     }
+
     warnings.sort_unstable();
     warnings.dedup();
+
     let mut items = crate::compute(move || {
-        let each = inputs.into_iter().map(|(name, it)| outlook(name, it.0, it.1, &it.2));
-        each.collect::<Vec<_>>()
+        let outlooks = inputs
+            .into_iter()
+            .map(|(name, (unit, limit, samples))| outlook(name, unit, limit, &samples));
+        outlooks.collect::<Vec<_>>()
     })
     .await?;
     items.sort_by_key(|item| item.runs_out.unwrap_or(Time(i64::MAX)));
@@ -74,7 +82,8 @@ pub async fn plan(
 }
 
 fn name_of(state: &Snapshot, resource: &str, labels: &Labels) -> String {
-    let (pool, node) = (label(labels, "pool"), label(labels, "node"));
+    let pool = label(labels, "pool");
+    let node = label(labels, "node");
     if pool.is_empty() {
         return resource.to_owned();
     }
@@ -94,14 +103,14 @@ fn outlook(name: String, unit: Unit, limit: f64, samples: &[Sample]) -> Capacity
         unit,
         used: last.value,
         limit,
-        growth_per_day: trend.map(|it| it.growth_per_day),
-        runs_out: after(trend.and_then(|it| it.remaining)),
-        earliest: after(trend.and_then(|it| it.earliest)),
-        latest: after(trend.and_then(|it| it.latest)),
-        backtest: trend.map(|it| HeldOutError {
-            error: it.error,
+        growth_per_day: trend.map(|trend| trend.growth_per_day),
+        runs_out: after(trend.and_then(|trend| trend.remaining)),
+        earliest: after(trend.and_then(|trend| trend.earliest)),
+        latest: after(trend.and_then(|trend| trend.latest)),
+        backtest: trend.map(|trend| HeldOutError {
+            error: trend.error,
             baseline: "no growth".to_owned(),
-            baseline_error: it.baseline_error,
+            baseline_error: trend.baseline_error,
         }),
     }
 }

@@ -40,9 +40,11 @@ pub async fn forecast(
         Some(Seconds(0)) => Seasons::None,
         Some(length) => Seasons::Fixed(millis("season", length)?),
     };
+
     let Input { mut samples, step, unit, mut warnings } = if let Some(series) = &request.series {
         let samples = supplied::samples(series)?;
         let typical = novacron_ml::typical_step(&samples).unwrap_or(MINUTE);
+        // The default step is in whole seconds, and long enough for the limit of the horizon.
         let finest = horizon / HORIZON_MAX as i64 + 999;
         let step = step.unwrap_or((typical + 500).max(finest).max(1000) / 1000 * 1000);
         Input { samples, step, unit: Unit::Number, warnings: Vec::new() }
@@ -50,23 +52,32 @@ pub async fn forecast(
         read(metrics, projects, request, [horizon, step.unwrap_or(default_step(horizon))], now)
             .await?
     };
+
     samples.retain(Sample::is_usable);
     samples.sort_by_key(|sample| sample.time);
+    // The model must not see samples after the origin. They only supply the actual values.
     let origin = request.at.map_or(i64::MAX, |at| at.0);
     let future = samples.split_off(samples.partition_point(|sample| sample.time <= origin));
     let (Some(first), Some(last)) = (samples.first().copied(), samples.last().copied()) else {
         return Err(Error::invalid("at", "the series has no sample at or before that time"));
     };
+
     if request.series.is_none() && origin.min(now.0) - last.time > 2 * step {
         warnings.push(format!("the series ends at {}; the forecast starts there", Time(last.time)));
     }
-    let recent =
-        samples.iter().filter(|it| request.series.is_none() && last.time - it.time <= 2 * horizon);
-    let history = recent.map(|it| ObservedPoint { time: Time(it.time), value: it.value }).collect();
+
+    let recent = samples
+        .iter()
+        .filter(|sample| request.series.is_none() && last.time - sample.time <= 2 * horizon);
+    let history = recent
+        .map(|sample| ObservedPoint { time: Time(sample.time), value: sample.value })
+        .collect();
+
     let steps = ((horizon + step - 1) / step) as usize;
     let options = Options { step, horizon: steps, seasons, level: request.level.unwrap_or(0.9) };
     let result = compute(move || model::forecast(&samples, &options)).await?;
     let result = result.map_err(|error| rejected(&error))?;
+
     let is_short = horizon * 5 > last.time - first.time;
     let warning = if result.backtest.is_none() {
         Some(NO_BACKTEST)
@@ -74,6 +85,7 @@ pub async fn forecast(
         is_short.then_some(SHORT_HISTORY)
     };
     warnings.extend(warning.map(str::to_owned));
+
     Ok(Forecast {
         unit,
         step: Seconds(step as u64 / 1000),
@@ -129,24 +141,29 @@ async fn read(
     if !(0..=now.0).contains(&origin.0) {
         return Err(Error::invalid("at", "the time must be in the past, and not before 1970"));
     }
+
     let (expression, unit) = expression_for(request, step);
     let past = Range::ending(origin.0, step, HISTORY_STEPS.min(366 * DAY / step));
     let steps = (horizon + step - 1) / step;
     let end = now.0.min(origin.0 + steps.min(HORIZON_MAX as i64) * step);
+
     let mut input = Input { samples: Vec::new(), step, unit, warnings: Vec::new() };
     for range in [past, Range { start: origin.0 + step, end, step }] {
         if range.start > range.end {
             continue;
         }
+
         let result = metrics.query(range.query(&expression).in_projects(projects.clone())).await?;
         if result.series.len() > 1 {
             let message = format!("the query returns {} series, not one", result.series.len());
             return Err(Error::invalid("query", message).hint("select one, or use sum() or max()"));
         }
+
         input.samples.extend(result.series.iter().flat_map(queries::samples_of));
         input.warnings.extend(result.warnings);
     }
     input.warnings.dedup();
+
     if input.samples.is_empty() {
         let error = Error::new(Code::Invalid, "no samples of this series are stored");
         return Err(error

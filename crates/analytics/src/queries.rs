@@ -28,6 +28,7 @@ pub fn expression(subject: Subject, metric: ResourceMetric, matchers: &str, wind
         |name: &str| format!("rate({}[{}s])", gauge(&format!("{name}_total")), window / 1000);
     let sum = |first: &str, second: &str| format!("({} + {})", rate(first), rate(second));
     let host_memory = format!("{} / {}", gauge("memory_bytes"), gauge("memory_max_bytes"));
+
     match metric {
         ResourceMetric::Cpu => format!("{} / {}", rate("cpu_seconds"), gauge("cpus")),
         ResourceMetric::CpuSteal => format!("{} / {}", rate("cpu_steal_seconds"), gauge("cpus")),
@@ -65,7 +66,9 @@ pub fn matchers_for(vms: &[Object<Vm>]) -> String {
 
 /// Splits VMs, which are listed by project, into batches within one project.
 pub fn batches(vms: &[Object<Vm>]) -> Vec<&[Object<Vm>]> {
-    vms.chunk_by(|a, b| a.meta.project == b.meta.project).flat_map(|it| it.chunks(BATCH)).collect()
+    vms.chunk_by(|a, b| a.meta.project == b.meta.project)
+        .flat_map(|project_vms| project_vms.chunks(BATCH))
+        .collect()
 }
 
 pub fn samples_of(series: &Series) -> Vec<Sample> {
@@ -110,7 +113,9 @@ impl History {
     ) -> Result<Self> {
         let per_step = (range.step / 15_000).max(1) * series.max(1) as i64;
         let steps = (SAMPLES_PER_QUERY / per_step).clamp(1, STEPS_PER_QUERY);
-        let (mut history, mut start) = (Self::default(), range.start);
+
+        let mut history = Self::default();
+        let mut start = range.start;
         while start <= range.end {
             let end = range.end.min(start + (steps - 1) * range.step);
             let result = metrics.query(Range { start, end, ..range }.query(expression)).await?;
@@ -129,7 +134,8 @@ impl History {
         let is_vm = |labels: &Labels| {
             label(labels, "vm") == vm.name() && label(labels, "project") == project_of(vm)
         };
-        let samples = self.series.iter().filter(|(labels, _)| is_vm(labels)).flat_map(|(_, it)| it);
+        let samples =
+            self.series.iter().filter(|(labels, _)| is_vm(labels)).flat_map(|(_, samples)| samples);
         samples.copied().filter(|sample| sample.time >= vm.meta.created.0).collect()
     }
 }

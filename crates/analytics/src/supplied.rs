@@ -17,6 +17,7 @@ pub(crate) fn samples(series: &SuppliedSeries) -> Result<Vec<Sample>> {
         let message = format!("the series has {count} values; it must have 1 to {VALUES_MAX}");
         return Err(Error::invalid("series.values", message));
     }
+
     let times = match (&series.times, series.step, series.start) {
         (Some(times), None, None) if times.len() == count => times.clone(),
         (Some(times), None, None) => {
@@ -32,10 +33,12 @@ pub(crate) fn samples(series: &SuppliedSeries) -> Result<Vec<Sample>> {
             return Err(Error::invalid("series", message));
         }
     };
+
     if let Some(index) = times.iter().position(|time| !(0.0..=SECONDS_MAX).contains(time)) {
         let message = format!("the time of value {index} is not between the years 1970 and 9000");
         return Err(Error::invalid("series.times", message).hint("times are Unix seconds"));
     }
+
     let sample = |(time, value): (f64, &Option<f64>)| {
         Sample::new((time * 1000.0).round() as i64, value.unwrap_or(f64::NAN))
     };
@@ -53,11 +56,14 @@ pub async fn detect(request: &DetectionRequest) -> Result<Detection> {
     if !(0.0..=1e30).contains(&resolution) {
         return Err(Error::invalid("resolution", "the resolution must be between 0 and 1e30"));
     }
+
     crate::compute(move || {
         let mut detector = Detector::new(resolution);
-        let (mut scores, mut anomalies) = (vec![0.0; samples.len()], Vec::new());
+        let mut scores = vec![0.0; samples.len()];
+        let mut anomalies = Vec::new();
         let mut by_time: Vec<(usize, Sample)> = samples.into_iter().enumerate().collect();
         by_time.sort_by_key(|(_, sample)| sample.time);
+
         for (index, sample) in by_time {
             let verdict = detector.observe(sample);
             scores[index] = verdict.map_or(0.0, |verdict| verdict.score);
@@ -72,6 +78,7 @@ pub async fn detect(request: &DetectionRequest) -> Result<Detection> {
                 kind: verdict.kind.name().to_owned(),
             }));
         }
+
         Detection { scores, threshold: THRESHOLD, warm_up: WARM_UP, anomalies }
     })
     .await

@@ -45,11 +45,13 @@ pub async fn evaluate(context: Context<'_>, policy: Object<TieringPolicy>) -> Re
     let state = context.state.clone();
     let inventory = crate::compute(move || Inventory::read(state)).await?;
     let volumes: Vec<&Object<Volume>> = inventory.of_policy(&policy);
+
     let count = inventory.volumes.len();
     let mut history = cache.read(metrics, &volumes, count, policy.spec.step, now).await?;
     if let Some(step) = history.step_to_cover(policy.spec.idle_after) {
         history.extend_idle_times(&cache.read(metrics, &volumes, count, step, now).await?);
     }
+
     crate::compute(move || planning::evaluate(&inventory, &policy, &history, check, now)).await
 }
 
@@ -59,6 +61,7 @@ pub async fn report(context: Context<'_>) -> Result<TieringReport> {
     for policy in object::list::<TieringPolicy>(context.state, None) {
         plans.push(evaluate(context, policy).await?.plan);
     }
+
     let state = context.state.clone();
     crate::compute(move || usage::report(&Inventory::read(state), plans)).await
 }
@@ -75,6 +78,7 @@ pub async fn heat(
     let of_policy = inventory.policy_of(&volume).map(|policy| policy.spec.step);
     let step = step.or(of_policy).unwrap_or(DEFAULT_STEP);
     let history = IoHistory::read_one(metrics, &volume, step, now).await?;
+
     crate::compute(move || {
         let model = history.model();
         let prediction = (model.predict(model.method())[0], model.method());
@@ -90,12 +94,17 @@ pub(crate) async fn train(
     now: Time,
 ) -> Result<Training> {
     let all = object::list::<Volume>(state, None);
-    let steps = object::list::<TieringPolicy>(state, None).into_iter().map(|it| it.spec.step);
-    let (step, volumes) = (steps.min().unwrap_or(DEFAULT_STEP), all.iter().collect::<Vec<_>>());
+    let steps =
+        object::list::<TieringPolicy>(state, None).into_iter().map(|policy| policy.spec.step);
+    let step = steps.min().unwrap_or(DEFAULT_STEP);
+    let volumes = all.iter().collect::<Vec<_>>();
     let history = HistoryCache::default().read(metrics, &volumes, all.len(), step, now).await?;
-    let (from, to) = (history.start(), history.end);
+    let from = history.start();
+    let to = history.end;
+
     let model: HeatModel = crate::compute(move || history.model()).await?;
     let errors = model.error(Method::Learned).zip(model.error(model.baseline()));
+
     Ok(Training {
         version: 0,
         from,

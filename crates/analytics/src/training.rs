@@ -80,10 +80,13 @@ async fn on_cpu_use(
     let vms = usage::running_vms(state);
     let stride = vms.len().div_ceil(VMS_MAX).max(1);
     let vms: Vec<_> = vms.into_iter().step_by(stride).collect();
+
     let range = Range::ending(now.0, STEP, 30 * DAY / STEP);
-    let (mut scores, mut from) = (Vec::new(), now.0);
+    let mut scores = Vec::new();
+    let mut from = now.0;
     for batch in queries::batches(&vms) {
-        let (matchers, window) = (queries::matchers_for(batch), queries::rate_window(STEP));
+        let matchers = queries::matchers_for(batch);
+        let window = queries::rate_window(STEP);
         let expression = queries::expression(Subject::Vm, ResourceMetric::Cpu, &matchers, window);
         let history = History::read(metrics, &expression, range, 2 * batch.len()).await?;
         for vm in batch {
@@ -92,12 +95,14 @@ async fn on_cpu_use(
             scores.extend(crate::compute(move || assess(&samples)).await?);
         }
     }
+
     Ok(summarize([Time(from), now], vms.len(), &scores, texts))
 }
 
 fn score_forecast(samples: &[Sample]) -> Option<Score> {
     let result = forecast(samples, &Options::new(STEP, (DAY / STEP) as usize)).ok()?;
-    let (backtest, uses_model) = (result.backtest?, result.model == Model::Ensemble);
+    let backtest = result.backtest?;
+    let uses_model = result.model == Model::Ensemble;
     Some(Score { error: backtest.error, baseline_error: backtest.baseline_error, uses_model })
 }
 
@@ -105,8 +110,10 @@ fn score_forecast(samples: &[Sample]) -> Option<Score> {
 /// expects the moving average.
 fn score_expectation(samples: &[Sample]) -> Option<Score> {
     let scored = samples.len().checked_sub(WARM_UP).filter(|count| *count > 0)? as f64;
-    let (mut detector, mut average) = (Detector::default(), samples[0].value);
-    let (mut error, mut baseline_error) = (0.0, 0.0);
+    let mut detector = Detector::default();
+    let mut average = samples[0].value;
+    let mut error = 0.0;
+    let mut baseline_error = 0.0;
     for (index, sample) in samples.iter().enumerate() {
         let expected = detector.observe(*sample)?.expected;
         if index >= WARM_UP {
@@ -115,6 +122,7 @@ fn score_expectation(samples: &[Sample]) -> Option<Score> {
         }
         average += (sample.value - average) / (index + 1).min(32) as f64;
     }
+
     Some(Score { error, baseline_error, uses_model: detector.uses_season() })
 }
 
@@ -130,6 +138,7 @@ async fn on_capacity(metrics: &dyn MetricsQuery, state: &Snapshot, now: Time) ->
             uses_model,
         })
     });
+
     let founded = object::list::<Node>(state, None).iter().map(|node| node.meta.created).min();
     let from = Time(now.0 - window.0 as i64 * 1000).max(founded.unwrap_or(now));
     let texts = ["mean absolute error of the used share of capacity", "no growth"];
@@ -138,10 +147,15 @@ async fn on_capacity(metrics: &dyn MetricsQuery, state: &Snapshot, now: Time) ->
 
 /// Learns the correction of the predicted duration. It is kept only if it beats the formula.
 pub fn train_migration(samples: &[MigrationSample], now: Time) -> Training {
-    let cases: Vec<_> =
-        samples.iter().map(|it| (it.formula_ms as f64, it.measured_ms as f64)).collect();
+    let cases: Vec<_> = samples
+        .iter()
+        .map(|sample| (sample.formula_ms as f64, sample.measured_ms as f64))
+        .collect();
     let learned = correction::learn(&cases);
-    let in_use = learned.filter(|it| it.error < it.baseline_error).map(|it| it.correction);
+    let in_use = learned
+        .filter(|learned| learned.error < learned.baseline_error)
+        .map(|learned| learned.correction);
+
     Training {
         version: 0,
         from: samples.first().map_or(now, |sample| sample.time),
@@ -149,15 +163,15 @@ pub fn train_migration(samples: &[MigrationSample], now: Time) -> Training {
         inputs: samples.len(),
         inputs_using_model: in_use.map_or(0, |_| samples.len()),
         measure: "median relative error of the duration".to_owned(),
-        held_out: learned.map(|it| HeldOutError {
-            error: it.error,
+        held_out: learned.map(|learned| HeldOutError {
+            error: learned.error,
             baseline: "formula".to_owned(),
-            baseline_error: it.baseline_error,
+            baseline_error: learned.baseline_error,
         }),
-        correction: in_use.map(|it| DurationCorrection {
-            up_to_ms: it.up_to as u64,
-            overhead_ms: it.offset.round() as u64,
-            factor: (it.factor * 1000.0).round() as u64,
+        correction: in_use.map(|correction| DurationCorrection {
+            up_to_ms: correction.up_to as u64,
+            overhead_ms: correction.offset.round() as u64,
+            factor: (correction.factor * 1000.0).round() as u64,
         }),
     }
 }

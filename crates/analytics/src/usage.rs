@@ -34,9 +34,11 @@ pub async fn of_vms(
     if load.unwrap_or_default() == BalanceLoad::Allocated {
         return Ok(None);
     }
+
     let vms = running_vms(state);
     let cpus = current(metrics, "rate(novacron_vm_cpu_seconds_total[5m])", now).await?;
     let memory = current(metrics, "novacron_vm_memory_bytes", now).await?;
+
     let mut usage = VmUsage::new();
     for vm in &vms {
         let key = (project_of(vm).to_owned(), vm.name().to_owned());
@@ -44,6 +46,7 @@ pub async fn of_vms(
         let bytes = memory.get(&key).map_or(vm.spec.memory, |bytes| Bytes(*bytes as u64));
         usage.insert(vm.meta.uid, (MilliCpu((used * 1000.0) as u64), bytes));
     }
+
     if load == Some(BalanceLoad::Forecast) {
         for batch in queries::batches(&vms) {
             forecast_cpus(metrics, batch, now, &mut usage).await?;
@@ -63,6 +66,7 @@ async fn current(
         let message = format!("node \"{node}\" did not respond, so its load is unknown");
         return Err(Error::unavailable(message).hint("retry, or rebalance on allocations"));
     }
+
     let values = result.series.iter().filter_map(|series| {
         let [project, vm] = ["project", "vm"].map(|name| label(&series.labels, name).to_owned());
         Some(((project, vm), series.last_value().filter(|value| value.is_finite())?))
@@ -81,6 +85,7 @@ async fn forecast_cpus(
         format!("rate(novacron_vm_cpu_seconds_total{{{}}}[15m])", queries::matchers_for(vms));
     let range = Range::ending(now.0, STEP, HISTORY_STEPS);
     let history = History::read(metrics, &expression, range, vms.len()).await?;
+
     for vm in vms {
         let samples = history.of_vm(vm);
         let result = crate::compute(move || forecast(&samples, &Options::new(STEP, HORIZON_STEPS)));

@@ -116,26 +116,37 @@ impl Investigation<'_> {
                 self.histories.insert(kind.query, history);
             }
         }
+
         let target: Vec<Sample> =
-            target.iter().copied().filter(|it| it.time >= self.range.start).collect();
+            target.iter().copied().filter(|sample| sample.time >= self.range.start).collect();
         Ok(self.rank(subject, kinds, &target))
     }
 
+    /// Ranks the related series and events as causes of `target`, and describes the likeliest ones.
     fn rank(&self, subject: &ObjectRef, kinds: &[Related], target: &[Sample]) -> Vec<AnomalyCause> {
-        let (mut suspects, mut owners) = (Vec::new(), Vec::new());
+        // The ranking refers to a suspect by its index, so `owners` has the same order.
+        let mut suspects = Vec::new();
+        let mut owners = Vec::new();
         let node = self.node_of(subject);
         for kind in kinds {
             let Some(history) = self.histories.get(kind.query) else { continue };
             let is_subject = |labels: &&Labels| self.vm_of(labels).as_ref() == Some(subject);
-            let pools: BTreeSet<&str> =
-                history.series.keys().filter(is_subject).map(|it| label(it, "pool")).collect();
+            let pools: BTreeSet<&str> = history
+                .series
+                .keys()
+                .filter(is_subject)
+                .map(|labels| label(labels, "pool"))
+                .collect();
+
             for (labels, samples) in &history.series {
                 let Some(vm) = self.vm_of(labels) else { continue };
-                let (pool, same_node) = (label(labels, "pool"), self.node_of(&vm) == node);
+                let pool = label(labels, "pool");
+                let same_node = self.node_of(&vm) == node;
                 let is_related = match kind.relation {
                     Relation::Own => vm == *subject,
                     Relation::Node => same_node && vm != *subject,
                     Relation::Pool => {
+                        // A local pool has the same name on every node, but separate disks.
                         pools.contains(pool) && (same_node || is_shared(self.state, pool))
                     }
                 };
@@ -145,8 +156,10 @@ impl Investigation<'_> {
                 }
             }
         }
+
         let events = self.events(subject, kinds.iter().any(|kind| kind.relation != Relation::Own));
         let times: Vec<i64> = events.iter().map(|event| event.time.0).collect();
+
         let causes = rank(target, &suspects, &times).into_iter().take(CAUSES_MAX).map(|cause| {
             let (object, text) = match cause.source {
                 Source::Event(index) => (events[index].object.clone(), events[index].text.clone()),
@@ -170,8 +183,10 @@ impl Investigation<'_> {
                     || (neighbours && node.is_some() && self.node_of(object) == node)
             })
         };
+
         let entries = self.state.stream(STREAM, 0).rev();
-        let events = entries.filter_map(|it| serde_json::from_str::<Event>(it.value.get()).ok());
+        let events =
+            entries.filter_map(|entry| serde_json::from_str::<Event>(entry.value.get()).ok());
         events.take_while(|event| event.time.0 >= self.range.start).filter(is_related).collect()
     }
 

@@ -87,12 +87,15 @@ impl Watcher {
         let end = (now.0 - self.interval) / self.step * self.step;
         if self.last.is_some_and(|last| end < last - ABSENT_STEPS * self.step) {
             // The clock was set back.
-            (self.last, self.trackers) = (None, BTreeMap::new());
+            self.last = None;
+            self.trackers = BTreeMap::new();
         }
+
         let mut range = Range::ending(end, self.step, FINE_STEPS);
         let probe = self.metrics.query(Query::instant("count(novacron_vm_cpus)", now)).await?;
         let vms = probe.series.first().and_then(|series| series.points.last());
         let series = 4 * vms.map_or(1, |point| point.value as usize);
+
         if let Some(last) = self.last {
             range.start = range.start.max(last + self.step);
         } else {
@@ -110,6 +113,7 @@ impl Watcher {
         let mut txn = Txn::new();
         let mut anomalies = stored(state);
         self.update(state, &mut anomalies, end, probe.is_partial(), &mut txn)?;
+
         let mut investigation = Investigation {
             metrics: &*self.metrics,
             state,
@@ -140,10 +144,12 @@ impl Watcher {
             let expression = queries::expression(subject, metric, "", self.window());
             let history = History::read(&*self.metrics, &expression, range, series).await?;
             let name = if subject == Subject::Vm { "vm" } else { "node" };
+
             let mut trackers = std::mem::take(&mut self.trackers);
             let task = tokio::task::spawn_blocking(move || {
                 for (labels, samples) in history.series {
-                    let [project, name] = ["project", name].map(|it| label(&labels, it).to_owned());
+                    let [project, name] =
+                        ["project", name].map(|key| label(&labels, key).to_owned());
                     let id = (metric, project, name);
                     if trackers.len() < TRACKERS_MAX || trackers.contains_key(&id) {
                         let tracker =
@@ -177,10 +183,11 @@ impl Watcher {
                 let tracker = self.trackers.get(&id_of(anomaly));
                 let last = tracker.and_then(Tracker::last);
                 // A series of a node that does not respond has not ended.
-                let is_absent =
-                    !is_partial && last.is_none_or(|it| end - it.time > ABSENT_STEPS * self.step);
+                let is_absent = !is_partial
+                    && last.is_none_or(|last| end - last.time > ABSENT_STEPS * self.step);
                 let recovered = tracker.and_then(|tracker| tracker.recovered(&onset_of(anomaly)));
                 let ended = recovered.or(is_absent.then_some(end));
+
                 let escalates =
                     !anomaly.alerts && tracker.is_some_and(|tracker| alerts(anomaly, tracker));
                 if ended.is_some() || escalates {
@@ -203,9 +210,10 @@ impl Watcher {
                 let ended = previous.ended.map(|time| time.0);
                 onset.is_new_after(&onset_of(previous), ended, self.step)
             });
-            let is_good = onset.value < onset.lower && is_waiting(id.0);
+
+            let is_improvement = onset.value < onset.lower && is_waiting(id.0);
             if is_new
-                && !is_good
+                && !is_improvement
                 && end - last.time <= self.step
                 && let Some(subject) = subject_of(state, id)
             {
@@ -214,6 +222,7 @@ impl Watcher {
                 found.push((anomaly, tracker));
             }
         }
+
         found.sort_by_key(|(anomaly, _)| !anomaly.alerts);
         let open = known.iter().filter(|anomaly| anomaly.ended.is_none()).count();
         found.truncate(OPEN_MAX.saturating_sub(open).min(NEW_MAX));
@@ -227,6 +236,7 @@ impl Watcher {
             }
             None => (Subject::Node, format!("node=\"{}\"", subject.name)),
         };
+
         Anomaly {
             // The ID is the same if a new leader finds the same onset.
             id: format!("{}-{}-{}", onset.time / 1000, metric as u8, subject.uid.simple()),

@@ -60,22 +60,28 @@ impl Window {
         step: Seconds,
         now: Time,
     ) -> Result<bool> {
-        let (length, last) = (millis(step), now.0 / millis(step));
-        let new = if last < self.last { HISTORY } else { HISTORY.min((last - self.last) as usize) };
-        if new == 0 {
+        let length = millis(step);
+        let last = now.0 / millis(step);
+        // After the clock was set back, the whole window is read again.
+        let new_steps =
+            if last < self.last { HISTORY } else { HISTORY.min((last - self.last) as usize) };
+        if new_steps == 0 {
             return Ok(!self.is_partial);
         }
+
         let increase = |name: &str| {
             format!("increase(novacron_volume_{name}_total{{{matchers}}}[{}s])", step.0)
         };
         let expression =
             format!("sum by (project, volume) ({} + {})", increase("reads"), increase("writes"));
-        let range = Range::ending(last * length, length, new as i64 - 1);
+        let range = Range::ending(last * length, length, new_steps as i64 - 1);
         let read = History::read(metrics, &expression, range, 2 * count).await?;
+
         for counts in self.series.values_mut() {
-            counts.drain(..new);
+            counts.drain(..new_steps);
             counts.resize(HISTORY, f32::NAN);
         }
+
         for (labels, samples) in &read.series {
             let name = (label(labels, "project").to_owned(), label(labels, "volume").to_owned());
             let counts = self.series.entry(name).or_insert_with(|| vec![f32::NAN; HISTORY]);
@@ -86,8 +92,10 @@ impl Window {
                 }
             }
         }
+
         self.series.retain(|_, counts| counts.iter().any(|count| !count.is_nan()));
-        (self.last, self.is_partial) = (last, self.is_partial || read.is_partial);
+        self.last = last;
+        self.is_partial = self.is_partial || read.is_partial;
         Ok(!read.is_partial)
     }
 
@@ -97,6 +105,7 @@ impl Window {
         let (counts, first, idle_since) = Default::default();
         let sizes = volumes.iter().map(|volume| size_of_volume(volume).0).collect();
         let mut history = IoHistory { step, end, counts, first, idle_since, sizes };
+
         for (index, volume) in volumes.iter().enumerate() {
             let age = (self.last - volume.meta.created.0 / millis(step)).clamp(0, HISTORY as i64);
             let first = HISTORY - age as usize;
@@ -105,6 +114,7 @@ impl Window {
             counts[..first].fill(f32::NAN);
             history.counts.push(counts);
             history.first.push(first);
+
             let known_since = volume.meta.created.max(history.time_at(0));
             let last_io = history.last_with(index, |count| count > 0.0);
             history.idle_since.push(last_io.unwrap_or(known_since));
@@ -127,12 +137,15 @@ impl HistoryCache {
         if windows.len() >= WINDOWS_MAX {
             windows.clear();
         }
-        let (window, all) = (windows.entry(step.0).or_default(), ("volume!=\"\"", count));
-        if window.advance(metrics, all, step, now).await? && window.is_partial {
+
+        let window = windows.entry(step.0).or_default();
+        let all_volumes = ("volume!=\"\"", count);
+        if window.advance(metrics, all_volumes, step, now).await? && window.is_partial {
             // The node that was missing has returned with its part of the history.
             *window = Window::default();
-            window.advance(metrics, all, step, now).await?;
+            window.advance(metrics, all_volumes, step, now).await?;
         }
+
         Ok(window.select(volumes, step))
     }
 }
@@ -145,7 +158,8 @@ impl IoHistory {
         now: Time,
     ) -> Result<Self> {
         // Names hold no character that needs escaping.
-        let ((project, name), mut window) = (name_of(volume), Window::default());
+        let (project, name) = name_of(volume);
+        let mut window = Window::default();
         let matchers = format!("project=\"{project}\",volume=\"{name}\"");
         window.advance(metrics, (&matchers, 1), step, now).await?;
         Ok(window.select(&[volume], step))

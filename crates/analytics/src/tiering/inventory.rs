@@ -29,7 +29,8 @@ pub(super) fn size_of_volume(volume: &Object<Volume>) -> Bytes {
 
 impl Inventory {
     pub fn read(state: Snapshot) -> Self {
-        let (mut volumes, vms) = (object::list::<Volume>(&state, None), object::list(&state, None));
+        let mut volumes = object::list::<Volume>(&state, None);
+        let vms = object::list(&state, None);
         volumes.retain(|volume| volume.meta.deleting.is_none() && !volume.status.is_read_only());
         Self::with(state, volumes, vms)
     }
@@ -48,7 +49,8 @@ impl Inventory {
         let pools = object::list::<Pool>(&state, None).into_iter();
         let pools =
             pools.filter_map(|pool| Some((pool.name().to_owned(), (pool.spec.tier?, pool))));
-        let (pools, policies) = (pools.collect(), object::list(&state, None));
+        let pools = pools.collect();
+        let policies = object::list(&state, None);
         let vms = vms.into_iter().map(|vm| (vm.meta.uid.as_u128(), vm)).collect();
         Self { state, volumes, pools, policies, vms }
     }
@@ -69,6 +71,7 @@ impl Inventory {
         if volume.meta.annotations.contains_key(MEMORY_OF) {
             return None;
         }
+
         let project = volume.meta.project.as_ref()?.as_str();
         self.policies.iter().find(|policy| {
             let spec = &policy.spec;

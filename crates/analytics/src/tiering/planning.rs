@@ -37,6 +37,7 @@ struct Planning<'a> {
     blocked: Vec<BlockedVolume>,
 }
 
+/// Plans a policy's moves within its remaining budget, and measures the gain of finished ones.
 pub(super) fn evaluate(
     inventory: &Inventory,
     policy: &Object<TieringPolicy>,
@@ -44,11 +45,16 @@ pub(super) fn evaluate(
     check: Check,
     now: Time,
 ) -> Evaluation {
-    let (model, volumes, spec) = (history.model(), inventory.of_policy(policy), &policy.spec);
-    let (method, heat, blocked) = (model.method(), model.predict(model.method()), Vec::new());
+    let model = history.model();
+    let volumes = inventory.of_policy(policy);
+    let spec = &policy.spec;
+    let method = model.method();
+    let heat = model.predict(model.method());
+    let blocked = Vec::new();
     // A baseline cannot foresee a recurring job; its value is only I/O of the past.
     let idle_heat =
         if method == Method::Learned { model.predict_regular() } else { vec![0.0; heat.len()] };
+
     let mut planning = Planning {
         inventory,
         policy,
@@ -61,6 +67,7 @@ pub(super) fn evaluate(
         now,
         blocked,
     };
+
     let recorded = &policy.status.moves;
     let recent = recorded.iter().filter(|entry| spec.is_recent(entry, now)).count();
     let budget = Budget {
@@ -68,6 +75,7 @@ pub(super) fn evaluate(
         moves: MOVES_PER_PLAN.min(MOVES_KEPT.saturating_sub(recent)),
     };
     let moves = planning.plan(budget);
+
     let needs_mark = |volume: &&&Object<Volume>| {
         let status = &volume.status;
         spec.archive_to.is_some() && status.attachment.is_none() && status.detached_since.is_none()
@@ -75,6 +83,7 @@ pub(super) fn evaluate(
     let detached = planning.volumes.iter().filter(needs_mark).take(MOVES_KEPT);
     let detached = detached.map(|volume| volume.reference()).collect();
     let measured = recorded.iter().filter_map(|entry| planning.measure(entry)).collect();
+
     let plan = TieringPlan {
         policy: policy.name().to_owned(),
         summary: planning.summary(&moves, budget),
@@ -105,22 +114,30 @@ impl Planning<'_> {
         self.blocked.push(BlockedVolume { volume: self.volumes[index].reference(), reason });
     }
 
+    /// Plans the moves between pools, followed by those to the archive, and records why volumes are
+    /// blocked.
     fn plan(&mut self, mut budget: Budget) -> Vec<TieringMove> {
-        let (inventory, spec) = (self.inventory, &self.policy.spec);
+        let inventory = self.inventory;
+        let spec = &self.policy.spec;
         let rules = Rules::new(inventory, self.policy, self.history, self.now);
         let stores = Stores::new(inventory, spec, &self.volumes);
+
         // The planner's volumes, and the index of each among the policy's.
-        let (mut items, mut indexes, mut archived) = (Vec::new(), Vec::new(), Vec::new());
+        let mut items = Vec::new();
+        let mut indexes = Vec::new();
+        let mut archived = Vec::new();
         for (index, volume) in self.volumes.clone().into_iter().enumerate() {
             let Some((store, reach)) = stores.locate(inventory, volume) else {
                 let pool = &volume.spec.pool;
                 self.block(index, format!("pool \"{pool}\" has no tier, or is not ready"));
                 continue;
             };
+
             let mut rule = rules.rule(index, volume).unwrap_or_else(|reason| {
                 self.block(index, reason);
                 Rule::Fixed
             });
+
             if matches!(rule, Rule::Movable | Rule::Idle)
                 && let Some(entry) = self.plan_archive(&rules, index, &mut budget)
             {
@@ -130,21 +147,28 @@ impl Planning<'_> {
             if rule == Rule::Idle {
                 self.heat[index] = self.idle_heat[index];
             }
+
             let bytes = size_of_volume(volume).0;
             let heat = self.heat[index] * self.method.payback_horizons();
             items.push(planner::Volume { bytes, heat, store, reach, rule });
             indexes.push(index);
         }
+
+        // Later moves may need the space that a refused one would have freed, so the plan is made
+        // again with that volume fixed.
         for _ in 0..ATTEMPTS_MAX {
-            let (mut moves, mut is_refused) = (Vec::new(), false);
+            let mut moves = Vec::new();
+            let mut is_refused = false;
             for step in planner::plan(&stores.capacity, &stores.reach, &items, budget) {
                 let Some(entry) = self.describe(step, &indexes, &stores) else { continue };
                 if self.is_admitted(indexes[step.volume], &entry, &moves) {
                     moves.push(entry);
                 } else {
-                    (items[step.volume].rule, is_refused) = (Rule::Fixed, true);
+                    items[step.volume].rule = Rule::Fixed;
+                    is_refused = true;
                 }
             }
+
             if !is_refused {
                 self.explain_unmet_pins(items.iter().zip(&indexes), &stores, &moves);
                 // Archiving is never urgent, and can take long.
@@ -169,6 +193,7 @@ impl Planning<'_> {
             if is_on_tier(&item.store) || moves.iter().any(|entry| entry.volume.uid == uid) {
                 continue;
             }
+
             let problem = if stores.reach[item.reach].iter().any(is_on_tier) {
                 "which has no space below its low watermark, or the budget is spent"
             } else {
@@ -182,9 +207,10 @@ impl Planning<'_> {
     fn is_admitted(&mut self, index: usize, entry: &TieringMove, earlier: &[TieringMove]) -> bool {
         let result = (self.check)(&self.inventory.state, self.volumes[index], entry);
         let Err(error) = result else { return true };
-        if error.code == Code::StorageFull && earlier.iter().any(|it| it.from == entry.to) {
+        if error.code == Code::StorageFull && earlier.iter().any(|other| other.from == entry.to) {
             return true;
         }
+
         self.block(index, error.with_hint());
         false
     }
@@ -199,11 +225,13 @@ impl Planning<'_> {
         let since = rules.archivable_since(index, self.volumes[index])?;
         let reason = format!("unused since {since}");
         let entry = self.new_move(index, (repository, StorageTier::Archive), reason)?;
+
         // Half of a plan is left for the volumes that are in use.
         let fits = entry.bytes.0 <= budget.bytes && budget.moves > MOVES_PER_PLAN / 2;
         if !fits || !self.is_admitted(index, &entry, &[]) {
             return None;
         }
+
         *budget = Budget { bytes: budget.bytes - entry.bytes.0, moves: budget.moves - 1 };
         Some(entry)
     }
@@ -214,7 +242,8 @@ impl Planning<'_> {
         indexes: &[usize],
         stores: &Stores<'_>,
     ) -> Option<TieringMove> {
-        let (index, spec) = (indexes[step.volume], &self.policy.spec);
+        let index = indexes[step.volume];
+        let spec = &self.policy.spec;
         let horizon = duration(Seconds(spec.step.0 * HORIZON as u64));
         let prediction = format!("{:.0} operations predicted in {horizon}", self.heat[index]);
         let reason = match step.cause {
@@ -227,11 +256,13 @@ impl Planning<'_> {
             Cause::Idle => format!("idle: no I/O for {}", duration(spec.idle_after)),
             Cause::Pinned => "pinned to this tier".to_owned(),
         };
+
         let to = Name::new(stores.pools[step.to]).ok()?;
         let tier = self.inventory.tier_of_pool(&to)?;
         self.new_move(index, (to, tier), reason)
     }
 
+    /// A planned move of the volume at `index`. `None` if the volume is on no tier.
     fn new_move(
         &self,
         index: usize,
@@ -266,19 +297,22 @@ impl Planning<'_> {
         let start = self.history.position_from(entry.finished.filter(|_| is_due)?)?;
         let index = self.volumes.iter().position(|volume| volume.meta.uid == entry.volume.uid)?;
         let counts = self.history.counts[index].get(start..start + HORIZON)?;
+
         let operations = counts.iter().map(|count| f64::from(count.max(0.0))).sum();
         let measured_gain = Some(gain(operations, entry.from_tier, entry.to_tier));
         Some(TieringMove { measured_gain, ..entry.clone() })
     }
 
     fn summary(&self, moves: &[TieringMove], budget: Budget) -> String {
-        let (spec, recorded) = (&self.policy.spec, &self.policy.status.moves);
+        let spec = &self.policy.spec;
+        let recorded = &self.policy.status.moves;
         let bytes = Bytes(moves.iter().map(|entry| entry.bytes.0).sum());
         let planned = match moves.len() {
             0 => "no move is planned".to_owned(),
             1 => format!("1 move of {bytes}"),
             count => format!("{count} moves of {bytes}"),
         };
+
         let condition = if !spec.apply {
             "; dry run"
         } else if recorded.iter().any(|entry| entry.finished.is_none()) {
@@ -300,6 +334,7 @@ impl Planning<'_> {
         };
         let mut order: Vec<_> = self.history.counts.iter().enumerate().map(total).collect();
         order.sort_by(|a, b| b.1.total_cmp(&a.1));
+
         let describe = |(index, _): (usize, f32)| {
             let prediction = (self.heat[index], self.method);
             self.inventory.heat(self.volumes[index], self.history, (index, HEAT_STEPS), prediction)

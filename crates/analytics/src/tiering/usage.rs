@@ -16,6 +16,7 @@ pub(super) fn report(inventory: &Inventory, plans: Vec<TieringPlan>) -> TieringR
     let cost: Option<f64> = tiers.iter().map(|tier| tier.monthly_cost).sum();
     tiers.push(of_archive(inventory));
     tiers.retain(|tier| !tier.pools.is_empty());
+
     let highest = inventory.pools.values().filter_map(|(_, pool)| price(pool)).reduce(f64::max);
     let used: f64 = tiers.iter().map(|tier| tier.used.0 as f64).sum();
     let monthly_saving = highest.zip(cost).map(|(highest, cost)| (used * highest - cost).max(0.0));
@@ -29,12 +30,15 @@ fn empty(tier: StorageTier, monthly_cost: Option<f64>) -> TierUsage {
 
 fn of_tier(inventory: &Inventory, tier: StorageTier) -> TierUsage {
     let mut usage = empty(tier, Some(0.0));
-    for (_, pool) in inventory.pools.values().filter(|(it, _)| StorageTier::from(*it) == tier) {
+    for (_, pool) in
+        inventory.pools.values().filter(|(pool_tier, _)| StorageTier::from(*pool_tier) == tier)
+    {
         let is_inside = |volume: &&Object<Volume>| {
             volume.spec.pool.as_str() == pool.name() && !volume.status.is_archived()
         };
         let volumes: Vec<_> = inventory.volumes.iter().filter(is_inside).collect();
         let used: u64 = volumes.iter().map(|volume| size_of_volume(volume).0).sum();
+
         usage.pools.extend(Name::new(pool.name()).ok());
         usage.volumes += volumes.len();
         usage.used.0 += used;

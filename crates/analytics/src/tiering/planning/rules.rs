@@ -37,13 +37,15 @@ pub(super) struct Rules<'a> {
 }
 
 impl<'a> Rules<'a> {
+    /// Collects what the rules depend on: earlier moves, the latest backups and the ready nodes.
     pub fn new(
         inventory: &'a Inventory,
         policy: &'a Object<TieringPolicy>,
         history: &'a IoHistory,
         now: Time,
     ) -> Self {
-        let (state, spec) = (&inventory.state, &policy.spec);
+        let state = &inventory.state;
+        let spec = &policy.spec;
         let mut moves: BTreeMap<u128, Moves> = BTreeMap::new();
         for entry in &policy.status.moves {
             let of_volume = moves.entry(entry.volume.uid.as_u128()).or_default();
@@ -57,6 +59,7 @@ impl<'a> Rules<'a> {
             of_volume.last = end;
             of_volume.within_a_day += u32::from(now < end.plus(DAY));
         }
+
         // A user's move also starts the minimum stay.
         for task in object::list::<Task>(state, None) {
             if let Some(outcome) = task.status.outcome.filter(|_| task.spec.action == Action::Move)
@@ -65,52 +68,65 @@ impl<'a> Rules<'a> {
                 of_volume.last = of_volume.last.max(outcome.finished);
             }
         }
+
         let mut last_backups: BTreeMap<u128, Time> = BTreeMap::new();
         let backups = spec.archive_to.iter().flat_map(|_| object::list::<Backup>(state, None));
         for data in backups.filter_map(|backup| backup.status.data) {
             let last = last_backups.entry(data.vm_uid.as_u128()).or_default();
             *last = data.taken.max(*last);
         }
+
         let mut nodes = object::list::<Node>(state, None);
         nodes.retain(|node| node.status.state == NodeState::Ready);
         let ready_nodes = nodes.into_iter().map(|node| node.meta.name).collect();
+
         Self { inventory, spec, history, now, ready_nodes, moves, last_backups }
     }
 
     /// The rule of the volume at `index` of the history, or the reason why it cannot move.
     pub fn rule(&self, index: usize, volume: &Object<Volume>) -> Result<Rule, String> {
-        let (status, spec) = (&volume.status, self.spec);
+        let status = &volume.status;
+        let spec = self.spec;
         let moves = self.moves.get(&volume.meta.uid.as_u128()).copied().unwrap_or_default();
         let is_changing = moves.is_queued || status.moving.is_some() || status.restoring.is_some();
         if is_changing || status.state != VolumeState::Ready || status.blocking_archive().is_some()
         {
             return Ok(Rule::Fixed);
         }
+
         let node = status.location.as_ref().map_or("", |location| location.node.as_str());
         if !self.ready_nodes.iter().any(|ready| ready == node) {
             return Err(format!("node \"{node}\" is not ready"));
         }
         if size_of_volume(volume) > spec.daily_budget {
-            let (size, budget) = (size_of_volume(volume), spec.daily_budget);
+            let size = size_of_volume(volume);
+            let budget = spec.daily_budget;
             return Err(format!("its {size} exceed the daily budget of {budget}"));
         }
+
         let matches = |label: &str, value: &str| self.inventory.has_label(volume, label, value);
         let pin = spec.pins.iter().find(|pin| matches(&pin.label, &pin.value));
+        // A pinned volume waits only after a failed move.
         let since =
             if pin.is_some() { moves.last_failure } else { moves.last.max(volume.meta.created) };
+        // From the third move within a day, each one doubles the stay, which damps oscillation.
         let stay = Seconds(spec.min_stay.0 << moves.within_a_day.saturating_sub(2).min(10));
         if self.now < since.plus(stay) {
             let whole_seconds = Time(since.plus(stay).0 / 1000 * 1000);
             return Err(format!("its minimum stay ends at {whole_seconds}"));
         }
+
         if let Some(pin) = pin {
             return Ok(Rule::Pinned(pin.tier as u8));
         }
+
+        // Missing metrics must not make a busy volume look idle.
         let vm = self.inventory.vm_of(volume);
         let is_running = vm.is_some_and(|vm| vm.status.state == VmState::Running);
         if is_running && self.history.counts[index][HISTORY - 1].is_nan() {
             return Err("its VM is running, but the last step has no metrics for it".to_owned());
         }
+
         let is_idle = spec.idle_after.0 > 0
             && self.history.idle_since[index].plus(spec.idle_after) <= self.history.end;
         Ok(if is_idle { Rule::Idle } else { Rule::Movable })
@@ -128,6 +144,7 @@ impl<'a> Rules<'a> {
             }
             Some(_) => return None,
         };
+
         let last_open = self.history.last_with(index, |count| !count.is_nan()).unwrap_or_default();
         let since = since.max(last_open).max(volume.status.data.as_ref()?.ready?);
         (since.plus(self.spec.archive_after) <= self.now).then_some(since)

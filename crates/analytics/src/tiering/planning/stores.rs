@@ -35,32 +35,41 @@ fn headroom(spec: &TieringPolicySpec, capacity: u64, used: u64) -> [i64; 2] {
 }
 
 impl<'a> Stores<'a> {
+    /// Lists the working stores with their headroom, and the stores that each node can reach.
     pub fn new(
         inventory: &'a Inventory,
         spec: &TieringPolicySpec,
         volumes: &[&'a Object<Volume>],
     ) -> Self {
-        let mut all = Self::default();
+        let mut stores = Self::default();
         for (name, (tier, pool)) in &inventory.pools {
             for entry in pool.status.nodes.iter().filter(|entry| entry.usage.error.is_none()) {
-                let (node, shared) = (entry.node.as_str(), pool.spec.shared);
-                let store =
-                    all.add((name.as_str(), (!shared).then_some(node)), *tier, spec, &entry.usage);
+                let node = entry.node.as_str();
+                let shared = pool.spec.shared;
+                let store = stores.add(
+                    (name.as_str(), (!shared).then_some(node)),
+                    *tier,
+                    spec,
+                    &entry.usage,
+                );
+
+                // Each node has a second list for VMs that fail over, which need shared pools.
                 for only_shared in [false, true] {
-                    let next = all.reach.len();
-                    let list = *all.reach_by_node.entry((node, only_shared)).or_insert(next);
-                    all.reach.resize(next.max(list + 1), Vec::new());
+                    let next = stores.reach.len();
+                    let list = *stores.reach_by_node.entry((node, only_shared)).or_insert(next);
+                    stores.reach.resize(next.max(list + 1), Vec::new());
                     if shared || !only_shared {
-                        all.reach[list].push(store);
+                        stores.reach[list].push(store);
                     }
                 }
             }
         }
+
         if let Some(capacity) = spec.hot_capacity {
-            all.limit_hot_stores(spec, capacity.0, volumes);
+            stores.limit_hot_stores(spec, capacity.0, volumes);
         }
-        all.reserve_for_moves(inventory);
-        all
+        stores.reserve_for_moves(inventory);
+        stores
     }
 
     fn add(
@@ -96,6 +105,7 @@ impl<'a> Stores<'a> {
                 used[store] += size_of_volume(volume).0;
             }
         }
+
         for (store, used) in self.capacity.iter_mut().zip(used) {
             let [low, high] = headroom(spec, capacity, used);
             if store.tier == PoolTier::Hot as u8 {
@@ -109,7 +119,8 @@ impl<'a> Stores<'a> {
     fn reserve_for_moves(&mut self, inventory: &'a Inventory) {
         let moves = inventory.policies.iter().flat_map(|policy| &policy.status.moves);
         for entry in moves.filter(|entry| entry.finished.is_none()) {
-            let volume = inventory.volumes.iter().find(|it| it.meta.uid == entry.volume.uid);
+            let volume =
+                inventory.volumes.iter().find(|volume| volume.meta.uid == entry.volume.uid);
             if let Some(store) = volume.and_then(|volume| self.find(entry.to.as_str(), volume)) {
                 self.capacity[store].below_low -= entry.bytes.0 as i64;
                 self.capacity[store].below_high -= entry.bytes.0 as i64;
