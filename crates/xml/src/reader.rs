@@ -77,6 +77,7 @@ pub fn parse<T: Node>(document: &[u8], limits: Limits) -> Result<T, Error> {
     if document.len() > limits.bytes {
         return Err(Error { problem: Problem::TooLarge(limits.bytes), line: 1 });
     }
+
     let text = String::from_utf8_lossy(document);
     let mut reader = Reader::from_str(&text);
     build(&mut reader, limits).map_err(|problem| {
@@ -86,6 +87,7 @@ pub fn parse<T: Node>(document: &[u8], limits: Limits) -> Result<T, Error> {
     })
 }
 
+/// Reads events until the root element closes, and returns that element.
 fn build<T: Node>(reader: &mut Reader<&[u8]>, limits: Limits) -> Result<T, Problem> {
     let mut open: Vec<T> = Vec::new();
     let mut count = 0;
@@ -104,11 +106,13 @@ fn build<T: Node>(reader: &mut Reader<&[u8]>, limits: Limits) -> Result<T, Probl
         if open.len() > limits.depth {
             return Err(Problem::TooDeep(limits.depth));
         }
+
         let Some(finished) = finished else { continue };
         count += 1;
         if count > limits.elements {
             return Err(Problem::TooManyElements(limits.elements));
         }
+
         let Some(parent) = open.last_mut() else { return Ok(finished) };
         parent.push_child(finished);
     }
@@ -145,6 +149,7 @@ fn resolve(reference: &BytesRef<'_>) -> Result<String, Problem> {
     if let Some(letter) = reference.resolve_char_ref().map_err(syntax)? {
         return Ok(letter.to_string());
     }
+
     let name = String::from_utf8_lossy(reference);
     let known = resolve_predefined_entity(&name).map(str::to_owned);
     known.ok_or_else(|| Problem::UnknownEntity(name.into_owned()))
