@@ -77,6 +77,7 @@ impl ExternalServer {
         Ok(Some(Self { client, base }))
     }
 
+    /// Runs an instant or range query on the external server, limited to the projects of `scope`.
     pub async fn query(
         &self,
         query: &Query,
@@ -90,14 +91,17 @@ impl ExternalServer {
         ];
         let lookback = query.lookback.map(|lookback| lookback.as_secs_f64().to_string());
         form.extend(lookback.map(|seconds| ("lookback_delta", seconds)));
+
         let endpoint = if let Some(step) = query.step {
-            let (start, end) = (query.start.to_string(), query.end.to_string());
+            let start = query.start.to_string();
+            let end = query.end.to_string();
             form.extend([("start", start), ("end", end), ("step", step.as_secs_f64().to_string())]);
             "query_range"
         } else {
             form.push(("time", query.end.to_string()));
             "query"
         };
+
         let (data, warnings) = self.post::<Data>(endpoint, &form, deadline).await?;
         let result = parse_result(&data).ok_or_else(|| failed("its result is malformed"))?;
         Ok(QueryResult { warnings, ..result })
@@ -116,11 +120,14 @@ impl ExternalServer {
         for selector in selectors {
             form.push(("match[]", restrict(selector, scope)?));
         }
+
         let (all, warnings) = self.post::<Vec<Labels>>("series", &form, deadline).await?;
         let series = all.into_iter().map(|labels| series(labels, Vec::new())).collect();
         Ok(QueryResult { series, warnings, ..QueryResult::default() })
     }
 
+    /// Posts a form to an endpoint of the Prometheus API, and returns the response's data and
+    /// warnings.
     async fn post<T: DeserializeOwned>(
         &self,
         endpoint: &str,
@@ -134,6 +141,7 @@ impl ExternalServer {
             self.client.post(url).header("content-type", "application/x-www-form-urlencoded");
         let request =
             request.body(body).timeout(deadline.saturating_duration_since(Instant::now()));
+
         let response = request.send().await.map_err(|error| failed(&root_cause(error)))?;
         let status = response.status();
         let body = read_body(response, RESPONSE_BYTES_MAX).await.map_err(|error| match error {
@@ -143,6 +151,7 @@ impl ExternalServer {
             }
             BodyError::Transport(error) => failed(&root_cause(error)),
         })?;
+
         match serde_json::from_slice::<Envelope<T>>(&body) {
             Ok(Envelope { error: Some(message), .. }) if matches!(status.as_u16(), 400 | 422) => {
                 Err(Error::new(Code::Invalid, message))
@@ -165,8 +174,10 @@ fn restrict(expression: &str, scope: &Scope) -> Result<String> {
 }
 
 fn parse_result(data: &Data) -> Option<QueryResult> {
-    let (result_type, json) = (data.result_type, data.result.get());
+    let result_type = data.result_type;
+    let json = data.result.get();
     let mut result = QueryResult { result_type, ..QueryResult::default() };
+
     if matches!(result_type, ResultType::Scalar | ResultType::String) {
         let mut pair: Pair = serde_json::from_str(json).ok()?;
         if result_type == ResultType::String {
@@ -175,6 +186,7 @@ fn parse_result(data: &Data) -> Option<QueryResult> {
         result.series.push(series(Labels::new(), vec![point(&pair)?]));
         return Some(result);
     }
+
     for item in serde_json::from_str::<Vec<Item>>(json).ok()? {
         let points = item.value.iter().chain(&item.values).map(point).collect::<Option<_>>()?;
         result.series.push(series(item.metric, points));

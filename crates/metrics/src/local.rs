@@ -33,6 +33,7 @@ impl LocalStore {
             let space = rustix::fs::statvfs(&measured).ok();
             space.is_none_or(|stat| stat.f_bavail.saturating_mul(stat.f_frsize) >= FREE_BYTES_MIN)
         };
+
         let options = Options {
             raw_retention: days(settings.raw_days),
             retention: days(settings.keep_days),
@@ -68,11 +69,13 @@ impl LocalStore {
         deadline: Instant,
     ) -> Result<Vec<Selected>> {
         self.with(move |store| {
-            let (mut all, mut count) = (Vec::new(), 0);
+            let mut all = Vec::new();
+            let mut count = 0;
             for selection in &selections {
                 if Instant::now() >= deadline {
                     return Err(novacron_tsdb::Error::Timeout);
                 }
+
                 let selected = store.select(selection, max_samples - count)?;
                 count += selected.sample_count();
                 check_sample_count(count, max_samples)?;

@@ -56,6 +56,7 @@ impl Route for SelectRoute {
         let Some(SelectRequest { selections, max_samples, timeout_millis }) = request else {
             return refuse(StatusCode::BAD_REQUEST, "the request is not a metrics selection");
         };
+
         let deadline = Instant::now() + Duration::from_millis(timeout_millis.into());
         let local = self.0.clone();
         let content = async move {
@@ -87,15 +88,18 @@ pub async fn select(
     let request = SelectRequest { selections: selections.to_vec(), max_samples, timeout_millis };
     let request =
         serde_json::to_vec(&request).map_err(|error| Error::internal(error.to_string()))?;
-    let (path, late) = (route::path(NAME), || Error::unavailable("it does not respond"));
+
+    let path = route::path(NAME);
+    let timed_out = || Error::unavailable("it does not respond");
     let sent = peers.request(node, Method::POST, &path, full(request));
-    let response = timeout(HEADERS_TIMEOUT.min(remaining), sent).await.map_err(|_| late())?;
+    let response = timeout(HEADERS_TIMEOUT.min(remaining), sent).await.map_err(|_| timed_out())?;
     let response = response.map_err(|_| Error::unavailable("it cannot be reached"))?;
     if !response.status().is_success() {
         return Err(Error::unavailable("it is starting"));
     }
+
     let body = timeout_at(deadline.into(), read(response.into_body(), RESPONSE_BYTES_MAX)).await;
-    let body = body.map_err(|_| late())?;
+    let body = body.map_err(|_| timed_out())?;
     let body = body.ok_or_else(|| Error::unavailable("its response is incomplete or too large"))?;
     if let Ok(error) = serde_json::from_slice::<Error>(&body) {
         return Err(error);

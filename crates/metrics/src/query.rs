@@ -96,6 +96,7 @@ impl ClusterQuery {
         if selections.is_empty() {
             return Ok((Vec::new(), result));
         }
+
         let mut all = self.local.select(selections.to_vec(), max_samples, deadline).await?;
         let Some((directory, own_number)) = &self.peers else {
             let warning = "this worker reads only its own store; set NOVACRON_TOKEN to \
@@ -103,25 +104,30 @@ impl ClusterQuery {
             result.warnings.push(warning.to_owned());
             return Ok((all, result));
         };
+
         let state = self.store.snapshot();
         // Leave time to evaluate what has arrived.
         let now = Instant::now();
         let deadline = now + deadline.saturating_duration_since(now) * 2 / 3;
+
         let mut responses = FuturesUnordered::new();
         for member in object::list::<Member>(&state, None) {
             let node = object::get::<Node>(&state, None, member.name()).ok().flatten();
-            let is_down = node
-                .is_some_and(|it| matches!(it.status.state, NodeState::Lost | NodeState::Fenced));
+            let is_down = node.is_some_and(|node| {
+                matches!(node.status.state, NodeState::Lost | NodeState::Fenced)
+            });
             if member.spec.number == *own_number {
                 continue;
             }
+
             // During a rolling upgrade, the members that were upgraded already have the route.
-            let known = version::active(state.state()).max(member.status.version.unwrap_or(0));
+            let member_version =
+                version::active(state.state()).max(member.status.version.unwrap_or(0));
             responses.push(async move {
                 let name = member.meta.name;
                 let response = if is_down {
                     Err(Error::unavailable("it is down"))
-                } else if known < STORED_METRICS {
+                } else if member_version < STORED_METRICS {
                     Err(Error::unavailable("it runs a release without a metrics store"))
                 } else {
                     peers::select(directory, &name, selections, max_samples, deadline).await
@@ -129,9 +135,11 @@ impl ClusterQuery {
                 (name, response)
             });
         }
+
         while let Some((node, response)) = responses.next().await {
             match response {
                 Ok(parts) => all.iter_mut().zip(parts).for_each(|(own, part)| own.merge(part)),
+                // The query is at fault, not the node, so a partial result would mislead.
                 Err(error) if error.code == Code::Invalid => return Err(error),
                 Err(error) => {
                     result
@@ -140,9 +148,11 @@ impl ClusterQuery {
                     result.missing_nodes.push(node);
                 }
             }
+
             let count = all.iter().map(Selected::sample_count).sum();
             promql::check_sample_count(count, max_samples).map_err(convert)?;
         }
+
         result.warnings.sort();
         result.missing_nodes.sort();
         Ok((all, result))
@@ -151,16 +161,21 @@ impl ClusterQuery {
 
 #[async_trait]
 impl MetricsQuery for ClusterQuery {
+    /// Evaluates a query on the permitted series of all members, or sends it to the external
+    /// server.
     async fn query(&self, query: Query) -> Result<QueryResult> {
         let deadline = Instant::now() + query.timeout.unwrap_or(self.timeout).min(self.timeout);
         let scope = self.scope(&query.projects);
         let slot = self.slot(&scope, deadline).await?;
+
         let parsed = query.clone();
         // Work on another thread goes on if the client disconnects, so it holds the slot.
         let (plan, slot) = blocking(move || Ok((plan(&parsed)?, slot))).await?;
         if let Some(external) = &self.external {
             return external.query(&query, &scope, deadline).await;
         }
+
+        // A plan reads nothing but its selections, so this confines a tenant to their projects.
         let mut selections = plan.selections().to_vec();
         if let Some(projects) = &scope {
             for selection in &mut selections {
@@ -168,6 +183,7 @@ impl MetricsQuery for ClusterQuery {
             }
         }
         let (mut data, mut result) = self.select(&selections, self.max_samples, deadline).await?;
+
         if let Some(projects) = &scope {
             // An earlier project of the same name may have belonged to another tenant.
             let since =
@@ -176,18 +192,22 @@ impl MetricsQuery for ClusterQuery {
                 selected.restrict(since);
             }
         }
+
         let limits =
             Limits { max_samples: self.max_samples, deadline: Some(deadline), ..Limits::default() };
         let (outcome, _slot) = blocking(move || Ok((plan.evaluate(&data, limits)?, slot))).await?;
+
         let point =
             |sample: &novacron_tsdb::Sample| Point { time: Time(sample.time), value: sample.value };
         let series = outcome.series.into_iter();
-        let series = series.map(|it| labelled(&it.labels, it.samples.iter().map(point).collect()));
+        let series = series
+            .map(|series| labelled(&series.labels, series.samples.iter().map(point).collect()));
         result.warnings.extend(outcome.warnings);
         let result_type = result_type(outcome.value_type);
         Ok(QueryResult { result_type, series: series.collect(), text: outcome.text, ..result })
     }
 
+    /// Lists the label sets of the permitted series that match any of the selectors.
     async fn series(
         &self,
         selectors: Vec<String>,
@@ -198,14 +218,18 @@ impl MetricsQuery for ClusterQuery {
         if selectors.len() > SELECTORS_MAX {
             return Err(Error::invalid("match[]", format!("more than {SELECTORS_MAX} selectors")));
         }
-        let (deadline, scope) = (Instant::now() + self.timeout, self.scope(&projects));
+
+        let deadline = Instant::now() + self.timeout;
+        let scope = self.scope(&projects);
         let _slot = self.slot(&scope, deadline).await?;
+
         let texts = selectors.clone();
         let parse = move || texts.iter().map(|text| promql::parse_selector(text)).collect();
         let parsed: Vec<Vec<Matcher>> = blocking(parse).await?;
         if let Some(external) = &self.external {
             return external.series(&selectors, (start, end), &scope, deadline).await;
         }
+
         let mut selections = Vec::new();
         for matchers in parsed {
             let all = Selection { matchers, labels_only: true, ..Selection::all(start.0, end.0) };
@@ -213,6 +237,8 @@ impl MetricsQuery for ClusterQuery {
                 selections.push(all);
                 continue;
             };
+            // Each selection starts no earlier than its project, because an earlier project of the
+            // same name may have belonged to another tenant.
             for (name, project) in projects {
                 let mut own = Selection { start: start.max(project.meta.created).0, ..all.clone() };
                 own.matchers.push(project_matcher([name]));
@@ -220,12 +246,14 @@ impl MetricsQuery for ClusterQuery {
             }
         }
         let (data, mut result) = self.select(&selections, SERIES_MAX, deadline).await?;
+
         let is_visible = |labels: &&Labels| {
             scope.as_ref().is_none_or(|projects| projects.contains_key(labels.get(PROJECT_LABEL)))
         };
         let labels: BTreeSet<&Labels> =
             data.iter().flat_map(Selected::labels).filter(is_visible).collect();
         result.series = labels.into_iter().map(|labels| labelled(labels, Vec::new())).collect();
+
         let damage: BTreeSet<&String> =
             data.iter().flat_map(|selected| &selected.warnings).collect();
         result.warnings.extend(damage.into_iter().cloned());

@@ -75,6 +75,7 @@ pub fn service(
         rejected: AtomicU64::default(),
         retries: AtomicU64::default(),
     });
+
     metrics.register(writer.clone());
     Some(from_fn("remote-write", OnFailure::Restart, writer, |writer, stop| async move {
         stop.run_until_cancelled(writer.run()).await.unwrap_or(Ok(()))
@@ -82,26 +83,33 @@ pub fn service(
 }
 
 impl Writer {
+    /// Sends the stored samples period by period, from the saved position on.
     async fn run(&self) -> Result<()> {
         let client = client(&self.settings).map_err(|error| Error::internal(error.to_string()))?;
         // A worker forgets a project with its last VM there, before that VM's series have ended.
         let mut projects = ProjectIds::new();
         let now = self.sent_until.load(Ordering::Relaxed);
         let (mut after, mut until) = self.load_position().unwrap_or((now, now));
+
         loop {
             self.sent_until.store(after, Ordering::Relaxed);
+            // Saved before sending, so that a restart repeats exactly this period.
             self.save_position(after, until);
+
             if after < until {
                 for project in object::list::<Project>(&self.store.snapshot(), None) {
                     let id = (project.meta.uid.to_string(), project.meta.created.0);
                     projects.insert(project.meta.name, id);
                 }
+
                 for (body, samples) in self.encode(after + 1, until, projects.clone()).await? {
                     self.deliver(&client, body, samples).await;
                 }
+
                 self.sent_until.store(until, Ordering::Relaxed);
                 self.save_position(until, until);
             }
+
             (after, until) = self.next_period(until).await?;
         }
     }
@@ -136,6 +144,7 @@ impl Writer {
         let encode = move |store: &novacron_tsdb::Store| {
             let selected = store.select(&Selection::all(start, end), usize::MAX)?;
             let mut all = selected.decompress(start, end).flatten().peekable();
+
             let mut requests = Vec::new();
             while all.peek().is_some() {
                 let batch = all.by_ref().take(SERIES_PER_REQUEST);
@@ -159,6 +168,7 @@ impl Writer {
             for (name, value) in remote_write::HEADERS {
                 request = request.header(name, value);
             }
+
             let reason = match request.send().await.map(|response| response.status()) {
                 Ok(status) if status.is_success() => {
                     if backoff.has_started() {
@@ -176,6 +186,7 @@ impl Writer {
                 Ok(status) => status.to_string(),
                 Err(error) => novacron_http::root_cause(error),
             };
+
             if !backoff.has_started() {
                 warn!(reason, "remote write failed; retrying until it succeeds");
             }
@@ -199,7 +210,8 @@ impl Writer {
 
     /// If this fails, a restart repeats or skips some samples.
     fn save_position(&self, after: i64, until: i64) {
-        let (file, text) = (self.position_file(), format!("{after} {until}\n"));
+        let file = self.position_file();
+        let text = format!("{after} {until}\n");
         let saved = std::fs::create_dir_all(&self.local.dir)
             .and_then(|()| AtomicFile::new(&file).volatile().write(text));
         if let Err(error) = saved {
@@ -239,6 +251,7 @@ impl MetricSource for Writer {
         ] {
             out.record(name, &labels, float(count.load(Ordering::Relaxed)));
         }
+
         let lag = clock::now().since(Time(self.sent_until.load(Ordering::Relaxed))) / 1000;
         out.record("novacron_remote_write_lag_seconds", &labels, float(lag));
     }

@@ -57,23 +57,30 @@ impl NodeService for Scraper {
 }
 
 impl Scraper {
-    /// Every node scrapes at multiples of the interval, so the times of their samples agree.
+    /// Collects and stores all series at each interval. Every node scrapes at multiples of the
+    /// interval, so the times of their samples agree.
     async fn scrape_forever(&self) -> Result<()> {
         let local = &self.metrics.local;
         let mut stats = local.with(|store| Ok(store.stats())).await?;
-        let (mut was_failing, mut was_dropping) = (false, false);
+        let mut was_failing = false;
+        let mut was_dropping = false;
+
         loop {
             let wait = self.interval - clock::now().0.rem_euclid(self.interval);
             sleep(Duration::from_millis(wait.unsigned_abs())).await;
+            // The timer is not exact, so the time is rounded to the nearest multiple.
             let time =
                 (clock::now().0 + self.interval / 2).div_euclid(self.interval) * self.interval;
+
             let scrape = self.collect(&stats).await;
             let values = self.labelled(&scrape);
             local.set_last_scrape(scrape);
+
             let dropped_before = stats.dropped_samples;
             let written;
             (written, stats) =
                 local.with(move |store| Ok((store.append(time, values), store.stats()))).await?;
+
             match (&written, was_failing) {
                 (Err(error), false) => {
                     warn!(%error, "cannot write metrics; keeping them in memory");
@@ -81,11 +88,14 @@ impl Scraper {
                 (Ok(()), true) => info!("metrics are written to disk again"),
                 _ => {}
             }
+
             let is_dropping = stats.dropped_samples > dropped_before;
             if is_dropping && !was_dropping {
                 warn!("new metric series are dropped; raise [metrics] max_series");
             }
-            (was_failing, was_dropping) = (written.is_err(), is_dropping);
+
+            was_failing = written.is_err();
+            was_dropping = is_dropping;
         }
     }
 
@@ -97,12 +107,14 @@ impl Scraper {
             if let (Err(error), false) = (&result, was_failing) {
                 warn!(%error, "cannot downsample old metrics");
             }
+
             was_failing = result.is_err();
             sleep(MAINTENANCE_INTERVAL).await;
         }
     }
 
-    /// A source that hangs or panics loses only its own series.
+    /// Collects all sources concurrently, and adds the store's own metrics. A source that hangs or
+    /// panics loses only its own series.
     async fn collect(&self, stats: &Stats) -> Scrape {
         let started = std::time::Instant::now();
         let spawn = |source: Arc<dyn novacron_model::monitoring::collect::MetricSource>| {
@@ -112,13 +124,16 @@ impl Scraper {
             })
         };
         let tasks: Vec<_> = self.metrics.sources().into_iter().map(spawn).collect();
-        let (mut scrape, mut failed) = (Scrape::default(), 0.0);
+
+        let mut scrape = Scrape::default();
+        let mut failed = 0.0;
         for task in tasks {
             match task.await {
                 Ok(Ok(part)) => scrape.merge(part),
                 _ => failed += 1.0,
             }
         }
+
         let labels = [("node", self.node.as_str())];
         let took = float(u64::try_from(started.elapsed().as_millis()).unwrap_or(0)) / 1000.0;
         for (name, value) in [
@@ -129,6 +144,7 @@ impl Scraper {
         ] {
             scrape.record(name, &labels, value);
         }
+
         let dropped = float(stats.dropped_samples);
         scrape.record("novacron_tsdb_dropped_samples_total", &labels, dropped);
         let failed = float(stats.failed_writes);
@@ -145,6 +161,7 @@ impl Scraper {
                 values.push((Labels::new([(NAME, *name)].into_iter().chain(labels)), series.value));
             }
         }
+
         let recorded = novacron_api::metrics::render_recorded();
         let recorded = exposition::parse(&recorded);
         values.extend(recorded.map(|(labels, value)| (labels.with("node", &self.node), value)));
