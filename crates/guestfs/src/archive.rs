@@ -43,6 +43,7 @@ impl Archive {
                 let limits = format!("{ENTRIES_MAX} entries or {DEPTH_MAX} levels");
                 return Err(unsupported(&format!("the directory has more than {limits}")));
             }
+
             let metadata = file_system.metadata(&path)?;
             if let Err(refusal) = check_readable(&path, &metadata) {
                 skipped.push(refusal.message.replace(char::is_control, "?") + "\n");
@@ -53,6 +54,7 @@ impl Archive {
                 let names = sorted_names(file_system, &path)?.into_iter().rev();
                 pending.extend(names.map(|name| [path.as_slice(), &[name]].concat()));
             }
+
             let stored_name = [&[name.to_vec()], &path[root.len()..]].concat().join(&b'/');
             let Some(headers) = headers(&stored_name, &metadata)? else { continue };
             let size = if metadata.kind == FileKind::File { metadata.size } else { 0 };
@@ -113,6 +115,7 @@ fn headers(name: &[u8], metadata: &Metadata) -> Result<Option<Vec<u8>>> {
     header.set_gid(metadata.owner.1.into());
     header
         .set_mtime(metadata.modified.and_then(|time| (time.0 / 1000).try_into().ok()).unwrap_or(0));
+
     let mut builder = Builder::new(Vec::new());
     let name = OsStr::from_bytes(name);
     let appended = match &metadata.target {

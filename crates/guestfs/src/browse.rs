@@ -27,6 +27,7 @@ impl Location {
         let (Some(name), Some(mut rest)) = (path.last().cloned(), path.get(1..)) else {
             return Err(not_found());
         };
+
         let mut region = disk;
         if Format::of(&region)?.is_none() || volumes::is_partitioned(&region)? {
             let volumes = volumes::find(&region)?;
@@ -37,14 +38,17 @@ impl Location {
             region = found.ok_or_else(not_found)?.region?;
             rest = below;
         }
+
         let format = Format::of(&region)?;
         let format = format.ok_or_else(|| unsupported("the volume has no known file system"))?;
         let mut file_system = format.open(region)?;
+
         let path: Vec<_> = rest.iter().map(|name| name.as_bytes().to_vec()).collect();
         let metadata = file_system.metadata(&path)?;
         Ok(Self { name, place: Place::File { file_system, path, metadata } })
     }
 
+    /// Describes the location, with a directory's first entries or a disk's first volumes.
     pub fn list(self) -> Result<FileListing> {
         let (mut file_system, path, metadata) = match self.place {
             Place::File { file_system, path, metadata } => (file_system, path, metadata),
@@ -55,6 +59,7 @@ impl Location {
                 return Ok(FileListing { entry, entries, total: volumes.len() as u64 });
             }
         };
+
         let is_directory = metadata.kind == FileKind::Directory;
         let names = if is_directory { sorted_names(&mut *file_system, &path)? } else { Vec::new() };
         let describe = |name: &Vec<u8>| {
@@ -66,6 +71,7 @@ impl Location {
             });
             entry(String::from_utf8_lossy(name).into_owned(), &metadata)
         };
+
         let entries = names.iter().take(LISTED_MAX).map(describe).collect();
         Ok(FileListing { entry: entry(self.name, &metadata), entries, total: names.len() as u64 })
     }
@@ -75,6 +81,7 @@ impl Location {
         let Place::File { mut file_system, path, metadata } = self.place else {
             return Err(Error::invalid("path", "choose one of the disk's volumes"));
         };
+
         let archive = match metadata.kind {
             FileKind::Directory => {
                 Some(Archive::plan(&mut *file_system, &path, self.name.as_bytes())?)
@@ -84,6 +91,7 @@ impl Location {
                 return Err(Error::invalid("path", "only files and directories can be downloaded"));
             }
         };
+
         let size = archive.as_ref().map_or(metadata.size, |archive| archive.size);
         Ok(Download { size, file_system, path, archive })
     }
@@ -145,6 +153,7 @@ pub(crate) fn sorted_names(file_system: &mut dyn FileSystem, path: &Path) -> Res
     if names.iter().any(|name| name.is_empty() || name.contains(&b'/') || name.contains(&0)) {
         return Err(unreadable("a directory holds an invalid name"));
     }
+
     names.sort_unstable();
     names.dedup();
     Ok(names)

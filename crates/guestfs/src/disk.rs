@@ -59,6 +59,7 @@ impl Region {
         if offset + magic.len() as u64 > self.size {
             return Ok(false);
         }
+
         let mut found = vec![0; magic.len()];
         self.read_at(offset, &mut found)?;
         Ok(found == magic)

@@ -56,6 +56,7 @@ impl Pipes {
     fn send(&self, message: &Message, bytes: &[u8]) -> io::Result<()> {
         let mut line = serde_json::to_vec(message)?;
         line.push(b'\n');
+
         let mut output = self.output.borrow_mut();
         output.write_all(&line)?;
         output.write_all(bytes)?;
@@ -68,6 +69,7 @@ pub fn serve(mut input: Box<dyn BufRead>, output: Box<dyn Write>) -> io::Result<
     let mut line = String::new();
     input.read_line(&mut line)?;
     let request: Request = serde_json::from_str(&line)?;
+
     let pipes = Rc::new(Pipes { input: RefCell::new(input), output: RefCell::new(output) });
     answer(&request, &pipes).or_else(|error| pipes.send(&Message::Failed(error), &[]))
 }
@@ -79,9 +81,11 @@ fn answer(request: &Request, pipes: &Rc<Pipes>) -> Result<()> {
     if !request.download {
         return pipes.send(&Message::Listing(Box::new(location.list()?)), &[]).map_err(not_written);
     }
+
     let download = location.download()?;
     let announcement = Message::Download { size: download.size, is_archive: download.is_archive() };
     pipes.send(&announcement, &[]).map_err(not_written)?;
+
     let mut output = BufWriter::with_capacity(CHUNK_BYTES_MAX, DataWriter(pipes));
     download.write(&mut output)?;
     output.flush().map_err(not_written)
@@ -128,6 +132,7 @@ impl Disk for RemoteDisk {
                 None => self.fetch(offset - within)?,
             };
             offset += buffer.write(&chunk.1[usize::try_from(within).unwrap_or_default()..])? as u64;
+
             if cache.len() == CACHED_CHUNKS {
                 cache.pop_front();
             }

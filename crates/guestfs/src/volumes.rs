@@ -35,6 +35,7 @@ pub(crate) fn find(disk: &Region) -> Result<Vec<Volume>> {
             None => volumes.push(Volume { name: format!("part{number}"), region: Ok(region) }),
         }
     }
+
     volumes.extend(lvm::logical_volumes(&physical_volumes));
     Ok(volumes)
 }
@@ -55,6 +56,7 @@ pub(crate) fn is_partitioned(disk: &Region) -> Result<bool> {
     Ok(false)
 }
 
+/// The used partitions with their numbers, from the MBR or else from the GPT.
 fn partitions(disk: &Region) -> Result<Vec<(usize, Region)>> {
     const PROTECTIVE: u8 = 0xee;
 
@@ -76,6 +78,7 @@ fn partitions(disk: &Region) -> Result<Vec<(usize, Region)>> {
             })
             .collect());
     }
+
     let gpt = gptman::GPT::find_from(&mut disk.clone())
         .map_err(|_| unsupported("the disk has no partition table and no known file system"))?;
     let bytes = |sectors: u64| sectors.saturating_mul(gpt.sector_size);

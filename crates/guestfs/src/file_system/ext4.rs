@@ -36,6 +36,7 @@ pub(super) fn open(region: Region) -> Result<Ext4> {
     if word(&superblock, INCOMPATIBLE_FEATURES) & NEEDS_RECOVERY == 0 {
         return Ok(stale);
     }
+
     let inode = NonZeroU32::new(word(&superblock, JOURNAL_INODE));
     let inode =
         inode.ok_or_else(|| unsupported("the file system's journal is on another device"))?;
@@ -73,6 +74,7 @@ impl FileSystem for Ext4 {
             kind if kind.is_regular_file() => FileKind::File,
             _ => FileKind::Other,
         };
+
         let target = (kind == FileKind::Symlink).then(|| self.read_link(path.as_slice()));
         Ok(Metadata {
             modified: i64::try_from(found.mtime.as_millis()).ok().map(Time),

@@ -48,6 +48,7 @@ impl Ntfs {
         for (depth, name) in path.iter().enumerate() {
             let name = str::from_utf8(name).ok().filter(|_| file.is_directory());
             let name = name.ok_or_else(not_found)?;
+
             let entries = self.entries(&file, depth)?;
             let reference = entries.get(name).or_else(|| {
                 let wanted = name.to_uppercase();
@@ -114,6 +115,7 @@ impl FileSystem for Ntfs {
                 Metadata { refusal, ..Metadata::new(FileKind::File, data.size) }
             }
         };
+
         let ticks = file.info().map_err(unreadable)?.modification_time().nt_timestamp();
         metadata.modified =
             i64::try_from(ticks / 10_000).ok().map(|millis| Time(millis - EPOCH_MILLIS));

@@ -81,6 +81,7 @@ impl FileSystem for Xfs {
             found if found.is_file() => FileKind::File,
             _ => FileKind::Other,
         };
+
         let read_link = || self.volume.read_link(lamxfs::Path::new(&absolute(path)));
         let target = found.is_symlink().then(read_link).transpose().map_err(failed)?;
         Ok(Metadata { mode: found.mode(), target, ..Metadata::new(kind, found.size()) })

@@ -86,6 +86,7 @@ fn join_segments(logical: LV<'_>, members: &[&PhysicalVolume]) -> Option<Region>
         if segment.r#type != "striped" || segment.start_extent != next_extent {
             return None;
         }
+
         let (name, first) = segment.stripes.as_ref()?;
         let member = members.iter().find(|member| member.group.pv_name() == name)?;
         parts.push(member.extents(*first, segment.extent_count)?);

@@ -95,10 +95,12 @@ impl Layout {
         if word(block, 0) != MAGIC || word(block, 0xC) as usize != block.len() {
             return Err(unreadable("its journal is damaged"));
         }
+
         let features = if word(block, 4) == SUPERBLOCK_V2 { word(block, 0x28) } else { 0 };
         if features & !KNOWN != 0 {
             return Err(unsupported("the file system's journal has an unsupported feature"));
         }
+
         let fast_commit_blocks = match word(block, 0x54) {
             _ if features & FAST_COMMITS == 0 => 0,
             0 => DEFAULT_FAST_COMMIT_BLOCKS,
@@ -125,7 +127,9 @@ impl Layout {
             8 + 4 * usize::from(is_wide) + 2 * usize::from(self.has(CHECKSUM_V2))
         };
         let end = block.len() - 4 * usize::from(self.has(CHECKSUM_V2 | CHECKSUM_V3));
-        let (mut tags, mut offset) = (Vec::new(), HEADER_BYTES);
+
+        let mut tags = Vec::new();
+        let mut offset = HEADER_BYTES;
         while offset + size <= end {
             let high = if is_wide { word(block, offset + 8) } else { 0 };
             let flags = word(block, offset + 4) & 0xFFFF;
@@ -163,13 +167,17 @@ fn scan(blocks: &Blocks, layout: &Layout) -> io::Result<HashMap<u64, Entry>> {
     if !layout.ring.contains(&first) {
         return Ok(committed);
     }
+
     let mut positions = (first..layout.ring.end).chain(layout.ring.start..first);
-    let (mut written, mut revoked) = (Vec::new(), Vec::new());
+    // A transaction takes effect only with a valid commit block.
+    let mut written = Vec::new();
+    let mut revoked = Vec::new();
     while let Some(position) = positions.next() {
         let block = blocks.read(position)?;
         if (word(&block, 0), word(&block, 8)) != (MAGIC, sequence) {
             break;
         }
+
         match word(&block, 4) {
             DESCRIPTOR => {
                 for ((number, flags), position) in
@@ -202,13 +210,17 @@ struct Replayed {
 impl Disk for Replayed {
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
         self.region.read_at(offset, buffer)?;
-        let (size, end) = (self.journal.size as u64, offset + buffer.len() as u64);
+
+        let size = self.journal.size as u64;
+        let end = offset + buffer.len() as u64;
         for number in offset / size..end.div_ceil(size) {
             let Some(entry) = self.entries.get(&number) else { continue };
             let mut block = self.journal.read(entry.position)?;
             if entry.is_escaped {
                 block[..4].copy_from_slice(&MAGIC.to_be_bytes());
             }
+
+            // The buffer may start or end inside the block.
             let start = number * size;
             let distance = |from: u64, to: u64| usize::try_from(to.saturating_sub(from));
             let source = &block[distance(start, offset).map_err(io::Error::other)?..];
@@ -230,8 +242,10 @@ pub(super) fn replay(
     let inode = Inode::read(stale, inode).map_err(unreadable)?;
     let file = File::open_inode(stale, inode).map_err(unreadable)?;
     let journal = Blocks { file: file.into(), size: block_size };
+
     let layout = Layout::parse(&journal.read(0).map_err(unreadable)?)?;
     let entries = scan(&journal, &layout).map_err(unreadable)?;
+
     let size = region.size();
     Ok(Region::new(Rc::new(Replayed { region, journal, entries }), size))
 }

@@ -41,6 +41,7 @@ pub(super) fn load(region: Region) -> Result<Ext4> {
     if let Some((_, name)) = REFUSED.iter().find(|(flag, _)| features & flag != 0) {
         return Err(unsupported(&format!("ext4 with the feature {name} cannot be browsed")));
     }
+
     let maps_descriptors = Rc::new(Cell::new(features & META_BG != 0));
     let reader = Reader { region, superblock, maps_descriptors: Rc::clone(&maps_descriptors) };
     let loaded = Ext4::load(Box::new(reader)).map_err(failed);
@@ -65,6 +66,7 @@ impl Ext4Read for Reader {
             self.maps_descriptors.get() && buffer.len() as u64 == self.descriptor_size();
         let mapped = is_descriptor.then(|| self.descriptor_offset(offset)).flatten();
         self.region.read_at(mapped.unwrap_or(offset), buffer)?;
+
         if offset == SUPERBLOCK_OFFSET
             && let Ok(superblock) = buffer.try_into()
         {
@@ -85,11 +87,13 @@ impl Reader {
     fn descriptor_offset(&self, in_table: u64) -> Option<u64> {
         let field = |offset| u64::from(word(&self.superblock, offset));
         let has = |offset, flag| word(&self.superblock, offset) & flag != 0;
+
         let block_size = u64::from(block_size(&self.superblock));
         let index = (in_table / block_size).checked_sub(SUPERBLOCK_OFFSET / block_size + 1)?;
         if index < field(FIRST_META_BG).max(1) {
             return None;
         }
+
         let group = index.checked_mul(block_size.checked_div(self.descriptor_size())?)?;
         // `sparse_super` keeps copies only in odd groups, and this one is even.
         let has_superblock = if has(COMPATIBLE_FEATURES, SPARSE_SUPER2) {
@@ -97,6 +101,7 @@ impl Reader {
         } else {
             !has(READ_ONLY_FEATURES, SPARSE_SUPER)
         };
+
         let skipped = field(FIRST_DATA_BLOCK) + u64::from(has_superblock);
         let block = group.checked_mul(field(BLOCKS_PER_GROUP))?.checked_add(skipped)?;
         Some(block.checked_mul(block_size)? + in_table % block_size)
@@ -106,8 +111,11 @@ impl Reader {
 fn hide_features(superblock: &mut Superblock) {
     let checksum = |block: &Superblock| (!CRC32C.checksum(&block[..CHECKSUM])).to_le_bytes();
     let was_valid = superblock[CHECKSUM..] == checksum(superblock);
+
     let features = word(superblock, INCOMPATIBLE_FEATURES) & !HIDDEN;
     superblock[INCOMPATIBLE_FEATURES..][..4].copy_from_slice(&features.to_le_bytes());
+
+    // A damaged superblock must not get a valid checksum.
     if was_valid {
         let new = checksum(superblock);
         superblock[CHECKSUM..].copy_from_slice(&new);

@@ -23,6 +23,7 @@ pub(super) struct Attribute {
 }
 
 impl Attribute {
+    /// Finds a file's attribute by its type and name, and collects its extents.
     pub fn find(
         file: &NtfsFile<'_>,
         disk: &Region,

@@ -54,7 +54,9 @@ pub(super) fn read(directory: &NtfsFile<'_>, disk: &Region) -> Result<Entries> {
     let mut entries = Entries::new();
     let mut pending = read_node(&root, ROOT_NODE, &mut entries).ok_or_else(damaged)?;
     let mut visited = BTreeSet::new();
+
     while let Some(child) = pending.pop() {
+        // A damaged index may have a cycle, so a second visit to a block is an error.
         let offset = child.checked_mul(unit as u64).filter(|_| visited.insert(child));
         let (allocation, offset) = allocation.as_ref().zip(offset).ok_or_else(damaged)?;
         let mut block = read_part(allocation, offset, block_size)?;
@@ -84,6 +86,7 @@ fn restore_sector_ends(block: &mut [u8]) -> Option<()> {
     let start = usize::try_from(number::<2>(block, BLOCK_UPDATE_SEQUENCE)?).ok()?;
     let sequence = block.get(start..start + 2 * (1 + block.len() / SECTOR))?.to_vec();
     let (expected, originals) = sequence.as_chunks::<2>().0.split_first()?;
+
     for (sector, original) in block.as_chunks_mut::<SECTOR>().0.iter_mut().zip(originals) {
         *sector.last_chunk_mut().filter(|end| *end == expected)? = *original;
     }
@@ -94,6 +97,7 @@ fn restore_sector_ends(block: &mut [u8]) -> Option<()> {
 fn read_node(bytes: &[u8], header: usize, entries: &mut Entries) -> Option<Vec<u64>> {
     let offset = |at: usize| Some(header + usize::try_from(number::<4>(bytes, at)?).ok()?);
     let mut rest = bytes.get(offset(header)?..offset(header + 4)?)?;
+
     let mut children = Vec::new();
     loop {
         let entry = rest.split_off(..usize::try_from(number::<2>(rest, LENGTH)?).ok()?)?;
@@ -104,6 +108,7 @@ fn read_node(bytes: &[u8], header: usize, entries: &mut Entries) -> Option<Vec<u
         if flags & IS_LAST != 0 {
             return Some(children);
         }
+
         let record = number::<6>(entry, 0)?;
         let sequence = number::<2>(entry, 6)?;
         let [length, namespace] = *entry.get(NAME_LENGTH..)?.first_chunk()?;
