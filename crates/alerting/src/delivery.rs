@@ -57,11 +57,15 @@ pub(crate) struct Target<'a> {
     pub console_url: Option<&'a str>,
 }
 
+/// Starts a delivery attempt at each tick for every route that is not busy or backing off.
 pub(crate) async fn run(alerting: &Alerting) {
     let mut ticks = tokio::time::interval(TICK.min(alerting.interval));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut failing, mut busy) = (BTreeMap::<Uuid, Backoff>::new(), BTreeSet::<Uuid>::new());
+
+    let mut failing = BTreeMap::<Uuid, Backoff>::new();
+    let mut busy = BTreeSet::<Uuid>::new();
     let mut attempts = FuturesUnordered::new();
+
     loop {
         tokio::select! {
             Some((uid, backoff)) = attempts.next() => {
@@ -74,16 +78,22 @@ pub(crate) async fn run(alerting: &Alerting) {
             }
             _ = ticks.tick() => {}
         }
+
         if let Err(error) = alerting.commit(evaluate::maintain).await {
             tracing::debug!(%error, "cannot update the stored alerts");
         }
+
         let routes = object::list::<AlertRoute>(&alerting.store.snapshot(), None);
         failing.retain(|uid, backoff| {
-            routes.iter().any(|it| (it.meta.uid, it.meta.generation) == (*uid, backoff.generation))
+            routes
+                .iter()
+                .any(|route| (route.meta.uid, route.meta.generation) == (*uid, backoff.generation))
         });
+
         for route in routes {
             let backoff = failing.get(&route.meta.uid).copied();
             let waits = backoff.is_some_and(|backoff| backoff.since.elapsed() < backoff.delay);
+            // A requested test does not wait for the back-off.
             let has_test = route.status.test != route.status.delivery.tested;
             if (has_test || !waits) && busy.insert(route.meta.uid) {
                 attempts.push(attempt(alerting, route, backoff));
@@ -101,6 +111,7 @@ async fn attempt(
     let Err(error) = Box::pin(send_due(alerting, &route)).await else {
         return (route.meta.uid, None);
     };
+
     if backoff.is_none() {
         tracing::warn!(
             route = route.name(),
@@ -108,14 +119,17 @@ async fn attempt(
             "cannot send a notification; retrying"
         );
     }
+
     let delay = backoff.map_or(TICK, |backoff| BACKOFF_MAX.min(backoff.delay * 2));
     let delay = delay.max(error.retry_after.unwrap_or_default().min(RETRY_AFTER_MAX));
     let next = Backoff { generation: route.meta.generation, since: Instant::now(), delay };
     (route.meta.uid, Some(next))
 }
 
+/// Sends up to [`BURST`] due notifications of a route, and stores the outcome of each.
 async fn send_due(alerting: &Alerting, route: &Object<AlertRoute>) -> Result<(), SendError> {
     let due = notify::due(&alerting.store.snapshot(), route, now())?;
+
     let mut result = Ok(());
     for notification in due.iter().take(BURST) {
         let limit = alerting.timeout;
@@ -124,6 +138,8 @@ async fn send_due(alerting: &Alerting, route: &Object<AlertRoute>) -> Result<(),
             Ok(outcome) => outcome.as_ref().err().map(|error| error.message.clone()),
             Err(_) => Some(format!("the receiver did not respond within {limit:?}")),
         };
+
+        // The route may have been changed or deleted while the notification was sent.
         let recorded = alerting.commit(|state, time| {
             let routes = object::list::<AlertRoute>(state, None);
             match routes.iter().find(|current| current.meta.uid == route.meta.uid) {
@@ -132,11 +148,13 @@ async fn send_due(alerting: &Alerting, route: &Object<AlertRoute>) -> Result<(),
             }
         });
         recorded.await?;
+
         let retry_after =
             sent.as_ref().ok().and_then(|outcome| outcome.as_ref().err()?.retry_after);
         if let Some(message) = error {
             result = Err(SendError { message, retry_after });
         }
+
         // A receiver that rejects one group may accept the others, unless it hangs or is busy.
         if sent.is_err() || retry_after.is_some() {
             break;
@@ -152,11 +170,14 @@ pub(crate) async fn send(
 ) -> Result<(), SendError> {
     let url = Url::parse(&alerting.keys.open(&route.spec.url)?);
     let url = url.map_err(|error| Error::invalid("spec.url", format!("invalid URL: {error}")))?;
-    let password = route.spec.password.as_ref().map(|it| alerting.keys.open(it)).transpose()?;
+    let password =
+        route.spec.password.as_ref().map(|sealed| alerting.keys.open(sealed)).transpose()?;
+
     let addresses = match route.spec.scope {
         AlertScope::Cluster => None,
         AlertScope::Project => Some(alerting.guard.resolve(host(&url)).await?),
     };
+
     let console_url = alerting.console_url.as_deref();
     let target = Target { route, url, password, addresses, console_url };
     match route.spec.receiver {

@@ -15,22 +15,28 @@ use uuid::Uuid;
 use crate::delivery::{Target, host};
 use crate::message;
 
+/// Sends the mail to each address of the server in turn, until one accepts it.
 pub(crate) async fn send(target: &Target<'_>, notification: &Notification) -> Result<()> {
-    let (spec, name) = (&target.route.spec, host(&target.url));
+    let spec = &target.route.spec;
+    let name = host(&target.url);
     let tls = || TlsParameters::new(name.to_owned()).map_err(failed);
     let (tls, port) = match target.url.scheme() {
         "smtp" => (Tls::Required(tls()?), 587),
         "smtps" => (Tls::Wrapper(tls()?), 465),
         _ => (Tls::None, 25),
     };
+
+    // Resolving the name again could give an address that the guard has not checked.
     let servers: Vec<String> = match &target.addresses {
         Some(addresses) => addresses.iter().map(ToString::to_string).collect(),
         None => vec![name.to_owned()],
     };
+
     let mail = compose(target, notification)?;
     let system = rustix::system::uname();
     let sender = mail.envelope().from().map(lettre::Address::domain).unwrap_or_default();
     let greeting = hello_name(&system.nodename().to_string_lossy(), sender);
+
     let mut last_error = Error::unavailable("the mail server has no address");
     for server in servers {
         let mut builder = AsyncSmtpTransport::<Tokio1Executor>::builder_dangerous(server)
@@ -40,6 +46,7 @@ pub(crate) async fn send(target: &Target<'_>, notification: &Notification) -> Re
         if let (Some(user), Some(password)) = (&spec.username, &target.password) {
             builder = builder.credentials(Credentials::new(user.clone(), password.clone()));
         }
+
         let transport = builder.build::<Tokio1Executor>();
         match transport.send(mail.clone()).await {
             Ok(_) => return Ok(()),
@@ -63,6 +70,7 @@ fn compose(target: &Target<'_>, notification: &Notification) -> Result<Message> 
     let mailbox = |address: &str| address.parse::<Mailbox>().map_err(failed);
     let from = mailbox(spec.from.as_deref().unwrap_or_default())?;
     let id = format!("<{}@{}>", Uuid::now_v7(), from.email.domain());
+
     let mut builder = Message::builder()
         .from(from)
         .message_id(Some(id))
@@ -71,6 +79,7 @@ fn compose(target: &Target<'_>, notification: &Notification) -> Result<Message> 
     for recipient in &spec.to {
         builder = builder.to(mailbox(recipient)?);
     }
+
     builder.body(message::text(target, notification)).map_err(failed)
 }
 

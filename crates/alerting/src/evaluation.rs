@@ -43,13 +43,17 @@ struct Evaluator<'a> {
     project_queries: Semaphore,
 }
 
+/// Starts a pass at each interval for every lane whose previous pass has finished.
 pub(crate) async fn run(alerting: &Alerting) {
     let project_queries = Semaphore::new(PROJECT_QUERIES_MAX);
     let evaluator = Evaluator { alerting, started: Instant::now(), project_queries };
     let mut ticks = tokio::time::interval(alerting.interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut idle, mut busy) = (BTreeMap::<String, Lane>::new(), BTreeSet::<String>::new());
+
+    let mut idle = BTreeMap::<String, Lane>::new();
+    let mut busy = BTreeSet::<String>::new();
     let mut passes = FuturesUnordered::new();
+
     loop {
         tokio::select! {
             Some((name, lane)) = passes.next() => {
@@ -59,15 +63,18 @@ pub(crate) async fn run(alerting: &Alerting) {
             }
             _ = ticks.tick() => {}
         }
+
         if let Err(error) = alerting.commit(install).await {
             tracing::debug!(%error, "cannot store the built-in alert rules");
         }
+
         for (name, rules) in lanes(&alerting.store.snapshot()) {
             if busy.insert(name.clone()) {
                 let lane = idle.remove(&name).unwrap_or_default();
                 passes.push(evaluator.pass(name, lane, rules));
             }
         }
+        // The lanes that were not started have no rules any more.
         idle.clear();
     }
 }
@@ -95,6 +102,8 @@ fn project_of(rule: &Object<AlertRule>) -> &str {
 }
 
 impl Evaluator<'_> {
+    /// Evaluates the rules of a lane and stores their alerts. Returns the lane's name and next
+    /// state.
     async fn pass(
         &self,
         name: String,
@@ -107,15 +116,17 @@ impl Evaluator<'_> {
                 Ok((findings, mut partial)) => {
                     if partial {
                         let since = lane.partial_since.unwrap_or_else(Instant::now);
-                        (next.partial_since, partial) =
-                            (Some(since), since.elapsed() < PARTIAL_GRACE);
+                        next.partial_since = Some(since);
+                        partial = since.elapsed() < PARTIAL_GRACE;
                     }
                     Outcome { findings, partial: partial || self.is_warming_up(rule), error: None }
                 }
                 Err(error) => {
+                    // A partial outcome ends no alert: a failure does not show that they are over.
                     Outcome { findings: Vec::new(), partial: true, error: Some(error.message) }
                 }
             };
+
             let committed = self.alerting.commit(|state, time| {
                 evaluate::apply(state, rule, &outcome, time, &mut Uuid::now_v7)
             });
@@ -128,7 +139,7 @@ impl Evaluator<'_> {
 
     fn is_warming_up(&self, rule: &Object<AlertRule>) -> bool {
         let reads_state =
-            built_in::find(rule).is_some_and(|it| matches!(it.check, Check::State(_)));
+            built_in::find(rule).is_some_and(|known| matches!(known.check, Check::State(_)));
         !reads_state && self.started.elapsed() < self.alerting.interval * WARM_UP_INTERVALS
     }
 
@@ -142,6 +153,7 @@ impl Evaluator<'_> {
                 else {
                     return Ok((Vec::new(), false));
                 };
+
                 let findings = tokio::time::timeout(QUERY_TIMEOUT, source.findings()).await;
                 let findings = findings.map_err(|_| Error::unavailable("the check timed out"))?;
                 Ok((findings?, false))
@@ -151,16 +163,19 @@ impl Evaluator<'_> {
         }
     }
 
+    /// Runs the rule's query. With `shared`, the project of each series also gets its alert.
     async fn query(&self, rule: &Object<AlertRule>, shared: bool) -> Result<(Vec<Finding>, bool)> {
         let is_project_rule = rule.spec.scope == AlertScope::Project;
         let _permit =
             if is_project_rule { self.project_queries.acquire().await.ok() } else { None };
+
         let mut query = Query::instant(rule.spec.expr.as_str(), now());
         query.timeout = Some(QUERY_TIMEOUT);
         if is_project_rule {
             query = query.in_project(project_of(rule));
         }
         let result = self.alerting.metrics.query(query).await?;
+
         let finding = |series: &Series| {
             let mut finding =
                 Finding::of_series(&rule.spec, series.labels.clone(), series.last_value()?);

@@ -30,6 +30,7 @@ impl Guard {
         let resolved = tokio::net::lookup_host((host, 0)).await;
         let unknown = |_| Error::unavailable(format!("cannot resolve \"{host}\""));
         let addresses: Vec<IpAddr> = resolved.map_err(unknown)?.map(|found| found.ip()).collect();
+
         let mut hosts = self.hosts.addresses().await;
         hosts.extend(local_addresses()?);
         if addresses.is_empty() || addresses.iter().any(|ip| is_denied(*ip, &hosts, &self.denied)) {
@@ -51,12 +52,15 @@ pub fn local_addresses() -> Result<Vec<IpAddr>> {
         let error = std::io::Error::last_os_error();
         return Err(Error::internal(format!("cannot list the host's addresses: {error}")));
     }
-    let (mut addresses, mut next) = (Vec::new(), first);
+
+    let mut addresses = Vec::new();
+    let mut next = first;
     // SAFETY: each entry of the list is valid until `freeifaddrs`.
     while let Some(entry) = unsafe { next.as_ref() } {
         addresses.extend(address_of(entry));
         next = entry.ifa_next;
     }
+
     // SAFETY: `first` came from `getifaddrs`, and no reference to the list remains.
     unsafe { libc::freeifaddrs(first) };
     Ok(addresses)

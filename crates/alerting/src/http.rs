@@ -16,11 +16,13 @@ use crate::{message, now};
 
 const ALERTMANAGER_PATH: &str = "/api/v2/alerts";
 
+/// Posts the notification in the format of the route's receiver.
 pub(crate) async fn send(
     target: &Target<'_>,
     notification: &Notification,
 ) -> Result<(), SendError> {
-    let (spec, mut url) = (&target.route.spec, target.url.clone());
+    let spec = &target.route.spec;
+    let mut url = target.url.clone();
     let body = match spec.receiver {
         AlertReceiver::Slack => message::slack(target, notification),
         AlertReceiver::Alertmanager => {
@@ -31,18 +33,21 @@ pub(crate) async fn send(
         }
         AlertReceiver::Webhook | AlertReceiver::Email => message::webhook(target, notification),
     };
+
     let request = client(target).await?.post(url).json(&body);
     let request = match (&spec.username, &target.password) {
         (Some(user), password) => request.basic_auth(user, password.as_ref()),
         (None, Some(token)) => request.bearer_auth(token),
         (None, None) => request,
     };
+
     // The response's body is never read, so a route cannot be used to fetch data.
     let response = request.send().await.map_err(failed)?;
     let status = response.status();
     if status.is_success() {
         return Ok(());
     }
+
     let note = if status.is_redirection() { "; redirects are not followed" } else { "" };
     let header = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok());
     // With another status, the receiver refuses this notification, and may accept the others.
@@ -61,6 +66,7 @@ async fn client(target: &Target<'_>) -> Result<Client> {
         }
         None => (Proxy::Environment, Addresses::Any),
     };
+
     let policy = Policy {
         trust: Trust::System,
         proxy,
@@ -69,6 +75,7 @@ async fn client(target: &Target<'_>) -> Result<Client> {
         // The caller limits the time of the whole delivery.
         timeouts: Timeouts::default(),
     };
+
     // Building a client reads the host's CA certificates from disk.
     let built = tokio::task::spawn_blocking(move || policy.client()).await;
     built.map_err(|error| Error::internal(error.to_string()))?.map_err(failed)

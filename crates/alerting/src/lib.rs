@@ -69,6 +69,7 @@ impl Alerting {
             if txn.is_empty() {
                 return Ok(());
             }
+
             match self.store.commit(txn).await {
                 Ok(_) => return Ok(()),
                 Err(CommitError::Precondition { .. }) if attempt < ATTEMPTS => attempt += 1,

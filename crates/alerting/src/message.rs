@@ -53,6 +53,7 @@ pub(crate) fn text(target: &Target<'_>, notification: &Notification) -> String {
         let state = if is_firing(alert) { alert.spec.severity.as_str() } else { "resolved" };
         format!("{state}: {}: {}", alert.spec.rule, alert.status.evaluation.summary)
     };
+
     let mut lines: Vec<String> = notification.alerts.iter().take(LINES_MAX).map(line).collect();
     if notification.alerts.len() > LINES_MAX {
         lines.push(format!("and {} more", notification.alerts.len() - LINES_MAX));
@@ -76,14 +77,18 @@ pub(crate) fn webhook(target: &Target<'_>, notification: &Notification) -> Value
         item["fingerprint"] = alert.spec.fingerprint.as_str().into();
         item
     };
+
     let alerts = latest(notification);
     let mut common: BTreeMap<String, String> =
         alerts.first().map(|alert| alert.spec.labels.clone()).unwrap_or_default();
-    common.retain(|name, value| alerts.iter().all(|it| it.spec.labels.get(name) == Some(&*value)));
+    common.retain(|name, value| {
+        alerts.iter().all(|alert| alert.spec.labels.get(name) == Some(&*value))
+    });
     let annotations = match alerts.as_slice() {
         [only] => json!({ "summary": only.status.evaluation.summary }),
         _ => json!({}),
     };
+
     json!({
         "version": "4",
         "receiver": target.route.name(),
@@ -116,6 +121,7 @@ fn common_fields(target: &Target<'_>, alert: &Object<Alert>, end_if_firing: Valu
         "startsAt": evaluation.fired,
         "endsAt": ends,
     });
+
     if target.console_url.is_some() {
         fields["generatorURL"] = link(target).into();
     }

@@ -35,6 +35,7 @@ impl QuorumReporter {
         for message in due {
             attempts.push(attempt(alerting, message));
         }
+
         for message in join_all(attempts).await.into_iter().flatten() {
             let uid = message.0.meta.uid;
             if has_quorum {
@@ -49,6 +50,7 @@ impl QuorumReporter {
         self.regained = None;
         let since = *self.lost_since.get_or_insert_with(now);
         let mut due = quorum_loss::notifications(&alerting.store.snapshot(), node, since, now());
+
         due.retain(|(route, _)| {
             let repeat = match route.spec.receiver {
                 AlertReceiver::Alertmanager => ALERTMANAGER_INTERVAL,
@@ -64,6 +66,7 @@ impl QuorumReporter {
         self.lost_since = None;
         let is_late = self.regained.get_or_insert_with(Instant::now).elapsed() > RESOLVE_LIMIT;
         self.sent.retain(|_, (_, (route, _))| !is_late && !route.spec.skip_resolved);
+
         let messages = self.sent.values().map(|(_, message)| message.clone());
         messages.map(|(route, firing)| (route, quorum_loss::resolved(firing, now()))).collect()
     }
