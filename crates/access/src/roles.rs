@@ -13,10 +13,12 @@ fn role_allows(role: &str, kind: &str, verb: &str, rbac: &Rbac) -> bool {
     if rbac.admin_only.contains(&verb) {
         return role == "admin";
     }
+
     // Every role can read whatever its scope contains.
     if verb == "read" {
         return true;
     }
+
     match (role, rbac.area) {
         ("admin", _)
         | ("operator" | "member", Area::Workloads)
@@ -31,6 +33,7 @@ fn scope_allows(reach: Reach, kind: &str, verb: &str, rbac: &Rbac) -> bool {
     if rbac.system_only.contains(&verb) {
         return reach == Reach::System;
     }
+
     let creates_or_deletes = matches!(verb, "create" | "delete");
     match (reach, rbac.area, kind) {
         (Reach::System, ..) | (_, Area::Workloads, _) | (_, Area::Tenancy, "grant") => true,

@@ -48,6 +48,7 @@ impl UserPermissions {
             // A grant that this version cannot decode gives no permissions.
             let Some(record) = state.get(key.as_str()) else { continue };
             let Some(Stored { spec }) = read::<Stored>(record) else { continue };
+
             let scope = scope_of(&spec);
             if scope_exists(state, record, scope) {
                 let granted = permissions_of(state, spec.role.as_str(), scope.reach());
@@ -70,8 +71,9 @@ impl UserPermissions {
             AccessScope::Organization(_) => Organization::KIND,
             AccessScope::Project(_) => Project::KIND,
         };
-        let all = Permission::find(kind, "read").is_some_and(|read| self.system.has(read));
-        all || !self.scoped_permissions(scope).is_none()
+
+        let can_read_all = Permission::find(kind, "read").is_some_and(|read| self.system.has(read));
+        can_read_all || !self.scoped_permissions(scope).is_none()
     }
 
     /// The permissions in a scope, excluding system-wide ones.
@@ -113,11 +115,18 @@ impl UserPermissions {
                 Self { projects: [(name.to_owned(), granted & limit)].into(), ..Self::default() }
             }
         };
+
         let Some(role) = role else { return restricted };
         let limit = |reach| permissions_of(state, role, reach).unwrap_or_default();
         restricted.system = restricted.system & limit(Reach::System);
-        restricted.organizations.values_mut().for_each(|it| *it = *it & limit(Reach::Organization));
-        restricted.projects.values_mut().for_each(|it| *it = *it & limit(Reach::Project));
+        restricted
+            .organizations
+            .values_mut()
+            .for_each(|granted| *granted = *granted & limit(Reach::Organization));
+        restricted
+            .projects
+            .values_mut()
+            .for_each(|granted| *granted = *granted & limit(Reach::Project));
         restricted
     }
 
@@ -155,6 +164,7 @@ fn scope_exists(state: &Snapshot, grant: &Record, scope: AccessScope<'_>) -> boo
         AccessScope::Organization(name) => key::object::<Organization>(None, name),
         AccessScope::Project(name) => key::object::<Project>(None, name),
     };
+
     let uid = state.get(&object_key).and_then(read::<Head>).map(|head| head.meta.uid);
     let granted_uid =
         grant.index.iter().find(|(name, _)| name == GRANT_SCOPE_INDEX).map(|(_, uid)| uid);
