@@ -23,17 +23,22 @@ pub async fn backfill(
         {
             continue;
         }
+
         let source_hash = hash(from, stream, gap_end).await?;
         if source_hash.is_none() || source_hash != hash(to, stream, gap_end).await? {
             continue;
         }
-        let (mut position, mut at_start, mut too_old) = (before, before == 0, None);
+
+        let mut position = before;
+        let mut at_start = before == 0;
+        let mut too_old = None;
         loop {
             let mut entries = from.entries_after(stream, position, BATCH).await?;
             entries.retain(|chained| chained.sequence < gap_end);
             let Some(last) = entries.last() else { break };
             position = last.sequence;
-            let old = entries
+
+            let expired_count = entries
                 .iter()
                 .take_while(|chained| {
                     EntryAttributes::of(stream, chained.entry.get()).time < oldest
@@ -41,12 +46,14 @@ pub async fn backfill(
                 .count();
             // In the middle of a history, even old entries are needed to keep the chain intact.
             if at_start {
-                too_old = entries.drain(..old).next_back().or(too_old);
+                too_old = entries.drain(..expired_count).next_back().or(too_old);
                 at_start = entries.is_empty();
             }
+
             to.add(stream, &entries).await?;
             filled += entries.len();
         }
+
         // Keep the newest expired entry, as pruning does.
         to.add(stream, too_old.as_slice()).await?;
     }

@@ -69,7 +69,8 @@ impl Source for Database {
 
 impl Origin for Database {
     async fn sequence_range(&self, stream: Stream) -> Result<Option<(u64, u64)>> {
-        let (oldest, newest) = (self.after(stream, 0, 1).await?, self.newest(stream).await?);
+        let oldest = self.after(stream, 0, 1).await?;
+        let newest = self.newest(stream).await?;
         Ok(oldest.first().zip(newest).map(|(oldest, newest)| (oldest.sequence, newest.sequence)))
     }
 }
@@ -78,12 +79,16 @@ impl Origin for Database {
 pub async fn copy(from: &impl Origin, to: &Database, stream: Stream, now: Time) -> Result<usize> {
     let Some(sequence_range) = from.sequence_range(stream).await? else { return Ok(0) };
     let mut position = last_common_entry(from, to, stream, sequence_range, now).await?;
+
     let mut copied = 0;
     while position < sequence_range.1 {
         let entries = from.entries_after(stream, position, BATCH).await?;
         let Some(last) = entries.last() else { break };
+
         if position > 0 && entries[0].sequence > position + 1 {
-            let (name, first, last) = (stream.name(), position + 1, entries[0].sequence - 1);
+            let name = stream.name();
+            let first = position + 1;
+            let last = entries[0].sequence - 1;
             tracing::warn!(
                 name,
                 first,
@@ -91,6 +96,7 @@ pub async fn copy(from: &impl Origin, to: &Database, stream: Stream, now: Time) 
                 "the history has a gap: entries were dropped before they were copied"
             );
         }
+
         position = last.sequence;
         to.add(stream, &entries).await?;
         copied += entries.len();
@@ -99,6 +105,7 @@ pub async fn copy(from: &impl Origin, to: &Database, stream: Stream, now: Time) 
 }
 
 /// The database's newest entry that is also in the source's history.
+/// If the histories have diverged, the database's entries after it are marked as replaced.
 async fn last_common_entry(
     from: &impl Source,
     to: &Database,
@@ -107,33 +114,40 @@ async fn last_common_entry(
     now: Time,
 ) -> Result<u64> {
     let Some(local_newest) = to.newest(stream).await? else { return Ok(0) };
+
     // The source may just be behind, like a deposed leader that does not know it yet.
     let last = local_newest.sequence.min(newest);
     let pair = hash(from, stream, last).await?.zip(hash(to, stream, last).await?);
     if pair.is_none_or(|(source_hash, local_hash)| source_hash == local_hash) {
         return Ok(local_newest.sequence);
     }
-    let (mut same, mut other) = (oldest - 1, last);
-    while other - same > 1 {
-        let middle = same + (other - same) / 2;
+
+    // A hash covers all earlier entries, so a binary search finds where the histories diverge.
+    let mut last_common = oldest - 1;
+    let mut first_different = last;
+    while first_different - last_common > 1 {
+        let middle = last_common + (first_different - last_common) / 2;
         let source_hash = hash(from, stream, middle).await?;
         if source_hash.is_some() && source_hash == hash(to, stream, middle).await? {
-            same = middle;
+            last_common = middle;
         } else {
-            other = middle;
+            first_different = middle;
         }
     }
-    if same < oldest && !chains_to(from, to, stream, same).await? {
-        same = 0;
+
+    // The source has no entry before `oldest`, so only the chain can show a common past.
+    if last_common < oldest && !chains_to(from, to, stream, last_common).await? {
+        last_common = 0;
     }
+
     let name = stream.name();
     tracing::warn!(
         name,
-        after = same,
+        after = last_common,
         "the cluster's state has diverged: marking its former history as replaced"
     );
-    to.mark_replaced(stream, same + 1, now).await?;
-    Ok(same)
+    to.mark_replaced(stream, last_common + 1, now).await?;
+    Ok(last_common)
 }
 
 /// Whether the source's oldest entry chains to an entry that only the database has.

@@ -62,6 +62,7 @@ impl Database {
         if location.split_once('?').is_some_and(|(_, query)| query.contains('@')) {
             return "postgres://(hidden)".to_owned();
         }
+
         let location = location.rsplit_once('@').map_or(location, |(_, location)| location);
         format!("postgres://{}", location.split('?').next().unwrap_or_default())
     }
@@ -70,6 +71,7 @@ impl Database {
         install_default_drivers();
         let options =
             url.parse::<AnyConnectOptions>().map_err(|error| failed(&display_name, &error))?;
+
         let pool = AnyPoolOptions::new().max_connections(CONNECTIONS).acquire_timeout(TIMEOUT);
         let pool = pool.after_connect(move |connection, _| {
             Box::pin(async move {
@@ -79,6 +81,7 @@ impl Database {
                 Ok(())
             })
         });
+
         let pool =
             pool.connect_with(options).await.map_err(|error| failed(&display_name, &error))?;
         Ok(Self { pool, engine, display_name })

@@ -35,6 +35,7 @@ impl Database {
                 rest = others;
             }
         }
+
         txn.commit().await.map_err(|error| self.failed(&error))
     }
 
@@ -89,16 +90,22 @@ impl Database {
         ];
         let texts = texts.into_iter().filter_map(|(column, value)| Some((column, value?)));
         let numbers = numbers.into_iter().filter_map(|(column, value)| Some((column, value?)));
-        let (texts, numbers): (Vec<_>, Vec<_>) = (texts.collect(), numbers.collect());
+        let texts: Vec<_> = texts.collect();
+        let numbers: Vec<_> = numbers.collect();
+
+        // The filter's values are bound, never put into the SQL text. They follow `$1` and `$2`.
         let conditions = texts.iter().map(|(column, _)| format!("{column} ="));
         let conditions = conditions.chain(numbers.iter().map(|(column, _)| (*column).to_owned()));
-        let conditions = conditions.zip(3..).map(|(it, position)| format!(" AND {it} ${position}"));
+        let conditions = conditions
+            .zip(3..)
+            .map(|(comparison, position)| format!(" AND {comparison} ${position}"));
         let sql = format!(
             "SELECT sequence, former, hash, entry FROM entries \
              WHERE stream = $1 AND replaced = 0 AND sequence < $2{} \
              ORDER BY sequence DESC LIMIT {limit}",
             conditions.collect::<String>()
         );
+
         let mut query = sqlx::query(AssertSqlSafe(sql)).bind(stream.name()).bind(signed(before));
         for (_, text) in texts {
             query = query.bind(text);
@@ -106,6 +113,7 @@ impl Database {
         for (_, number) in numbers {
             query = query.bind(number);
         }
+
         let rows = query.fetch_all(&self.pool).await.map_err(|error| self.failed(&error))?;
         Ok(rows.iter().map(decode_row).collect())
     }
@@ -171,9 +179,12 @@ impl Database {
         Ok(())
     }
 
+    /// Applies [`Self::prune`] to one stream, in batches. A replaced entry expires by the time of
+    /// its replacement.
     async fn prune_stream(&self, stream: Stream, before: i64) -> sqlx::Result<()> {
         let statement = "DELETE FROM entries WHERE stream = $1 AND replaced > 0 AND replaced < $2";
         sqlx::query(statement).bind(stream.name()).bind(before).execute(&self.pool).await?;
+
         let unexpired = "SELECT sequence FROM entries WHERE stream = $1 AND replaced = 0 \
              AND time >= $2 ORDER BY sequence LIMIT 1";
         let last = "SELECT sequence FROM entries WHERE stream = $1 AND replaced = 0 \
@@ -188,11 +199,13 @@ impl Database {
                 .map(|last| number(&last, 0)),
         };
         let Some(keep_from) = keep_from.map(signed) else { return Ok(()) };
+
         loop {
             let first = "SELECT sequence FROM entries WHERE stream = $1 AND replaced = 0 \
                 ORDER BY sequence LIMIT 1";
             let first = sqlx::query(first).bind(stream.name()).fetch_one(&self.pool).await?;
             let upto = keep_from.min(signed(number(&first, 0)) + DELETE_BATCH);
+
             let sweep = "DELETE FROM entries WHERE stream = $1 AND replaced = 0 AND sequence < $2";
             sqlx::query(sweep).bind(stream.name()).bind(upto).execute(&self.pool).await?;
             if upto == keep_from {
@@ -202,6 +215,7 @@ impl Database {
     }
 }
 
+/// Inserts the entries and their search columns with one statement, and skips existing ones.
 async fn insert(
     txn: &mut Transaction<'static, Any>,
     stream: Stream,
@@ -214,13 +228,17 @@ async fn insert(
         format!("({})", placeholders.join(", "))
     };
     let rows: Vec<String> = (0..entries.len()).map(row).collect();
-    let (columns, rows) = (COLUMNS.join(", "), rows.join(", "));
+    let columns = COLUMNS.join(", ");
+    let rows = rows.join(", ");
     let sql = format!("INSERT INTO entries ({columns}) VALUES {rows} ON CONFLICT DO NOTHING");
+
     let mut query = sqlx::query(AssertSqlSafe(sql));
     for chained in entries {
         let attributes = EntryAttributes::of(stream, chained.entry.get());
         let object = attributes.object;
-        let project = object.as_ref().and_then(|it| it.project.as_ref()).map(ToString::to_string);
+        let project =
+            object.as_ref().and_then(|object| object.project.as_ref()).map(ToString::to_string);
+        // The values are bound in the order of `COLUMNS`.
         query = query
             .bind(stream.name())
             .bind(0_i64)
@@ -230,12 +248,13 @@ async fn insert(
             .bind(attributes.actor)
             .bind(attributes.action)
             .bind(project)
-            .bind(object.as_ref().map(|it| it.kind.clone()))
-            .bind(object.map(|it| it.name))
+            .bind(object.as_ref().map(|object| object.kind.clone()))
+            .bind(object.map(|object| object.name))
             .bind(chained.former.map(|hash| hash.to_string()))
             .bind(chained.hash.to_string())
             .bind(chained.entry.get());
     }
+
     query.execute(&mut **txn).await.map(drop)
 }
 
@@ -254,7 +273,10 @@ pub(crate) fn decode_row(row: &AnyRow) -> ChainEntry {
 }
 
 fn number(row: &AnyRow, column: usize) -> u64 {
-    row.try_get::<i64, _>(column).ok().and_then(|it| u64::try_from(it).ok()).unwrap_or_default()
+    row.try_get::<i64, _>(column)
+        .ok()
+        .and_then(|value| u64::try_from(value).ok())
+        .unwrap_or_default()
 }
 
 fn hash(row: &AnyRow, column: usize) -> Option<Hash> {

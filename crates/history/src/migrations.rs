@@ -82,12 +82,13 @@ impl Database {
         };
         let applied = applied.await.map_err(|error| self.migration_error(&error))?;
         txn.rollback().await.map_err(|error| self.failed(&error))?;
+
         let steps = SCRIPTS.iter().zip(1..).map(|(script, version)| Step {
             version,
             name: script.name,
-            applied: applied.iter().any(|it| it.version == version),
+            applied: applied.iter().any(|migration| migration.version == version),
         });
-        let version = applied.iter().map(|it| it.version).max().unwrap_or(0);
+        let version = applied.iter().map(|migration| migration.version).max().unwrap_or(0);
         Ok(Schema { version, wanted: NEWEST, steps: steps.collect() })
     }
 
@@ -123,6 +124,7 @@ fn migrator(engine: Engine) -> Migrator {
             step(MigrationType::ReversibleDown, down.into_sql_str()),
         ]
     });
+
     let mut migrator = Migrator::with_migrations(steps.collect());
     // The caller's transaction already holds a lock for longer.
     migrator.set_locking(false);

@@ -27,8 +27,11 @@ pub enum MirrorStatus {
 
 /// Runs until it is dropped, and calls `on_status` once for each status change.
 pub async fn mirror(sync: &HistorySync, url: &str, on_status: impl Fn(MirrorStatus) + Send) {
-    let (mut appended, mut failing) = (sync.appended(), false);
-    let (mut connection, mut last_pruned) = (None, None);
+    let mut appended = sync.appended();
+    let mut failing = false;
+    let mut connection = None;
+    let mut last_pruned = None;
+
     loop {
         let result = copy_to_mirror(sync, url, &mut connection).await;
         match &result {
@@ -41,6 +44,7 @@ pub async fn mirror(sync: &HistorySync, url: &str, on_status: impl Fn(MirrorStat
             tokio::time::sleep(RETRY_DELAY).await;
             continue;
         }
+
         let due =
             last_pruned.is_none_or(|last_pruned: Instant| last_pruned.elapsed() > PRUNE_EVERY);
         if let Some(database) = connection.as_ref().filter(|_| due) {
@@ -49,6 +53,7 @@ pub async fn mirror(sync: &HistorySync, url: &str, on_status: impl Fn(MirrorStat
             }
             last_pruned = Some(Instant::now());
         }
+
         // Check again on new entries and on timeout alike.
         let _ = timeout(POLL_INTERVAL, appended.changed()).await;
     }
@@ -77,9 +82,11 @@ async fn copy_to_mirror(
         database.migrate_up().await?;
         database
     };
+
     for stream in Stream::ALL {
         copy(&sync.database, &database, stream, sync.now()).await?;
     }
+
     *connection = Some(database);
     Ok(())
 }

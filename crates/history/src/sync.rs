@@ -40,7 +40,8 @@ impl HistorySync {
         now: fn() -> Time,
         keep: Seconds,
     ) -> Arc<Self> {
-        let (copy_lock, appended) = (Mutex::new(()), watch::Sender::new(()));
+        let copy_lock = Mutex::new(());
+        let appended = watch::Sender::new(());
         Arc::new(Self { database, store, now, keep, copy_lock, appended })
     }
 
@@ -60,19 +61,24 @@ impl HistorySync {
             let revision = self.store.snapshot().revision();
             self.store.watch(Selection::Stream(String::new()), revision)
         };
-        let (mut commits, mut failing, mut prune) = (watch_commits(), false, Instant::now());
+        let mut commits = watch_commits();
+        let mut failing = false;
+        let mut next_prune = Instant::now();
+
         loop {
             let mut result = self.catch_up_all().await;
-            if result.is_ok() && prune <= Instant::now() {
+            if result.is_ok() && next_prune <= Instant::now() {
                 result = self.prune(&self.database).await;
-                prune = Instant::now() + PRUNE_EVERY;
+                next_prune = Instant::now() + PRUNE_EVERY;
             }
+
             match &result {
                 Err(error) if !failing => tracing::warn!(%error, "the history is falling behind"),
                 Ok(()) if failing => tracing::info!("the history is up to date again"),
                 _ => {}
             }
             failing = result.is_err();
+
             tokio::time::sleep(BATCH_INTERVAL).await;
             match commits.step().await {
                 None => return,

@@ -15,6 +15,7 @@ pub fn tls_warning(url: &str) -> Option<String> {
         || host.starts_with('/')
         || host.eq_ignore_ascii_case("localhost")
         || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
+
     let weakness = match options.get_ssl_mode() {
         _ if is_local => return None,
         PgSslMode::VerifyFull => return None,
@@ -22,6 +23,7 @@ pub fn tls_warning(url: &str) -> Option<String> {
         PgSslMode::Require => "does not verify the server's certificate",
         _ => "may be unencrypted and does not verify the server's certificate",
     };
+
     Some(format!(
         "the connection to {} {weakness}; add sslmode=verify-full to the URL, and \
          sslrootcert=FILE for a private CA",

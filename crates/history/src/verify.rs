@@ -17,7 +17,8 @@ impl Database {
         expected: Vec<Head>,
         oldest: Time,
     ) -> Result<Verification> {
-        let (mut verifier, mut last_sequence) = (Verifier::expecting(expected), 0);
+        let mut verifier = Verifier::expecting(expected);
+        let mut last_sequence = 0;
         loop {
             let rows = sqlx::query(
                 "SELECT sequence, former, hash, entry, time, level, actor, action, project, kind, name \
@@ -30,14 +31,19 @@ impl Database {
             if rows.is_empty() {
                 return Ok(verifier.end());
             }
+
             for row in &rows {
                 let mut chained = decode_row(row);
                 let attributes = EntryAttributes::of(stream, chained.entry.get());
+                // Pruning keeps the newest expired entry, so it cannot explain a missing prefix
+                // here.
                 if last_sequence == 0 && attributes.time >= oldest {
                     verifier.report_missing_prefix(&chained);
                 }
+
                 // Skip tasks: an older version may have extracted fewer columns from them.
                 if stream != Stream::Tasks && !columns_match(row, &attributes) {
+                    // A wrong hash makes the verifier report the entry.
                     chained.hash = Hash::default();
                 }
                 verifier.check_entry(&chained);
@@ -55,10 +61,11 @@ fn columns_match(row: &AnyRow, attributes: &EntryAttributes) -> bool {
     let texts = [
         ("actor", Some(&*attributes.actor)),
         ("action", Some(&*attributes.action)),
-        ("project", object.and_then(|it| Some(it.project.as_ref()?.as_str()))),
-        ("kind", object.map(|it| &*it.kind)),
-        ("name", object.map(|it| &*it.name)),
+        ("project", object.and_then(|object| Some(object.project.as_ref()?.as_str()))),
+        ("kind", object.map(|object| &*object.kind)),
+        ("name", object.map(|object| &*object.name)),
     ];
+
     let text = |column| row.try_get::<Option<String>, _>(column).ok().flatten();
     numbers.into_iter().all(|(column, expected)| row.try_get(column).ok() == Some(expected))
         && texts.into_iter().all(|(column, expected)| text(column).as_deref() == expected)
