@@ -28,6 +28,7 @@ impl Context {
         let mut fields = header.trim().split('-');
         let mut next = |digits| hex(fields.next()?, digits);
         let (version, trace, span, flags) = (next(2)?, next(32)?, next(16)?, next(2)?);
+
         let is_known = version != 0xff && (version > 0 || fields.next().is_none());
         let context = Self { trace, span: u64::try_from(span).ok()?, sampled: flags & 1 == 1 };
         (is_known && trace != 0 && span != 0).then_some(context)

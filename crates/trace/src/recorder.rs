@@ -39,6 +39,7 @@ pub fn node() -> &'static str {
 
 pub(crate) fn record(context: Context, span: TraceSpan) {
     let finished = (context.trace, TraceSpan { node: node().to_owned(), ..span });
+
     let mut recorder = lock();
     if let Some(queue) = recorder.unexported.as_mut().filter(|_| context.sampled) {
         push(queue, finished.clone());

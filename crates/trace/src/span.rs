@@ -55,6 +55,7 @@ impl Span {
             start_micros: micros(since_epoch.unwrap_or_default()),
             ..TraceSpan::default()
         };
+
         let shared = Arc::new(Parent { context, kept: AtomicBool::new(true) });
         Self(Some(Box::new(Active { shared, started: Instant::now(), data })))
     }
