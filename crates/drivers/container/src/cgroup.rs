@@ -43,9 +43,11 @@ impl Groups<'_> {
         let cpu = self.number("cpuacct", "cpuacct.usage").map(Duration::from_nanos);
         let cpu =
             cpu.or_else(|| self.field("", "cpu.stat", "usage_usec").map(Duration::from_micros));
+
         let memory = self
             .working_set("memory", "memory.usage_in_bytes", "total_inactive_file")
             .or_else(|| self.working_set("", "memory.current", "inactive_file"));
+
         Counters { cpu, memory, disk: self.disk(), network: None }
     }
 
@@ -61,6 +63,7 @@ impl Groups<'_> {
                 ["rbytes=", "wbytes=", "rios=", "wios="].map(|key| sum_after(&text, key));
             return Some(DiskCounters { read, written, reads, writes });
         }
+
         let totals = |file: &str| {
             let text = self.read("blkio", file)?;
             Some((sum_after(&text, " Read "), sum_after(&text, " Write ")))

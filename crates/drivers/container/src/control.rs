@@ -19,6 +19,7 @@ const PIPE_BYTES: usize = 64 << 10;
 impl ContainerDriver {
     async fn set_paused(&self, handle: &Handle, paused: bool) -> Result<()> {
         self.live_run(handle)?;
+
         let dir = self.dir(handle.uid);
         if (self.engine.status(&dir).await? == Status::Paused) != paused {
             self.engine.set_paused(&dir, paused).await?;
@@ -47,11 +48,13 @@ impl Control for ContainerDriver {
 impl LiveResize for ContainerDriver {
     async fn resize(&self, handle: &Handle, cpus: u32, memory: Bytes) -> Result<()> {
         self.live_run(handle)?;
+
         // With cgroup v2, a lower limit would kill the container.
         if let Some(used) = cgroup::counters(handle.pid).memory.filter(|used| *used > memory) {
             let used = used.round_up(Bytes::MIB);
             return Err(Error::conflict(format!("the container uses {used} of memory")));
         }
+
         self.engine.set_limits(&self.dir(handle.uid), Limits { cpus, memory }).await
     }
 }
@@ -86,9 +89,10 @@ impl Serial for ContainerDriver {
         self.live_run(handle)?;
         let process = signal::process_of(handle)?.ok_or_else(|| not_running(handle.uid))?;
         let mut output = self.engine.follow_log(&self.dir(handle.uid)).await?;
-        let (near, far) = tokio::io::duplex(PIPE_BYTES);
+
+        let (local, remote) = tokio::io::duplex(PIPE_BYTES);
         tokio::spawn(async move {
-            let (mut input, mut writer) = tokio::io::split(far);
+            let (mut input, mut writer) = tokio::io::split(remote);
             let copy = async {
                 while let Some(chunk) = output.next().await {
                     if writer.write_all(&chunk).await.is_err() {
@@ -107,7 +111,8 @@ impl Serial for ContainerDriver {
                 _ = tokio::io::copy(&mut input, &mut sink) => {}
             }
         });
-        Ok(Box::new(near))
+
+        Ok(Box::new(local))
     }
 
     async fn tail(&self, uid: Uuid, limit: u64) -> Result<Vec<u8>> {
@@ -115,6 +120,7 @@ impl Serial for ContainerDriver {
         if limit == 0 || !dir.path.exists() {
             return Ok(Vec::new());
         }
+
         self.engine.read_log(&dir, limit).await
     }
 

@@ -44,10 +44,12 @@ impl StreamingExec for ContainerDriver {
     ) -> Result<Receiver<ExecItem>> {
         program.validate()?;
         self.live_run(handle)?;
+
         let dir = self.dir(handle.uid);
         if self.engine.status(&dir).await? == Status::Paused {
             return Err(Error::conflict("the container is paused").hint("resume it"));
         }
+
         let execution = self.engine.exec(&dir, &program).await?;
         let (items, receiver) = mpsc::channel(4);
         tokio::spawn(run_session(execution, program, stdin, signals, items));
@@ -55,6 +57,7 @@ impl StreamingExec for ContainerDriver {
     }
 }
 
+/// Relays a program's input, signals and output until it exits, times out or loses its client.
 async fn run_session(
     Execution { stdin: mut writer, output, process }: Execution,
     program: ExecStart,
@@ -62,7 +65,9 @@ async fn run_session(
     mut signals: Receiver<u8>,
     items: Sender<ExecItem>,
 ) {
-    let (process, activity) = (&*process, watch::Sender::new(Instant::now()));
+    let process = &*process;
+    let activity = watch::Sender::new(Instant::now());
+
     let feed = async {
         while let Some(chunk) = stdin.recv().await {
             // A program need not read all its input.
@@ -74,15 +79,19 @@ async fn run_session(
         drop(writer);
         process.close_stdin().await;
     };
+
     let forward_signals = async {
         while let Some(number) = signals.recv().await {
             send_signal(process, number.into()).await;
         }
     };
+
     let input = async {
         tokio::join!(feed, forward_signals);
+        // The end of the input does not end the session.
         std::future::pending::<()>().await;
     };
+
     let limit = program.timeout.map_or(Duration::MAX, |limit| Duration::from_secs(limit.0));
     let relay = relay(output, process, &items, (&activity, program.idle_timeout));
     let finished = tokio::select! {
@@ -90,22 +99,26 @@ async fn run_session(
         () = input => None,
         () = items.closed() => None,
     };
+
     let event = match finished {
         Some(Ok(Ok(code))) => Some(ExecEvent::Exit { code }),
         Some(Ok(Err(error))) => Some(ExecEvent::Error { error }),
         Some(Err(_)) => {
             send_signal(process, signal::SIGKILL).await;
-            let (name, seconds) = (&program.argv[0], limit.as_secs());
+            let name = &program.argv[0];
+            let seconds = limit.as_secs();
             let message = format!("program \"{name}\" did not exit in {seconds} s and was killed");
             Some(ExecEvent::Error { error: Error::new(Code::Timeout, message) })
         }
         None => None,
     };
+
     match event {
         Some(event) => drop(items.send(ExecItem::Event(event)).await),
         None => send_signal(process, signal::SIGHUP).await,
     }
     drop(items);
+
     if wait_for_exit(process).await.is_ok() {
         process.remove().await;
     }
@@ -130,6 +143,7 @@ async fn relay(
             Ok(None) => return wait_for_exit(process).await,
             Err(_) => {}
         }
+
         // Output that was written just before the exit has had time to arrive.
         if let Some(code) = exit_code {
             return Ok(code);
@@ -137,6 +151,7 @@ async fn relay(
         if let ExecState::Exited(code) = process.state().await? {
             exit_code = Some(code);
         }
+
         let idle = activity.borrow().elapsed().as_secs();
         if idle_timeout.is_some_and(|limit| idle >= limit.0) {
             let message = format!("the program had no input or output for {idle} s");
@@ -173,6 +188,7 @@ struct Finished {
 }
 
 impl ContainerDriver {
+    /// Runs a program with its standard input read from `from` and its output written to `to`.
     async fn pipe(
         &self,
         handle: &Handle,
@@ -182,10 +198,12 @@ impl ContainerDriver {
     ) -> Result<Finished> {
         let (input, stdin) = mpsc::channel(4);
         let mut items = self.start(handle, program, stdin, mpsc::channel(1).1).await?;
+
         let broken = |error| Error::unavailable(format!("the stream broke: {error}"));
         let mut finished = Finished { exit_code: 0, stderr: Vec::new(), copied: 0 };
         let mut feed = std::pin::pin!(send_all(from, input));
         let mut is_fed = false;
+
         loop {
             let item = tokio::select! {
                 biased;
@@ -196,6 +214,7 @@ impl ContainerDriver {
                 }
                 item = items.recv() => item,
             };
+
             match item.ok_or_else(|| Error::unavailable("the program's session has ended"))? {
                 ExecItem::Output(STDOUT, bytes) => {
                     to.write_all(&bytes).await.map_err(broken)?;
@@ -224,9 +243,11 @@ impl ContainerDriver {
         let argv = ["sh", "-c", script, "sh", &*name].map(str::to_owned).to_vec();
         let idle_timeout = Some(COPY_IDLE_TIMEOUT);
         let program = ExecStart { argv, idle_timeout, ..ExecStart::default() };
+
         let finished = self.pipe(handle, program, from, to).await.map_err(|error| {
             if error.field.as_deref() == Some("argv") { error.hint(COPY_HINT) } else { error }
         })?;
+
         match finished {
             Finished { exit_code: 0, copied, .. } => Ok(copied),
             Finished { exit_code: NO_FILE, .. } => Err(no_such_file(path)),
@@ -262,17 +283,21 @@ impl Agent for ContainerDriver {
     }
 
     async fn exec(&self, handle: &Handle, exec: &Exec) -> Result<ExecOutput> {
-        let (argv, env) = (exec.argv.clone(), exec.env.clone());
+        let argv = exec.argv.clone();
+        let env = exec.env.clone();
         let limit = Some(Seconds(exec.timeout.as_secs()));
         let program =
             ExecStart { argv, env, user: exec.user.clone(), timeout: limit, idle_timeout: None };
+
         let (mut to, mut reader) = tokio::io::duplex(CHUNK_BYTES);
         let run = async move { self.pipe(handle, program, &mut &exec.stdin[..], &mut to).await };
         let mut stdout = Vec::new();
         let collect = async {
             (&mut reader).take(OUTPUT_MAX as u64).read_to_end(&mut stdout).await?;
+            // Output beyond the limit is drained, because the program would otherwise block.
             tokio::io::copy(&mut reader, &mut tokio::io::sink()).await
         };
+
         let (finished, dropped) = tokio::join!(run, collect);
         let Finished { exit_code, stderr, .. } = finished?;
         let truncated = dropped.is_ok_and(|bytes| bytes > 0) || stderr.len() >= OUTPUT_MAX;

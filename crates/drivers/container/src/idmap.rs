@@ -45,9 +45,11 @@ pub async fn mount(
             MountSource::Directory(path) => clone_mount(path)?,
             MountSource::Device(device) => mount_device(device, &target)?,
         };
+
         let mapped = user_namespace(ids).and_then(|namespace| map_ids(&tree, &namespace));
         Ok(mapped.and_then(|()| attach(&tree, &target)).map(|()| target))
     });
+
     let failed =
         |error| Error::unavailable(format!("cannot mount the container's {name}: {error}"));
     mounted.await?.map_err(failed)?.map_err(|error| {
@@ -65,6 +67,7 @@ pub(crate) async fn unmount_all(socket: &Path, dir: &ContainerDir) -> Result<()>
         if !directory.exists() {
             return Ok(());
         }
+
         for entry in fs::read_dir(&directory)? {
             let path = entry?.path();
             // A start that was interrupted leaves any number of mounts.
@@ -73,6 +76,7 @@ pub(crate) async fn unmount_all(socket: &Path, dir: &ContainerDir) -> Result<()>
         }
         fs::remove_dir(directory)
     });
+
     let failed = |error| Error::unavailable(format!("cannot remove a container's mounts: {error}"));
     unmounted.await?.map_err(failed)
 }
@@ -92,6 +96,7 @@ async fn in_engine<T: Send + 'static>(
     let peer = UnixStream::connect(socket).await.and_then(|stream| stream.peer_cred());
     let pid = peer.map_err(failed)?.pid().unwrap_or_default();
     let namespace = File::open(format!("/proc/{pid}/ns/mnt")).map_err(failed)?;
+
     let inside = move || {
         // SAFETY: both calls take only integers, and affect only this thread, which then ends.
         check(unsafe { libc::unshare(libc::CLONE_FS) })?;
@@ -99,6 +104,7 @@ async fn in_engine<T: Send + 'static>(
         check(unsafe { libc::setns(namespace.as_raw_fd(), libc::CLONE_NEWNS) })?;
         work()
     };
+
     let panicked = |_| Error::internal("the thread in the engine's namespace panicked");
     blocking(move || std::thread::spawn(inside).join().map_err(panicked)).await
 }
@@ -110,11 +116,13 @@ fn user_namespace(IdRange { uid, gid, count }: IdRange) -> io::Result<File> {
     // SAFETY: the closure only makes a system call, as required between fork and exec.
     unsafe { command.pre_exec(|| check(libc::unshare(libc::CLONE_NEWUSER)).map(drop)) };
     let mut child = command.stdin(Stdio::piped()).spawn()?;
+
     let process = PathBuf::from(format!("/proc/{}", child.id()));
     let write =
         |name, first| fs::write(process.join(name), format!("0 {first} {count}\n{count} 0 1"));
     let mapped = write("uid_map", uid).and_then(|()| write("gid_map", gid));
     let namespace = mapped.and_then(|()| File::open(process.join("ns/user")));
+
     child.kill()?;
     child.wait()?;
     namespace
@@ -122,16 +130,22 @@ fn user_namespace(IdRange { uid, gid, count }: IdRange) -> io::Result<File> {
 
 /// Returns a detached mount. `scratch` is an empty directory.
 fn mount_device(device: &Path, scratch: &Path) -> io::Result<OwnedFd> {
-    let (source, target, flags) = (text(device)?, text(scratch)?, libc::MS_NOSUID | libc::MS_NODEV);
-    let (kind, no_options) = (c"ext4".as_ptr(), std::ptr::null());
+    let source = text(device)?;
+    let target = text(scratch)?;
+    let flags = libc::MS_NOSUID | libc::MS_NODEV;
+    let kind = c"ext4".as_ptr();
+    let no_options = std::ptr::null();
+
     // SAFETY: the strings outlive the call.
     check(unsafe { libc::mount(source.as_ptr(), target.as_ptr(), kind, flags, no_options) })?;
+
     let tree = clone_mount(scratch);
     unmount(scratch).and(tree)
 }
 
 fn clone_mount(path: &Path) -> io::Result<OwnedFd> {
-    let (path, flags) = (text(path)?, libc::OPEN_TREE_CLONE | libc::OPEN_TREE_CLOEXEC);
+    let path = text(path)?;
+    let flags = libc::OPEN_TREE_CLONE | libc::OPEN_TREE_CLOEXEC;
     // SAFETY: the string outlives the call.
     let fd =
         check(unsafe { libc::syscall(libc::SYS_open_tree, libc::AT_FDCWD, path.as_ptr(), flags) })?;
@@ -148,15 +162,22 @@ fn map_ids(tree: &OwnedFd, namespace: &File) -> io::Result<()> {
         propagation: libc::MS_PRIVATE,
         userns_fd: namespace.as_raw_fd().cast_unsigned().into(),
     };
-    let (call, fd, size) = (libc::SYS_mount_setattr, tree.as_raw_fd(), size_of_val(&attributes));
-    let (path, flags) = (c"".as_ptr(), libc::AT_EMPTY_PATH);
+
+    let call = libc::SYS_mount_setattr;
+    let fd = tree.as_raw_fd();
+    let size = size_of_val(&attributes);
+    let path = c"".as_ptr();
+    let flags = libc::AT_EMPTY_PATH;
     // SAFETY: the attributes outlive the call, and have this size.
     check(unsafe { libc::syscall(call, fd, path, flags, &raw const attributes, size) }).map(drop)
 }
 
 fn attach(tree: &OwnedFd, target: &Path) -> io::Result<()> {
-    let (target, flags) = (text(target)?, libc::MOVE_MOUNT_F_EMPTY_PATH);
-    let (call, fd, empty) = (libc::SYS_move_mount, tree.as_raw_fd(), c"".as_ptr());
+    let target = text(target)?;
+    let flags = libc::MOVE_MOUNT_F_EMPTY_PATH;
+    let call = libc::SYS_move_mount;
+    let fd = tree.as_raw_fd();
+    let empty = c"".as_ptr();
     // SAFETY: the strings outlive the call.
     check(unsafe { libc::syscall(call, fd, empty, libc::AT_FDCWD, target.as_ptr(), flags) })
         .map(drop)

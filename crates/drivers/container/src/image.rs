@@ -101,6 +101,7 @@ impl ImageConfig {
         let entrypoint = self.entrypoint.as_deref().unwrap_or_default();
         // `ENTRYPOINT [""]` clears that of a base image.
         let entrypoint = if entrypoint == [""] { &[] } else { entrypoint };
+
         let argv = [entrypoint, command].concat();
         if argv.is_empty() {
             return Err(Error::invalid("spec.container.command", "the image has no command")
@@ -174,6 +175,8 @@ impl Images {
         loaded.map_err(|_| Error::new(Code::Timeout, "the image did not arrive in 30 minutes"))?
     }
 
+    /// Makes the image available in the engine. Its layers are fetched and verified unless the
+    /// engine has the image and this source has delivered it before.
     async fn load(
         &self,
         engine: &dyn Engine,
@@ -197,27 +200,38 @@ impl Images {
                 (Source::Archive(archive), parts, None)
             }
         };
+
         let image = manifest::parse_config(&config, layers.len())?;
         self.records.mark_used(&image.id)?;
+
         // A slow source of another project must not hold up this one.
         let lock = self.lock_of(format!("{} {source_id}", image.id));
         let _guard = lock.lock().await;
+
         if let Some(digest) = &manifest_digest {
             self.records.set_manifest(&source_id, digest, &image)?;
         }
         if self.records.is_verified(&image.id, &source_id) && engine.has_image(&image).await? {
             return Ok(image);
         }
+
         let path = dir.path.join(STAGED);
         check_space(&dir.path, &layers)?;
         stage(source, (&image, &config), &layers, &path).await?;
-        let (staged, diff_ids) = (path.clone(), image.diff_ids.clone());
+
+        // The layers are verified even if the engine has them: knowing an image's digests must not
+        // give access to it.
+        let staged = path.clone();
+        let diff_ids = image.diff_ids.clone();
         let directories =
             crate::blocking(move || layers::verify(&Archive::open(staged)?, &diff_ids)).await?;
+
         if !engine.has_image(&image).await? {
             engine.load_image(&image, &path).await?;
         }
-        let (records, id) = (self.records.clone(), image.id.clone());
+
+        let records = self.records.clone();
+        let id = image.id.clone();
         crate::blocking(move || records.set_verified(&id, &source_id, &directories)).await?;
         Ok(image)
     }
@@ -231,24 +245,28 @@ impl Images {
         source_id: &str,
     ) -> Result<Option<Image>> {
         let Some(digest) = repository.manifest_digest().await? else { return Ok(None) };
+
         let image = self.records.image_of_manifest(source_id, &digest);
         let Some(image) = image.filter(|image| self.records.is_verified(&image.id, source_id))
         else {
             return Ok(None);
         };
+
         self.records.mark_used(&image.id)?;
         Ok(engine.has_image(&image).await?.then_some(image))
     }
 
     /// A function that reads the owners and modes of an image's directories. It blocks.
     pub fn directories(&self, image: &Image) -> impl FnOnce() -> Directories + use<> {
-        let (records, id) = (self.records.clone(), image.id.clone());
+        let records = self.records.clone();
+        let id = image.id.clone();
         move || records.directories(&id)
     }
 
     fn lock_of(&self, key: String) -> Arc<tokio::sync::Mutex<()>> {
         let mut loading = self.loading.lock();
         loading.retain(|_, lock| lock.strong_count() > 0);
+
         let lock = loading.get(&key).and_then(Weak::upgrade).unwrap_or_default();
         loading.insert(key, Arc::downgrade(&lock));
         lock
@@ -260,10 +278,12 @@ impl Images {
             let marked = dir.read::<RootRecord>(ROOT_FILE).and_then(|record| {
                 record.map_or(Ok(()), |record| self.records.mark_used(&record.image.id).map(drop))
             });
+            // Without the mark, an image that is in use could expire.
             if marked.is_err() {
                 return;
             }
         }
+
         for id in self.records.expire() {
             if engine.remove_image(&name_of(&id)).await.is_ok() {
                 self.records.forget(&id);
@@ -288,6 +308,7 @@ fn check_space(dir: &Path, layers: &[Descriptor]) -> Result<()> {
     if stat.f_bavail.saturating_mul(stat.f_frsize) >= size.0 + FREE_SPACE_MIN.0 {
         return Ok(());
     }
+
     let size = size.round_up(Bytes::MIB);
     let message = format!("the node's data directory has no space for an image of {size}");
     Err(Error::new(Code::StorageFull, message))
@@ -301,12 +322,14 @@ async fn stage(
     path: &Path,
 ) -> Result<()> {
     let mut writer = ArchiveWriter::create(path).await?;
+
     let names: Vec<String> = (0..layers.len()).map(layers::file_name).collect();
     let list = serde_json::json!([
         {"Config": "config.json", "RepoTags": [image.name()], "Layers": names}
     ]);
     writer.add("manifest.json", list.to_string().as_bytes()).await?;
     writer.add("config.json", config).await?;
+
     for (name, layer) in names.iter().zip(layers) {
         writer.start_entry(name, layer.size).await?;
         match &mut source {
@@ -315,6 +338,7 @@ async fn stage(
         }
         writer.end(layer.size).await?;
     }
+
     writer.finish().await
 }
 

@@ -73,7 +73,7 @@ pub struct ContainerDriver {
 }
 
 impl ContainerDriver {
-    /// Succeeds even if the engine is down, because it may start after the daemon.
+    /// Creates the driver. Succeeds even if the engine is down, because it may start later.
     pub async fn new(engine: Arc<dyn Engine>, data_dir: &Path, registries: RegistryPolicy) -> Self {
         let driver = engine.driver().as_str();
         let version = tokio::time::timeout(VERSION_TIMEOUT, engine.version()).await;
@@ -81,6 +81,7 @@ impl ContainerDriver {
             tracing::warn!(driver, "the container engine does not respond");
             "unknown".to_owned()
         });
+
         let root = data_dir.join(driver);
         let mut this = Self {
             capabilities: Capabilities {
@@ -103,12 +104,15 @@ impl ContainerDriver {
             watchers: Mutex::default(),
         };
         this.capabilities.optional = novacron_driver::optional_capabilities(&this);
+
         for dir in this.dirs().unwrap_or_default() {
-            // An interrupted start leaves them. If the engine is down, the next start removes them.
+            // An interrupted start leaves mounts. If the engine is down, they stay until the next
+            // start.
             if idmap::unmount_all(this.engine.socket(), &dir).await.is_err() {
                 break;
             }
         }
+
         this
     }
 
@@ -146,8 +150,10 @@ impl ContainerDriver {
     fn watch(&self, handle: &Handle) {
         let mut watchers = self.watchers.lock();
         watchers.entry(handle.uid).or_insert_with(|| {
-            let (engine, events) = (self.engine.clone(), self.events.clone());
-            let (dir, handle) = (self.dir(handle.uid), handle.clone());
+            let engine = self.engine.clone();
+            let events = self.events.clone();
+            let dir = self.dir(handle.uid);
+            let handle = handle.clone();
             AbortOnDropHandle::new(tokio::spawn(async move {
                 let status = wait_for_exit(&*engine, &dir, &handle).await;
                 let name = if status == Some(Status::Exited(0)) { "SHUTDOWN" } else { "EXITED" };
@@ -160,10 +166,13 @@ impl ContainerDriver {
     async fn end_run(&self, dir: &ContainerDir) -> Result<()> {
         self.watchers.lock().remove(&dir.uid);
         self.engine.kill(dir).await?;
+
         idmap::unmount_all(self.engine.socket(), dir).await?;
         network::detach(dir).await?;
-        let owned = dir.clone();
-        blocking(move || volumes::release_all(&owned)).await?;
+        let owned_dir = dir.clone();
+        blocking(move || volumes::release_all(&owned_dir)).await?;
+
+        // The record goes last, so that `destroy` repeats a clean-up that has failed.
         dir.remove(RUN_FILE)
     }
 }
@@ -172,6 +181,7 @@ async fn wait_for_exit(engine: &dyn Engine, dir: &ContainerDir, handle: &Handle)
     if let Some(process) = signal::process_of(handle).ok()? {
         process.ended().await;
     }
+
     for _ in 0..EXIT_POLLS {
         let status = engine.status(dir).await.ok()?;
         if matches!(status, Status::Exited(_) | Status::Missing) {
@@ -205,11 +215,13 @@ impl Hypervisor for ContainerDriver {
             same_epoch(&run.handle, machine)?;
             return Ok(run.handle);
         }
+
         self.start_container(machine).await
     }
 
     async fn observe(&self, handle: &Handle) -> Result<Observed> {
         let Some(run) = self.run_of(handle)? else { return Ok(Observed::absent(None)) };
+
         let dir = self.dir(handle.uid);
         let status = self.engine.status(&dir).await?;
         if status == Status::Held {
@@ -217,9 +229,11 @@ impl Hypervisor for ContainerDriver {
             self.engine.release(&dir).await?;
         }
         self.watch(handle);
+
         let (phase, reason) = phase_of(status);
         let reason = reason.or_else(|| network::problem(&dir));
-        let (started, agent) = (Some(run.started), Some(run.info));
+        let started = Some(run.started);
+        let agent = Some(run.info);
         Ok(Observed { phase, started, agent, ..Observed::absent(reason) })
     }
 
@@ -255,8 +269,10 @@ impl Hypervisor for ContainerDriver {
         if !dir.path.exists() {
             return Ok(());
         }
+
         self.end_run(&dir).await?;
         self.engine.remove(&dir).await?;
+
         self.images.prune(&*self.engine, &self.dirs()?).await;
         tokio::fs::remove_dir_all(&dir.path).await.map_err(io_error(&dir.path))
     }

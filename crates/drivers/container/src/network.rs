@@ -54,8 +54,10 @@ pub(crate) fn write_files(
     machine: &Machine,
     container: &Container,
 ) -> Result<Vec<(PathBuf, String)>> {
-    let (name, first) = (&machine.name, (!machine.nics.is_empty()).then(|| Link::of(container, 0)));
+    let name = &machine.name;
+    let first = (!machine.nics.is_empty()).then(|| Link::of(container, 0));
     let address = first.as_ref().map_or(Ipv4Addr::LOCALHOST, |link| link.address);
+
     let managed = container.addresses.get(&0);
     let mut servers = managed.map(|nic| nic.dns_servers.clone()).unwrap_or_default();
     if servers.is_empty() {
@@ -63,6 +65,7 @@ pub(crate) fn write_files(
     }
     let servers = servers.iter().map(|server| format!("nameserver {server}\n"));
     let search = managed.map(|nic| format!("search {}\n", nic.search.join(" ")));
+
     let files = [
         ("hostname", format!("{name}\n")),
         ("hosts", format!("127.0.0.1 localhost\n::1 localhost\n{address} {name}\n")),
@@ -81,7 +84,8 @@ pub(crate) async fn attach(
     machine: &Machine,
     container: &Container,
 ) -> Result<Vec<String>> {
-    let (mut commands, mut addresses) = (Vec::new(), Vec::new());
+    let mut commands = Vec::new();
+    let mut addresses = Vec::new();
     for (index, nic) in machine.nics.iter().enumerate() {
         let managed = container.addresses.get(&index);
         match nic.namespace.zip(managed) {
@@ -91,20 +95,24 @@ pub(crate) async fn attach(
             None if nic.namespace.is_none() => slirp::start(dir, index, pid, &nic.forwards).await?,
             None => return Err(Error::unavailable(format!("NIC {index} has no address yet"))),
         }
+
         let Link { address, subnet, router, .. } = Link::of(container, index);
-        let (device, mtu) = (format!("dev eth{index}"), managed.map_or(slirp::MTU, |it| it.mtu));
+        let device = format!("dev eth{index}");
+        let mtu = managed.map_or(slirp::MTU, |address| address.mtu);
         commands.extend([
             format!("link set {device} address {} mtu {mtu} up", format_mac(nic.mac)),
             format!("address add {address}/{} {device}", subnet.prefix()),
             format!("route add default via {router} {device} metric {index}"),
         ]);
         addresses.push(address.to_string());
+
         // Its route comes from router advertisements.
         if let Some(ipv6) = managed.and_then(|address| address.ipv6) {
             commands.push(format!("address replace {ipv6}/64 {device} nodad"));
             addresses.push(ipv6.to_string());
         }
     }
+
     if !commands.is_empty() {
         let path = PathBuf::from(format!("/proc/{pid}/ns/net"));
         let namespace = Namespace::open(&path).map_err(io_error(&path))?;
@@ -115,6 +123,7 @@ pub(crate) async fn attach(
         })
         .await?;
     }
+
     Ok(addresses)
 }
 
@@ -129,14 +138,17 @@ async fn add_veth(
     // The directory is DATA/DRIVER/UID.
     let path = namespace::path(dir.path.ancestors().nth(2).unwrap_or(&dir.path), network);
     let name = tap_name(dir.uid, index);
+
     // A bridge without its own address adopts the lowest address among its ports.
     mac[0] = 0xfe;
-    let (mac, peer) = (format_mac(mac), format!("eth{index} mtu {mtu} netns {pid}"));
+    let mac = format_mac(mac);
+    let peer = format!("eth{index} mtu {mtu} netns {pid}");
     let commands = [
         format!("link add {name} address {mac} mtu {mtu} type veth peer name {peer}"),
         format!("link set {name} addrgenmode none"),
         format!("link set {name} master {BRIDGE} up"),
     ];
+
     blocking(move || {
         let namespace = Namespace::open(&path).map_err(io_error(&path))?;
         let links = namespace.enter(|| std::fs::read_to_string("/proc/thread-self/net/dev"));

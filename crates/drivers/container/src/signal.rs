@@ -31,7 +31,8 @@ pub(crate) fn process_of(handle: &Handle) -> Result<Option<Process>> {
 pub(crate) fn parse(name: &str) -> i32 {
     let upper = name.to_ascii_uppercase();
     let name = upper.strip_prefix("SIG").unwrap_or(&upper);
-    let named = (1..=31).zip(NAMES.split(' ')).find(|(_, known)| *known == name).map(|it| it.0);
+    let named =
+        (1..=31).zip(NAMES.split(' ')).find(|(_, known)| *known == name).map(|(number, _)| number);
     let real_time = || Some(SIGRTMIN + i32::from(name.strip_prefix("RTMIN+")?.parse::<u8>().ok()?));
     let number = named.or_else(real_time).or_else(|| name.parse().ok());
     number.filter(|number| (1..=64).contains(number)).unwrap_or(SIGTERM)
@@ -41,6 +42,7 @@ pub(crate) fn parse(name: &str) -> i32 {
 /// is killed, as it would be outside a container.
 pub(crate) async fn request_stop(handle: &Handle, number: i32) -> Result<()> {
     let process = process_of(handle)?.ok_or_else(|| not_running(handle.uid))?;
+
     let mut signal = SIGKILL;
     // The two files cannot be read at the same instant.
     for _ in 0..3 {
@@ -52,6 +54,7 @@ pub(crate) async fn request_stop(handle: &Handle, number: i32) -> Result<()> {
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
+
     let failed = |error| Error::unavailable(format!("cannot signal the container: {error}"));
     process.signal(signal).map_err(failed)
 }

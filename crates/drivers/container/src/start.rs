@@ -20,6 +20,7 @@ impl ContainerDriver {
         let missing = || Error::internal(format!("VM \"{}\" is not a container", machine.name));
         let container = machine.container.as_ref().ok_or_else(missing)?;
         network::check(machine)?;
+
         let dir = self.dir(machine.uid);
         if dir.path.exists() {
             // A host reboot or an interrupted start leaves parts of a run behind.
@@ -27,6 +28,7 @@ impl ContainerDriver {
         }
         dir.create()?;
         let image = self.prepare_root(&dir, container).await?;
+
         let _permit = self.starts.acquire().await;
         let started = self.launch(&dir, machine, container, image).await;
         if started.is_err()
@@ -46,15 +48,19 @@ impl ContainerDriver {
         {
             return Ok(old.image.clone());
         }
+
         let image = self.images.ensure(&*self.engine, &container.image, dir).await?;
         if old.is_some_and(|old| old.settings != settings || old.image.id != image.id) {
             self.engine.remove(dir).await?;
         }
-        let (record, owned) = (RootRecord { settings, image: image.clone() }, dir.clone());
-        blocking(move || owned.write_durably(ROOT_FILE, &record)).await?;
+
+        let record = RootRecord { settings, image: image.clone() };
+        let owned_dir = dir.clone();
+        blocking(move || owned_dir.write_durably(ROOT_FILE, &record)).await?;
         Ok(image)
     }
 
+    /// Creates the container with its volumes and network, records the run, and starts its program.
     async fn launch(
         &self,
         dir: &ContainerDir,
@@ -63,6 +69,7 @@ impl ContainerDriver {
         mut image: Image,
     ) -> Result<Handle> {
         image.config.override_with(container);
+
         let read_directories = self.images.directories(&image);
         let user = image.config.user.as_deref().and_then(|user| user.split(':').next());
         let runs_as_root = matches!(user, None | Some("" | "0" | "root"));
@@ -74,8 +81,10 @@ impl ContainerDriver {
                 read_directories().without_those_of_root()
             }
         };
-        let (owned, drives, mounts) =
-            (dir.clone(), machine.drives.clone(), container.mounts.clone());
+
+        let owned_dir = dir.clone();
+        let drives = machine.drives.clone();
+        let mounts = container.mounts.clone();
         let stop_signal = signal::parse(image.config.stop_signal.as_deref().unwrap_or_default());
         let mut launch = Launch {
             hostname: machine.name.clone(),
@@ -85,16 +94,21 @@ impl ContainerDriver {
             limits: Limits { cpus: machine.cpus, memory: machine.memory },
             shm_size: container.shm_size.unwrap_or(SHM_SIZE_DEFAULT),
             files: network::write_files(dir, machine, container)?,
-            volumes: blocking(move || volumes::attach_all(&owned, &drives, &mounts, directories))
-                .await?,
+            volumes: blocking(move || {
+                volumes::attach_all(&owned_dir, &drives, &mounts, directories)
+            })
+            .await?,
             ids: None,
         };
+
         let pid = self.create(dir, &mut launch).await?;
         let exited = || Error::unavailable("the container exited before its program started");
         let start_ticks = signal::open(pid)?.ok_or_else(exited)?.start_ticks;
-        let owned = dir.clone();
-        blocking(move || volumes::hand_over(&owned)).await?;
+
+        let owned_dir = dir.clone();
+        blocking(move || volumes::hand_over(&owned_dir)).await?;
         let addresses = network::attach(dir, pid, machine, container).await?;
+
         let id = Uuid::now_v7().to_string();
         let opaque = Handle::opaque(self.engine.driver(), machine.uid, machine.epoch, id);
         let handle = Handle { pid, start_ticks, boot_id: self.boot_id.clone(), ..opaque };
@@ -102,10 +116,13 @@ impl ContainerDriver {
         let info = GuestAgent { version, hostname: launch.hostname, os: String::new(), addresses };
         let run = RunRecord { handle, started: now(), stop_signal, info };
         dir.write(RUN_FILE, &run)?;
+
+        // The run is recorded first, so that the next daemon finds every program that has started.
         self.engine.release(dir).await?;
         if machine.paused {
             self.engine.set_paused(dir, true).await?;
         }
+
         self.watch(&run.handle);
         Ok(run.handle)
     }
@@ -116,12 +133,14 @@ impl ContainerDriver {
             return self.engine.create(dir, launch).await;
         };
         launch.ids = Some(ids);
+
         let socket = self.engine.socket();
         for (number, (path, _)) in launch.volumes.iter_mut().enumerate() {
-            let (name, device) =
-                (format!("volume-{number}"), idmap::MountSource::Device(path.clone()));
+            let name = format!("volume-{number}");
+            let device = idmap::MountSource::Device(path.clone());
             *path = idmap::mount(socket, dir, &name, device, ids).await?;
         }
+
         let pid = self.engine.create(dir, launch).await?;
         idmap::unmount_all(socket, dir).await.map(|()| pid)
     }
@@ -132,6 +151,7 @@ fn settings_digest(container: &Container) -> String {
         ContainerImage::Registry { reference, .. } => reference.to_string(),
         ContainerImage::Archive { uid, .. } => uid.to_string(),
     };
+
     let mut settings = json!([source, container.command, container.env, container.mounts]);
     // A container without these keeps the digest, and so the files, that it has had before.
     if container.entrypoint.is_some() || container.user.is_some() || container.shm_size.is_some() {

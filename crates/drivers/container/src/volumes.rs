@@ -49,6 +49,7 @@ pub(crate) fn attach_all(
             Error::unsupported(format!("a container cannot mount disk \"{name}\" from its pool"))
                 .hint("use a directory or LVM-thin pool")
         })?;
+
         let link = |prefix: &str, to: &Path| {
             let link = dir.path.join(format!("{prefix}{}", drive.serial));
             symlink(to, &link).map_err(io_error(&link)).map(|()| link)
@@ -57,9 +58,12 @@ pub(crate) fn attach_all(
         // The tools for ext4 would read a `?` in the pool's path as the start of options.
         let ownership = || (*directories).get(target).unwrap_or(WRITABLE_BY_ALL);
         prepare_file_system(&link(SOURCE, path)?, ownership)?;
+
         let device = run("losetup", &["--find", "--show"], path, "")?;
         attached.push((link(DEVICE, Path::new(device.trim()))?, target.clone()));
     }
+
+    // A parent directory must be mounted before the mount points below it.
     attached.sort_by(|one, other| one.1.cmp(&other.1));
     Ok(attached)
 }
@@ -76,6 +80,7 @@ pub(crate) fn hand_over(dir: &ContainerDir) -> Result<()> {
 /// Returns once no volume of a killed container has a loop device.
 pub(crate) fn release_all(dir: &ContainerDir) -> Result<()> {
     dir.names(DEVICE).iter().try_for_each(|name| dir.remove(name))?;
+
     for name in dir.names(SOURCE) {
         let source = read_link(dir, &name)?;
         // Devices that were never handed over do not detach themselves.
@@ -84,6 +89,7 @@ pub(crate) fn release_all(dir: &ContainerDir) -> Result<()> {
                 run("losetup", &["--detach"], Path::new(device), "")?;
             }
         }
+
         release(&source)?;
         dir.remove(&name)?;
     }
@@ -118,6 +124,7 @@ fn prepare_file_system(path: &Path, ownership: impl FnOnce() -> Ownership) -> Re
     let (superblock, length) = read_superblock(path).map_err(io_error(path))?;
     let is_blank = superblock.iter().all(|byte| *byte == 0);
     let mut is_unfinished = superblock[120..].starts_with(UNFINISHED.as_bytes());
+
     if is_blank {
         let options = ["-q", "-F", "-t", "ext4", "-b", "4096", "-m", "0", "-L", UNFINISHED];
         run("mke2fs", &options, path, "")?;
@@ -128,6 +135,7 @@ fn prepare_file_system(path: &Path, ownership: impl FnOnce() -> Ownership) -> Re
         run("resize2fs", &[], path, "")?;
         run("debugfs", &["-w", "-R", "rmdir lost+found"], path, "")?;
     }
+
     if is_unfinished {
         let Ownership { uid, gid, mode } = ownership();
         // Databases require an empty directory.
@@ -142,7 +150,8 @@ fn prepare_file_system(path: &Path, ownership: impl FnOnce() -> Ownership) -> Re
 
 /// The ext4 superblock, and the size of the disk.
 fn read_superblock(path: &Path) -> io::Result<([u8; 1024], u64)> {
-    let (mut file, mut superblock) = (File::open(path)?, [0; 1024]);
+    let mut file = File::open(path)?;
+    let mut superblock = [0; 1024];
     file.read_exact_at(&mut superblock, 1024)?;
     Ok((superblock, file.seek(SeekFrom::End(0))?))
 }
@@ -151,6 +160,7 @@ fn file_system_size(superblock: &[u8; 1024]) -> Result<u64> {
     let field = |at: usize| {
         u64::from(u32::from_le_bytes(std::array::from_fn(|byte| superblock[at + byte])))
     };
+
     if superblock[56..58] != [0x53, 0xef] {
         return Err(Error::conflict("a volume of the container holds no ext4 file system"));
     }

@@ -51,6 +51,7 @@ impl Archive {
         } else {
             self.describe_layout()?
         };
+
         let descriptor = |digest: String| {
             self.find(&digest).map(|(_, size)| Descriptor { digest, size, platform: None })
         };
@@ -72,6 +73,7 @@ impl Archive {
                 }
             }
         }
+
         Err(damaged("its indexes are nested too deeply"))
     }
 
@@ -85,6 +87,7 @@ impl Archive {
         let (offset, size) = self.find(name)?;
         let length = usize::try_from(size).ok().filter(|_| size <= DOCUMENT_MAX);
         let mut bytes = vec![0; length.ok_or_else(|| damaged("a manifest is too large"))?];
+
         let file = File::open(&self.path).map_err(io_error(&self.path))?;
         file.read_exact_at(&mut bytes, offset).map_err(damaged)?;
         Ok(bytes)
@@ -102,6 +105,7 @@ impl Archive {
         let (offset, size) = self.find(&layer.digest)?;
         let mut file = tokio::fs::File::open(&self.path).await.map_err(io_error(&self.path))?;
         file.seek(SeekFrom::Start(offset)).await.map_err(io_error(&self.path))?;
+
         let mut reader = tokio::io::BufReader::with_capacity(BUFFER_BYTES, file.take(size));
         let copied = tokio::io::copy_buf(&mut reader, &mut to.file).await;
         if copied.map_err(io_error(&to.path))? != size {
@@ -111,15 +115,20 @@ impl Archive {
     }
 }
 
+/// The offset and size of each file in a tar archive, by name. A link gets those of its target.
 fn list_files(file: File) -> io::Result<BTreeMap<String, (u64, u64)>> {
     let text = |bytes: &[u8]| {
         String::from_utf8_lossy(bytes).trim_start_matches("../").trim_start_matches("./").to_owned()
     };
-    let (mut archive, mut files, mut links) = (tar::Archive::new(file), BTreeMap::new(), vec![]);
+
+    let mut archive = tar::Archive::new(file);
+    let mut files = BTreeMap::new();
+    let mut links = vec![];
     // Raw entries keep a long name of any size out of memory; the names that matter are short.
     for entry in archive.entries_with_seek()?.raw(true).take(ENTRIES_MAX) {
         let entry = entry?;
-        let (header, name) = (entry.header(), text(&entry.header().path_bytes()));
+        let header = entry.header();
+        let name = text(&entry.header().path_bytes());
         match (header.entry_type(), header.link_name_bytes()) {
             (EntryType::Regular, _) => {
                 files.insert(name, (entry.raw_file_position(), entry.size()));
@@ -129,6 +138,7 @@ fn list_files(file: File) -> io::Result<BTreeMap<String, (u64, u64)>> {
             _ => {}
         }
     }
+
     for (name, target) in links {
         if let Some(place) = files.get(&target).copied() {
             files.insert(name, place);
@@ -162,6 +172,7 @@ impl ArchiveWriter {
         header.set_size(size);
         header.set_mode(0o600);
         header.set_cksum();
+
         self.write(header.as_bytes()).await
     }
 

@@ -62,6 +62,7 @@ impl Directories {
         let mut path_bytes: usize = self.0.keys().map(String::len).sum();
         let mut overrides = Overrides::default();
         let mut archive = tar::Archive::new(layer);
+
         // The library would read an extension header of any size into memory.
         for entry in archive.entries()?.raw(true) {
             let mut entry = entry?;
@@ -73,6 +74,7 @@ impl Directories {
                 overrides.read(kind, &content);
                 continue;
             }
+
             let Overrides { path, uid, gid } = std::mem::take(&mut overrides);
             let header = entry.header();
             let own_path = || String::from_utf8_lossy(&header.path_bytes()).into_owned();
@@ -81,6 +83,7 @@ impl Directories {
                 self.remove_hidden_by(&path);
                 continue;
             }
+
             let uid = u32::try_from(uid.map_or_else(|| header.uid(), Ok)?);
             let gid = u32::try_from(gid.map_or_else(|| header.gid(), Ok)?);
             path_bytes += path.len();
@@ -101,6 +104,7 @@ impl Directories {
             self.0.remove(&hidden);
             hidden
         };
+
         // `0` is the character after `/`.
         let below = self.0.range(format!("{hidden}/")..format!("{hidden}0"));
         for path in below.map(|(path, _)| path.clone()).collect::<Vec<_>>() {

@@ -30,6 +30,7 @@ pub fn verify(staged: &Archive, diff_ids: &[String]) -> Result<Directories> {
         let layer = staged.reader(&file_name(position))?;
         let (digest, size) =
             uncompressed_digest(layer, remaining + 1, &mut directories).map_err(unreadable)?;
+
         let too_large = || damaged(format!("it unpacks to more than {IMAGE_MAX}"));
         remaining = remaining.checked_sub(size).ok_or_else(too_large)?;
         if digest != *expected {
@@ -53,6 +54,7 @@ fn uncompressed_digest(
     let is_gzip = head.starts_with(&[0x1f, 0x8b]);
     let is_zstd =
         matches!(head, [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..]);
+
     let plain: Box<dyn Read + '_> = if is_gzip {
         Box::new(flate2::bufread::MultiGzDecoder::new(input))
     } else if is_zstd {
@@ -60,10 +62,13 @@ fn uncompressed_digest(
     } else {
         Box::new(input)
     };
+
     let hashed = HashingReader { inner: plain.take(limit), hash: Sha256::new(), size: 0 };
     let mut buffered = BufReader::with_capacity(BUFFER_BYTES, hashed);
     directories.apply_layer(&mut buffered);
+    // The digest also covers the bytes after the last entry that was read.
     io::copy(&mut buffered, &mut io::sink())?;
+
     let HashingReader { hash, size, .. } = buffered.into_inner();
     Ok((format!("sha256:{}", hex(&hash.finalize())), size))
 }

@@ -49,6 +49,7 @@ pub enum Document {
     },
 }
 
+/// Parses a manifest, or an index from which it selects the entry for this platform.
 pub fn parse(bytes: &[u8]) -> Result<Document> {
     #[derive(Deserialize)]
     struct Fields {
@@ -56,18 +57,25 @@ pub fn parse(bytes: &[u8]) -> Result<Document> {
         config: Option<Descriptor>,
         layers: Option<Vec<Descriptor>>,
     }
+
     let fields: Fields = serde_json::from_slice(bytes).map_err(|_| damaged("invalid manifest"))?;
-    let mut all = fields.manifests.iter().chain(&fields.layers).flatten().chain(&fields.config);
-    if !all.all(|blob| ImageReference::is_digest(&blob.digest)) {
+    // Digests become parts of URLs and of paths in an archive.
+    let mut blobs = fields.manifests.iter().chain(&fields.layers).flatten().chain(&fields.config);
+    if !blobs.all(|blob| ImageReference::is_digest(&blob.digest)) {
         return Err(damaged("its manifest has a digest that is not SHA-256"));
     }
+
     match fields {
         Fields { manifests: Some(mut entries), .. } => {
             entries.retain(|entry| entry.platform.as_ref().is_none_or(Platform::is_supported));
             // A variant such as `v3` needs a newer CPU.
             entries.sort_by_key(|entry| {
-                (entry.platform.is_none(), entry.platform.as_ref().map(|it| it.variant.clone()))
+                (
+                    entry.platform.is_none(),
+                    entry.platform.as_ref().map(|platform| platform.variant.clone()),
+                )
             });
+
             let best =
                 entries.first().ok_or_else(|| damaged("it has no version for linux/amd64"))?;
             if best.platform.is_none() && entries.iter().any(|other| other.digest != best.digest) {
@@ -110,16 +118,19 @@ pub fn parse_config(bytes: &[u8], layers: usize) -> Result<Image> {
     struct RootFs {
         diff_ids: Vec<String>,
     }
+
     let invalid = |_| damaged("it has no valid image configuration");
     let Fields { platform, config, rootfs } = serde_json::from_slice(bytes).map_err(invalid)?;
     if !platform.is_supported() {
         return Err(damaged("it is not built for linux/amd64"));
     }
+
     let diff_ids = rootfs.diff_ids;
     let is_valid = diff_ids.iter().all(|id| ImageReference::is_digest(id));
     if layers == 0 || diff_ids.len() != layers || !is_valid {
         return Err(damaged("its configuration does not match its layers"));
     }
+
     Ok(Image { id: digest_of(bytes), config: config.unwrap_or_default(), diff_ids })
 }
 

@@ -54,6 +54,7 @@ impl Records {
     pub fn set_verified(&self, id: &str, source_id: &str, directories: &Directories) -> Result<()> {
         let mut file = self.mark_used(id)?;
         write(&self.path(id, DIRECTORIES), directories)?;
+
         if self.lists_source(id, source_id) {
             return Ok(());
         }

@@ -40,23 +40,26 @@ impl Registries {
         Self { policy: Arc::new(policy), listed: OnceCell::new(), unlisted: OnceCell::new() }
     }
 
+    /// Prepares a session with the image's repository, without contacting the registry.
     pub async fn open(
         &self,
         reference: &ImageReference,
         credentials: Option<RegistryCredentials>,
     ) -> Result<Repository> {
-        let (policy, is_listed) =
-            (self.policy.clone(), self.policy.insecure.contains(&reference.registry));
+        let policy = self.policy.clone();
+        let is_listed = self.policy.insecure.contains(&reference.registry);
         let (cell, scheme) =
             if is_listed { (&self.listed, "http") } else { (&self.unlisted, "https") };
         // Building a client reads the host's CA certificates.
         let build = move || crate::blocking(move || GuardedClient::new(policy, is_listed));
+
         let host = match reference.registry.as_str() {
             "docker.io" => "registry-1.docker.io",
             other => other,
         };
         let base = Url::parse(&format!("{scheme}://{host}/v2/{}", reference.repository));
         let invalid = |_| Error::invalid("spec.container.image", "the registry's name is invalid");
+
         Ok(Repository {
             client: cell.get_or_try_init(build).await?.clone(),
             base: base.map_err(invalid)?,
@@ -110,6 +113,7 @@ impl Repository {
             if ImageReference::is_digest(&version) {
                 manifest::verify(&bytes, &version)?;
             }
+
             match manifest::parse(&bytes)? {
                 Document::Index(entry) => version = entry.digest,
                 Document::Manifest { config, layers } => {
@@ -119,12 +123,15 @@ impl Repository {
                 }
             }
         }
+
         Err(damaged("its indexes are nested too deeply"))
     }
 
     pub async fn copy_blob(&mut self, blob: &Descriptor, to: &mut ArchiveWriter) -> Result<()> {
         let mut response = self.get(&format!("blobs/{}", blob.digest)).await?;
-        let (mut hash, mut size) = (Sha256::new(), 0);
+
+        let mut hash = Sha256::new();
+        let mut size = 0;
         while let Some(chunk) = response.chunk().await.map_err(|error| self.failed(error))? {
             size += chunk.len() as u64;
             if size > blob.size {
@@ -133,6 +140,7 @@ impl Repository {
             hash.update(&chunk);
             to.write(&chunk).await?;
         }
+
         if size != blob.size || format!("sha256:{}", hex(&hash.finalize())) != blob.digest {
             return Err(damaged(format!("layer {} does not match its digest", blob.digest)));
         }
@@ -159,6 +167,7 @@ impl Repository {
     /// Authenticates when the registry asks for it, which it does again when a token expires.
     async fn request(&mut self, method: &Method, path: &str) -> Result<Response> {
         let mut response = self.send(method, path).await?;
+
         // A challenge from the target of a redirect must not receive the credentials.
         let is_direct = self.base.origin() == response.url().origin();
         if response.status() == StatusCode::UNAUTHORIZED && is_direct {
@@ -176,6 +185,7 @@ impl Repository {
         url.set_path(&format!("{}/{path}", self.base.path()));
         let request = self.client.request(method.clone(), url);
         let request = request.map_err(|reason| self.cannot_pull(&reason))?;
+
         let request = match &self.authorization {
             Authorization::Anonymous => request,
             Authorization::Basic => self.with_credentials(request),
@@ -186,7 +196,9 @@ impl Repository {
 
     fn with_credentials(&self, request: RequestBuilder) -> RequestBuilder {
         match &self.credentials {
-            Some(it) => request.basic_auth(&it.username, Some(&it.password)),
+            Some(credentials) => {
+                request.basic_auth(&credentials.username, Some(&credentials.password))
+            }
             None => request,
         }
     }
@@ -195,6 +207,7 @@ impl Repository {
         if !challenge.to_ascii_lowercase().starts_with("bearer") {
             return Ok(Authorization::Basic);
         }
+
         let refused = |reason: &str| {
             Error::unavailable(format!("the token service of {} {reason}", self.reference.registry))
         };
@@ -204,10 +217,12 @@ impl Repository {
         url.query_pairs_mut()
             .append_pair("scope", &scope)
             .extend_pairs(parameter(challenge, "service").map(|service| ("service", service)));
+
         let request = self.client.request(Method::GET, url);
         let request = request.map_err(|reason| refused(&format!("is refused: {reason}")))?;
         let response = self.with_credentials(request).send().await;
         let response = self.check(response.map_err(|error| self.failed(error))?)?;
+
         let body: serde_json::Value =
             serde_json::from_slice(&self.read(response).await?).unwrap_or_default();
         let token = body["token"].as_str().or_else(|| body["access_token"].as_str());

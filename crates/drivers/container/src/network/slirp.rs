@@ -59,6 +59,7 @@ pub(super) async fn start(
     let log_path = dir.path.join("slirp.log");
     let log = File::create(&log_path).map_err(io_error(&log_path))?;
     dir.remove(&socket_name(nic))?;
+
     let mut command = tokio::process::Command::from(Namespace::HOST.command("unshare"));
     command
         // Its sandbox unmounts everything, which would propagate to the host's shared mounts.
@@ -75,10 +76,12 @@ pub(super) async fn start(
         .stdout(Stdio::null())
         .stderr(log);
     let mut child = command.spawn().map_err(failed)?;
+
     if let Some(process) = signal::open(child.id().unwrap_or_default())? {
         let record = Record { pid: process.pid, start_ticks: process.start_ticks };
         dir.write(&format!("{RECORD}{nic}"), &record)?;
     }
+
     let ready = async {
         while list(dir, nic).await.is_err() {
             sleep(Duration::from_millis(1)).await;
@@ -92,6 +95,7 @@ pub(super) async fn start(
         let log = std::fs::read_to_string(&log_path).unwrap_or_default();
         return Err(failed(io::Error::other(log.lines().last().unwrap_or("no response"))));
     }
+
     tokio::spawn(async move { child.wait().await });
     change_forwards(dir, nic, &[], forwards).await
 }
@@ -134,6 +138,7 @@ pub(crate) async fn change_forwards(
     if to_remove.is_empty() && to_add.is_empty() {
         return Ok(());
     }
+
     let arguments = |forward: &Forward| {
         json!({
             "proto": forward.protocol, "host_addr": forward.address, "host_port": forward.host,
@@ -147,14 +152,17 @@ pub(crate) async fn change_forwards(
         let entry = existing.iter().find(|entry| keys.iter().all(|key| entry[key] == wanted[key]));
         entry.map(|entry| entry["id"].clone())
     };
+
     let ids: Vec<Value> = to_remove.iter().filter_map(id_of).collect();
     for id in ids {
         request(dir, nic, "remove_hostfwd", json!({ "id": id })).await?;
     }
+
     for forward in to_add {
         if id_of(forward).is_none() || to_remove.contains(forward) {
             request(dir, nic, "add_hostfwd", arguments(forward)).await.map_err(|_| {
-                let (port, address) = (forward.host, forward.address);
+                let port = forward.host;
+                let address = forward.address;
                 Error::conflict(format!("port {port} on {address} cannot be forwarded"))
                     .hint("use a free port on an IPv4 address of the node")
             })?;
@@ -176,6 +184,7 @@ async fn request(dir: &ContainerDir, nic: usize, name: &str, arguments: Value) -
     let response = timeout(TIMEOUT, exchange(dir, nic, &message)).await;
     let response = response.unwrap_or_else(|elapsed| Err(elapsed.into()));
     let response = response.map_err(|error| failed(error.to_string()))?;
+
     match response["error"]["desc"].as_str() {
         Some(reason) => Err(failed(reason.to_owned())),
         None => Ok(response),
@@ -187,8 +196,10 @@ async fn exchange(dir: &ContainerDir, nic: usize, message: &str) -> io::Result<V
     let directory = File::open(&dir.path)?;
     let path = format!("/proc/self/fd/{}/{}", directory.as_raw_fd(), socket_name(nic));
     let mut stream = UnixStream::connect(path).await?;
+
     stream.write_all(message.as_bytes()).await?;
     stream.shutdown().await?;
+
     let mut response = Vec::new();
     stream.read_to_end(&mut response).await?;
     Ok(serde_json::from_slice(&response)?)

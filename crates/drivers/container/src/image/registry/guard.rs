@@ -54,6 +54,7 @@ impl GuardedClient {
                 Ok(()) => Err("it redirects too often".to_owned()),
                 Err(reason) => Err(format!("a redirect is refused: {reason}")),
             };
+
         let http = Policy {
             trust: Trust::System,
             proxy: Proxy::Environment,
@@ -65,6 +66,7 @@ impl GuardedClient {
                 ..Timeouts::default()
             },
         };
+
         let failed = |error| Error::unavailable(format!("cannot create an HTTPS client: {error}"));
         Ok(Self { client: http.client().map_err(failed)?, policy, is_listed })
     }
