@@ -49,6 +49,7 @@ struct Process {
     _fifos: Fifos,
 }
 
+/// Starts a program with the settings of the container's first process, as `user` if given.
 pub async fn start(
     client: &Client,
     dir: &ContainerDir,
@@ -64,6 +65,7 @@ pub async fn start(
     }
     spec["env"] = json!(ImageConfig::merge_env(&[&own_env[..], env].concat()));
     spec["args"] = json!(argv);
+
     let id = ProcessId { container_id: dir.name(), exec_id: Uuid::now_v7().simple().to_string() };
     let fifos = Fifos::create(&dir.path, &id.exec_id).map_err(io_error(&dir.path))?;
     let read =
@@ -71,6 +73,7 @@ pub async fn start(
     let output = futures::stream::select(chunks(read(1)?, STDOUT), chunks(read(2)?, STDERR));
     let input = OpenOptions::new().read_write(true).open_sender(&fifos.0[0]);
     let input = input.map_err(io_error(&dir.path))?;
+
     let [stdin, stdout, stderr] = fifos.0.each_ref().map(|path| path.display().to_string());
     let request = ExecRequest {
         container_id: id.container_id.clone(),
@@ -81,11 +84,13 @@ pub async fn start(
         exec_id: id.exec_id.clone(),
     };
     let process = Process { client: client.clone(), id, _fifos: fifos };
+
     client.run("tasks.v1.Tasks/Exec", &request).await?;
     if let Err(error) = client.run("tasks.v1.Tasks/Start", &process.id).await {
         process.remove().await;
         return Err(explain_start(error, "argv", &argv[0]));
     }
+
     Ok(Execution { stdin: Box::new(input), output: output.boxed(), process: Box::new(process) })
 }
 

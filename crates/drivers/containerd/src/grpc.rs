@@ -41,6 +41,7 @@ impl Client {
             Error::unavailable(format!("containerd does not respond at {socket}: {error}"))
                 .hint("start containerd")
         })?;
+
         let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
         let code = match header("grpc-status") {
             Some("0") => {
@@ -51,6 +52,7 @@ impl Client {
             Some("6" | "9") => Code::Conflict,
             _ => Code::Unavailable,
         };
+
         let message = header("grpc-message").unwrap_or("no reason given");
         Err(Error::new(code, format!("containerd: {}", message.trim_end_matches(": unknown"))))
     }
@@ -70,6 +72,7 @@ impl Client {
         let (mut sender, connection) =
             hyper::client::conn::http2::handshake(TokioExecutor::new(), io).await?;
         let _connection = AbortOnDropHandle::new(tokio::spawn(connection));
+
         let mut body = vec![0];
         body.extend(u32::try_from(message.len())?.to_be_bytes());
         body.extend(message);
@@ -78,6 +81,7 @@ impl Client {
             .header("te", "trailers")
             .header("containerd-namespace", NAMESPACE)
             .body(Full::new(Bytes::from(body)))?;
+
         let (head, body) = sender.send_request(request).await?.into_parts();
         let body = body.collect().await?;
         let mut headers = head.headers;

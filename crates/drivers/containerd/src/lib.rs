@@ -52,6 +52,7 @@ impl Containerd {
         if let Some(Mounts { mounts }) = found(existing)? {
             return Ok(mounts);
         }
+
         request.parent = image.chain_id();
         // No container refers to it while the VM is stopped.
         request.labels.insert("containerd.io/gc.root".to_owned(), NAMESPACE.to_owned());
@@ -105,6 +106,7 @@ impl Engine for Containerd {
             Limit::Never("it takes as long as the image is large"),
         )
         .await;
+
         let output = output.map_err(|error| {
             Error::unavailable(format!("cannot run ctr: {error}"))
                 .hint("it is installed with containerd; set [containers] ctr to its path")
@@ -121,14 +123,17 @@ impl Engine for Containerd {
         found(self.client.run("images.v1.Images/Delete", &request).await).map(drop)
     }
 
+    /// Creates the root file system, the container and its task. The task is not started.
     async fn create(&self, dir: &ContainerDir, launch: &Launch) -> Result<u32> {
         let mut rootfs = self.root(dir, &launch.image).await?;
         let user = launch.image.config.user.as_deref().unwrap_or_default();
         let process = spec::process(launch, &user::of_image(user, &rootfs)?);
         dir.write(PROCESS_FILE, &process)?;
+
         if let Some(ids) = launch.ids {
             user_namespace::map_layers(self.socket(), dir, &mut rootfs, ids).await?;
         }
+
         let container = api::Container {
             id: dir.name(),
             image: launch.image.name(),
@@ -139,7 +144,9 @@ impl Engine for Containerd {
         };
         let request = api::CreateContainer { container: Some(container) };
         self.client.run("containers.v1.Containers/Create", &request).await?;
-        let (stdout, stderr) = (log::uri(dir), log::uri(dir));
+
+        let stdout = log::uri(dir);
+        let stderr = log::uri(dir);
         let options = launch.ids.map(|ids| Any::runc_options(ids.uid, ids.gid));
         let request = api::CreateTask { container_id: dir.name(), rootfs, stdout, stderr, options };
         let created = self.client.call::<api::CreatedTask>("tasks.v1.Tasks/Create", &request).await;
@@ -179,7 +186,8 @@ impl Engine for Containerd {
     }
 
     async fn kill(&self, dir: &ContainerDir) -> Result<()> {
-        let (status, name) = (self.status(dir).await?, Named { name: dir.name() });
+        let status = self.status(dir).await?;
+        let name = Named { name: dir.name() };
         if matches!(status, Status::Held | Status::Running | Status::Paused) {
             let kill = api::Kill { container_id: dir.name(), signal: SIGKILL, all: true };
             found(self.client.run("tasks.v1.Tasks/Kill", &kill).await)?;
@@ -189,6 +197,7 @@ impl Engine for Containerd {
             }
             found(self.client.run("tasks.v1.Tasks/Wait", &first_process(dir)).await)?;
         }
+
         found(self.client.run("tasks.v1.Tasks/Delete", &name).await)?;
         found(self.client.run("containers.v1.Containers/Delete", &name).await).map(drop)
     }
@@ -202,6 +211,7 @@ impl Engine for Containerd {
         let Some(name) = &program.user else {
             return exec::start(&self.client, dir, program, None).await;
         };
+
         let root: Mounts =
             self.client.call("snapshots.v1.Snapshots/Mounts", &snapshot(dir.name())).await?;
         let user = user::of_image(name, &root.mounts).map_err(|error| error.at("user"))?;

@@ -50,10 +50,12 @@ pub fn process(launch: &Launch, user: &User) -> Value {
     if !env.iter().any(|pair| pair.starts_with("HOME=")) {
         env.push(format!("HOME={}", user.home));
     }
+
     let directory = launch.image.config.working_dir.as_deref().unwrap_or_default();
     // A hard limit above the daemon's may be one that the runtime cannot set either.
     let own_limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).maximum;
     let files = own_limit.unwrap_or(u64::MAX).min(OPEN_FILES_MAX.into());
+
     json!({
         "user": user_ids(user),
         "args": launch.argv,
@@ -74,6 +76,7 @@ pub fn resources(limits: Limits) -> Value {
     if exists("cgroup.controllers") || exists("memory/memory.memsw.limit_in_bytes") {
         memory["swap"] = limits.memory.0.into();
     }
+
     json!({
         "memory": memory,
         "cpu": {"quota": limits.cpu_quota(), "period": CPU_PERIOD},
@@ -81,14 +84,17 @@ pub fn resources(limits: Limits) -> Value {
     })
 }
 
+/// The runtime specification of a container whose first process is `process`.
 pub fn container(name: &str, launch: &Launch, process: &Value) -> Value {
     let mut resources = resources(launch.limits);
     // The runtime adds the standard devices, such as /dev/null.
     resources["devices"] = json!([{"allow": false, "access": "rwm"}]);
+
     let namespaces = ["pid", "ipc", "uts", "mount", "network", "cgroup"];
     let namespaces = namespaces.into_iter().chain(launch.ids.map(|_| "user"));
     let namespaces: Vec<Value> = namespaces.map(|kind| json!({"type": kind})).collect();
     let mapping = |first, count| json!([{"containerID": 0, "hostID": first, "size": count}]);
+
     json!({
         "ociVersion": "1.0.2",
         "process": process,
@@ -111,25 +117,28 @@ pub fn container(name: &str, launch: &Launch, process: &Value) -> Value {
 
 fn mounts(launch: &Launch) -> Vec<Value> {
     let mount = |target: &str, kind: &str, source: &Path, options: &str| {
-        let (source, options) = (source.to_string_lossy(), words(options));
+        let source = source.to_string_lossy();
+        let options = words(options);
         json!({"destination": target, "type": kind, "source": source, "options": options})
     };
-    let mut all = Vec::new();
+
+    let mut mounts = Vec::new();
     for (target, kind, options) in KERNEL_MOUNTS {
-        all.push(mount(target, kind, Path::new(kind), options));
+        mounts.push(mount(target, kind, Path::new(kind), options));
     }
     let shm_options = format!("nosuid noexec nodev mode=1777 size={}", launch.shm_size.0);
-    all.push(mount("/dev/shm", "tmpfs", Path::new("tmpfs"), &shm_options));
+    mounts.push(mount("/dev/shm", "tmpfs", Path::new("tmpfs"), &shm_options));
+
     for (source, target) in &launch.volumes {
-        all.push(match launch.ids {
+        mounts.push(match launch.ids {
             Some(_) => mount(target, "bind", source, "bind nosuid nodev"),
             None => mount(target, "ext4", source, "nosuid nodev"),
         });
     }
     for (file, target) in &launch.files {
-        all.push(mount(target, "bind", file, "rbind ro"));
+        mounts.push(mount(target, "bind", file, "rbind ro"));
     }
-    all
+    mounts
 }
 
 fn seccomp() -> Value {
@@ -139,6 +148,7 @@ fn seccomp() -> Value {
             json!({"index": 0, "value": mask, "valueTwo": value, "op": "SCMP_CMP_MASKED_EQ"});
         json!({"names": [call], "action": "SCMP_ACT_ERRNO", "args": [test]})
     };
+
     let low_bits = u64::from(u32::MAX);
     json!({
         "defaultAction": "SCMP_ACT_ALLOW",

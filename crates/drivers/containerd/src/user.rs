@@ -30,16 +30,19 @@ pub fn of_image(name: &str, root: &[Mount]) -> Result<User> {
 /// links nor devices are opened, so an image cannot make this read a file of the host.
 fn read(layers: &[PathBuf], name: &str) -> String {
     let content = |layer: &Path| {
-        let (etc, path) = (layer.join("etc"), layer.join("etc").join(name));
+        let etc = layer.join("etc");
+        let path = layer.join("etc").join(name);
         fs::symlink_metadata(etc).ok().filter(fs::Metadata::is_dir)?;
         let file = fs::symlink_metadata(&path).ok()?;
         let is_plain = file.is_file() && file.len() <= FILE_BYTES_MAX;
         Some(if is_plain { fs::read(path).unwrap_or_default() } else { Vec::new() })
     };
+
     let bytes = layers.iter().find_map(|layer| content(layer)).unwrap_or_default();
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
+/// Looks up `USER[:GROUP]` in the text of `/etc/passwd` and `/etc/group`. A number needs no entry.
 fn resolve(name: &str, passwd: &str, group_file: &str) -> Result<User> {
     let unknown = |what: &str| {
         Error::invalid(
@@ -47,21 +50,29 @@ fn resolve(name: &str, passwd: &str, group_file: &str) -> Result<User> {
             format!("the image has no such {what}: \"{}\"", excerpt(name)),
         )
     };
+
     let (user, group) = name.split_once(':').unwrap_or((name, ""));
     let user = if user.is_empty() { "0" } else { user };
-    let (users, groups) = (table(passwd, 6), table(group_file, 4));
+    let users = table(passwd, 6);
+    let groups = table(group_file, 4);
     // The ID is the third field in both files.
     let column = |name: &str| if name.parse::<u32>().is_ok() { 2 } else { 0 };
+
     let entry = users.iter().find(|fields| fields[column(user)] == user);
     let uid = entry.map_or(user, |fields| fields[2]);
+
     let gid = match groups.iter().find(|fields| fields[column(group)] == group) {
         _ if group.is_empty() => entry.map_or("0", |fields| fields[3]),
         found => found.map_or(group, |fields| fields[2]),
     };
     let gid: u32 = gid.parse().map_err(|_| unknown("group"))?;
+
+    // A user has supplementary groups only if the name gives no group.
     let login = entry.filter(|_| group.is_empty()).map(|fields| fields[0]);
-    let others = groups.iter().filter(|fields| fields[3].split(',').any(|it| Some(it) == login));
+    let others =
+        groups.iter().filter(|fields| fields[3].split(',').any(|member| Some(member) == login));
     let others = others.filter_map(|fields| fields[2].parse::<u32>().ok());
+
     Ok(User {
         uid: uid.parse().map_err(|_| unknown("user"))?,
         gid,

@@ -45,6 +45,7 @@ pub async fn map_layers(
     let upper = options.iter().find_map(|option| option.strip_prefix("upperdir="));
     let snapshots = upper.and_then(|upper| Path::new(upper).ancestors().nth(2));
     let snapshots = snapshots.ok_or_else(unknown)?.to_owned();
+
     let source = idmap::MountSource::Directory(snapshots.clone());
     let mapped = idmap::mount(socket, dir, "layers", source, ids).await?;
     for option in options {
