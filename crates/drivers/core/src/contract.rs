@@ -89,6 +89,7 @@ pub async fn capability_names_match_accessors(fixture: &dyn Fixture) {
     }
     assert_eq!(names[0], names[1]);
     assert!(!capabilities.version.is_empty() && capabilities.max_cpus > 0, "{capabilities:?}");
+
     let kind = Driver::of_name(capabilities.driver).expect("the driver has a known name");
     // Admission lets these requests through, so the driver must serve them.
     for (capability, is_served) in [
@@ -109,11 +110,13 @@ pub async fn a_live_guest_is_resized(fixture: &dyn Fixture) {
     let machine = fixture.machine();
     let handle = start(&*driver, &machine).await;
     let resize = driver.live_resize().expect("the live resize capability");
+
     let larger = (machine.cpus + 1, Bytes(machine.memory.0 * 2));
     for (cpus, memory) in [larger, larger, (machine.cpus, machine.memory)] {
         resize.resize(&handle, cpus, memory).await.expect("resize");
         assert_eq!(observe(&*driver, &handle).await.phase, Phase::Running);
     }
+
     cleanup(&*driver, &handle).await;
     let refused = resize.resize(&handle, larger.0, larger.1).await.expect_err("no guest");
     assert_eq!(refused.code, Code::Conflict, "{refused}");
@@ -124,6 +127,7 @@ pub async fn ensure_is_idempotent(fixture: &dyn Fixture) {
     let machine = fixture.machine();
     let first = start(&*driver, &machine).await;
     assert_eq!(start(&*driver, &machine).await, first);
+
     let observed = observe(&*driver, &first).await;
     assert_eq!(observed.phase, Phase::Running);
     assert!(observed.started.is_some());
@@ -135,12 +139,14 @@ pub async fn new_driver_adopts_running_guest(fixture: &dyn Fixture) {
     let machine = fixture.machine();
     let handle = start(&*driver, &machine).await;
     drop(driver);
+
     let driver = fixture.driver().await;
     // The handle has been stored and read again, as the agent does.
     let stored = serde_json::to_string(&handle).expect("a handle serializes");
     let handle: Handle = serde_json::from_str(&stored).expect("a handle deserializes");
     assert_eq!(observe(&*driver, &handle).await.phase, Phase::Running);
     assert_eq!(start(&*driver, &machine).await, handle);
+
     if let Some(control) = driver.control() {
         let mut events = driver.events();
         control.pause(&handle).await.expect("an adopted guest can be paused");
@@ -153,11 +159,14 @@ pub async fn a_guest_is_found_without_its_handle(fixture: &dyn Fixture) {
     let driver = fixture.driver().await;
     let machine = fixture.machine();
     assert_eq!(driver.find(machine.uid).await, Ok(None));
+
     let handle = start(&*driver, &machine).await;
     drop(driver);
+
     let driver = fixture.driver().await;
     assert_eq!(driver.find(machine.uid).await, Ok(Some(handle.clone())));
     assert!(driver.guests().await.expect("guests are listed").contains(&handle));
+
     cleanup(&*driver, &handle).await;
     assert_eq!(driver.find(machine.uid).await, Ok(None));
 }
@@ -167,11 +176,13 @@ pub async fn another_epoch_is_refused(fixture: &dyn Fixture) {
     let mut machine = fixture.machine();
     machine.epoch = 2;
     let handle = start(&*driver, &machine).await;
+
     for epoch in [1, 3] {
         machine.epoch = epoch;
         let error = driver.ensure(&machine).await.expect_err("two epochs at once");
         assert_eq!(error.code, Code::Conflict, "{error}");
     }
+
     assert_eq!(observe(&*driver, &handle).await.phase, Phase::Running);
     cleanup(&*driver, &handle).await;
 }
@@ -181,6 +192,7 @@ pub async fn guest_can_start_paused(fixture: &dyn Fixture) {
     let machine = Machine { paused: true, ..fixture.machine() };
     let handle = start(&*driver, &machine).await;
     assert_eq!(observe(&*driver, &handle).await.phase, Phase::Paused);
+
     control(&*driver).resume(&handle).await.expect("a paused guest can be resumed");
     assert_eq!(observe(&*driver, &handle).await.phase, Phase::Running);
     wait_for_serial(&*driver, machine.uid, "guest is up", 1).await;
@@ -193,14 +205,17 @@ pub async fn pause_and_resume_are_idempotent(fixture: &dyn Fixture) {
     let handle = start(&*driver, &machine).await;
     let control = control(&*driver);
     let mut events = driver.events();
+
     for _ in 0..2 {
         control.pause(&handle).await.expect("pause");
         assert_eq!(observe(&*driver, &handle).await.phase, Phase::Paused);
     }
     wait_for_event(&mut events, machine.uid, "STOP").await;
+
     // `ensure` after a daemon restart must not resume a guest that a user paused.
     assert_eq!(start(&*driver, &machine).await, handle);
     assert_eq!(observe(&*driver, &handle).await.phase, Phase::Paused);
+
     for _ in 0..2 {
         control.resume(&handle).await.expect("resume");
         assert_eq!(observe(&*driver, &handle).await.phase, Phase::Running);
@@ -214,11 +229,14 @@ pub async fn a_reset_boots_again_in_the_same_process(fixture: &dyn Fixture) {
     let machine = fixture.machine();
     let handle = start(&*driver, &machine).await;
     wait_for_serial(&*driver, machine.uid, "guest is up", 1).await;
+
     control(&*driver).reset(&handle).await.expect("reset");
     wait_for_serial(&*driver, machine.uid, "guest is up", 2).await;
     assert_eq!(driver.find(machine.uid).await, Ok(Some(handle.clone())));
+
     driver.stop(&handle, Stop::PowerButton).await.expect("power button");
     wait_for_phase(&*driver, &handle, Phase::ShutDown).await;
+
     control(&*driver).reset(&handle).await.expect("a guest that is off can be reset");
     wait_for_serial(&*driver, machine.uid, "guest is up", 3).await;
     assert_eq!(observe(&*driver, &handle).await.phase, Phase::Running);
@@ -233,11 +251,13 @@ pub async fn the_power_button_shuts_the_guest_down(fixture: &dyn Fixture) {
     if driver.serial().is_some() {
         wait_for_serial(&*driver, machine.uid, "guest is up", 1).await;
     }
+
     driver.stop(&handle, Stop::PowerButton).await.expect("power button");
     wait_for_event(&mut events, machine.uid, "SHUTDOWN").await;
     // An absent guest would count as crashed.
     let observed = wait_for_phase(&*driver, &handle, Phase::ShutDown).await;
     assert!(observed.reason.is_some());
+
     // Not a user's pause: it cannot be resumed.
     if let Some(control) = driver.control() {
         let refused = control.resume(&handle).await.expect_err("resumed a guest that is off");
@@ -251,10 +271,12 @@ pub async fn destroy_leaves_no_process(fixture: &dyn Fixture) {
     let machine = fixture.machine();
     let mut events = driver.events();
     let handle = start(&*driver, &machine).await;
+
     driver.destroy(&handle).await.expect("destroy");
     assert_eq!(observe(&*driver, &handle).await.phase, Phase::Absent);
     wait_for_event(&mut events, machine.uid, "EXITED").await;
     driver.destroy(&handle).await.expect("destroy is idempotent");
+
     let again = start(&*driver, &machine).await;
     assert_ne!(again, handle);
     // An old handle never touches a new process.
@@ -269,11 +291,13 @@ pub async fn killed_process_is_detected_and_reported(fixture: &dyn Fixture) {
     let machine = fixture.machine();
     let mut events = driver.events();
     let handle = start(&*driver, &machine).await;
+
     fixture.kill(&handle);
     wait_for_event(&mut events, machine.uid, "EXITED").await;
     let observed = observe(&*driver, &handle).await;
     assert!(matches!(observed.phase, Phase::Absent | Phase::Crashed), "{observed:?}");
     assert!(observed.reason.is_some_and(|reason| reason.contains("killed")));
+
     if observed.phase == Phase::Crashed {
         driver.destroy(&handle).await.expect("destroy");
     }
@@ -289,13 +313,16 @@ pub async fn serial_output_reaches_every_client(fixture: &dyn Fixture) {
     wait_for_serial(&*driver, machine.uid, "guest is up", 1).await;
     let mut first = open(serial(&*driver), &handle).await;
     let mut second = open(serial(&*driver), &handle).await;
+
     first.write_all(b"abc").await.expect("the console is open");
     read_until(&mut first, "abc").await;
     read_until(&mut second, "abc").await;
+
     drop(first);
     second.write_all(b"xyz").await.expect("the console stays open");
     read_until(&mut second, "xyz").await;
     drop(second);
+
     let mut third = open(serial(&*driver), &handle).await;
     third.write_all(b"123").await.expect("the console reopens");
     read_until(&mut third, "123").await;
@@ -309,12 +336,14 @@ pub async fn the_serial_history_outlives_the_guest(fixture: &dyn Fixture) {
     let history = wait_for_serial(&*driver, machine.uid, "guest is up", 1).await;
     driver.destroy(&handle).await.expect("destroy");
     drop(driver);
+
     let driver = fixture.driver().await;
     let serial = serial(&*driver);
     let after = serial.tail(machine.uid, u64::MAX).await.expect("tail");
     assert!(String::from_utf8_lossy(&after).starts_with(&history), "{history:?}");
     assert_eq!(serial.tail(machine.uid, 4).await.map(|tail| tail.len()), Ok(4));
     assert_eq!(serial.tail(machine.uid, 0).await, Ok(Vec::new()));
+
     driver.forget(machine.uid).await.expect("forget");
     assert_eq!(serial.tail(machine.uid, 100).await, Ok(Vec::new()));
 }
@@ -323,6 +352,7 @@ pub async fn vnc_sends_rfb_handshake(fixture: &dyn Fixture) {
     let driver = fixture.driver().await;
     let handle = start(&*driver, &fixture.machine()).await;
     let screen = driver.screen().expect("the screen capability");
+
     // Two at once, as two browser tabs.
     for _ in 0..2 {
         let mut stream = screen.open(&handle).await.expect("the screen opens");
@@ -335,9 +365,11 @@ pub async fn forget_rejects_live_guest(fixture: &dyn Fixture) {
     let driver = fixture.driver().await;
     let machine = fixture.machine();
     let handle = start(&*driver, &machine).await;
+
     let refused = driver.forget(machine.uid).await.expect_err("forgot a live guest");
     assert_eq!(refused.code, Code::Conflict, "{refused}");
     assert_eq!(observe(&*driver, &handle).await.phase, Phase::Running);
+
     cleanup(&*driver, &handle).await;
     driver.forget(machine.uid).await.expect("forget is idempotent");
 }
@@ -353,8 +385,10 @@ pub async fn operations_on_absent_guest_fail(fixture: &dyn Fixture) {
         boot_id: "another".to_owned(),
         id: String::new(),
     };
+
     assert_eq!(observe(&*driver, &handle).await.phase, Phase::Absent);
     driver.destroy(&handle).await.expect("destroying an absent guest succeeds");
+
     let mut refusals = vec![driver.stop(&handle, Stop::PowerButton).await.err()];
     if let Some(control) = driver.control() {
         refusals.push(control.pause(&handle).await.err());
@@ -365,6 +399,7 @@ pub async fn operations_on_absent_guest_fail(fixture: &dyn Fixture) {
     if let Some(screen) = driver.screen() {
         refusals.push(screen.open(&handle).await.err());
     }
+
     for refusal in refusals {
         assert_eq!(refusal.map(|error| error.code), Some(Code::Conflict));
     }
@@ -376,20 +411,25 @@ pub async fn snapshots_are_idempotent_by_tag(fixture: &dyn Fixture) {
     let disks = &machine.drives;
     let snapshots = snapshots(&*driver);
     let handle = start(&*driver, &machine).await;
-    let (live, stopped) = (Uuid::now_v7(), Uuid::now_v7());
+    let live = Uuid::now_v7();
+    let stopped = Uuid::now_v7();
+
     for _ in 0..2 {
         snapshots.take(Some(&handle), disks, live).await.expect("a live snapshot");
     }
     cleanup(&*driver, &handle).await;
+
     for _ in 0..2 {
         snapshots.take(None, disks, stopped).await.expect("a snapshot of a stopped VM");
         snapshots.restore(disks, live).await.expect("restore");
     }
+
     let size = snapshots.size(disks, stopped).await.expect("the snapshot size");
     assert!(
         snapshots.size(disks, live).await.expect("the snapshot size") <= size,
         "the older snapshot is not larger"
     );
+
     for _ in 0..2 {
         snapshots.delete(None, disks, stopped).await.expect("delete");
     }
@@ -397,6 +437,7 @@ pub async fn snapshots_are_idempotent_by_tag(fixture: &dyn Fixture) {
     assert_eq!(missing.code, Code::NotFound, "{missing}");
     let missing = snapshots.size(disks, stopped).await.expect_err("measured a deleted snapshot");
     assert_eq!(missing.code, Code::NotFound, "{missing}");
+
     let handle = start(&*driver, &machine).await;
     for _ in 0..2 {
         snapshots.delete(Some(&handle), disks, live).await.expect("a live delete");
@@ -409,6 +450,7 @@ pub async fn raw_disks_hold_no_snapshots(fixture: &dyn Fixture) {
     let driver = fixture.driver().await;
     let mut disks: Vec<Drive> = fixture.machine().drives;
     disks[0].format = DiskFormat::Raw;
+
     let snapshots = snapshots(&*driver);
     let refused = snapshots.take(None, &disks, Uuid::now_v7()).await.expect_err("took a snapshot");
     assert_eq!(refused.code, Code::Unsupported, "{refused}");
@@ -420,6 +462,7 @@ pub async fn disk_resizes_online(fixture: &dyn Fixture) {
     let machine = fixture.machine();
     let disk = &machine.drives[0].source;
     let handle = start(&*driver, &machine).await;
+
     // A snapshot taken at the old size does not prevent the resize.
     let tag = Uuid::now_v7();
     snapshots(&*driver).take(Some(&handle), &machine.drives, tag).await.expect("a snapshot");
@@ -427,14 +470,17 @@ pub async fn disk_resizes_online(fixture: &dyn Fixture) {
     for _ in 0..2 {
         assert_eq!(resize.grow(&handle, disk, Bytes::gib(3)).await, Ok(Some(Bytes::gib(3))));
     }
+
     // The disk never shrinks, and a restarted daemon sees the new size.
     drop(driver);
     let driver = fixture.driver().await;
     let resize = driver.online_resize().expect("the online resize capability");
     assert_eq!(resize.grow(&handle, disk, Bytes::gib(1)).await, Ok(Some(Bytes::gib(3))));
+
     let unknown = DiskSource::File("/no/drive".into());
     let unknown_drive = resize.grow(&handle, &unknown, Bytes::gib(3)).await;
     assert_eq!(unknown_drive, Ok(None), "the guest has no such drive");
+
     cleanup(&*driver, &handle).await;
     let missing = driver
         .online_resize()
@@ -451,6 +497,7 @@ pub async fn guest_is_always_thawed_after_freeze(fixture: &dyn Fixture) {
     let machine = fixture.machine();
     let handle = start(&*driver, &machine).await;
     let freeze = driver.freeze().expect("the freeze capability");
+
     match freeze.freeze(&handle, FREEZE_TIMEOUT).await {
         Ok(frozen) => {
             frozen.thaw().await.expect("the guest stayed frozen");
@@ -460,12 +507,15 @@ pub async fn guest_is_always_thawed_after_freeze(fixture: &dyn Fixture) {
         }
         Err(error) => assert!(!error.message.is_empty()),
     }
+
     drop(driver);
     let driver = fixture.driver().await;
-    let (tag, snapshots) = (Uuid::now_v7(), snapshots(&*driver));
+    let tag = Uuid::now_v7();
+    let snapshots = snapshots(&*driver);
     let take = snapshots.take(Some(&handle), &machine.drives, tag);
     let (taken, _) = super::while_frozen(&*driver, &handle, FREEZE_TIMEOUT, take).await;
     taken.expect("a snapshot, frozen or not");
+
     control(&*driver).pause(&handle).await.expect("pause");
     let freeze = driver.freeze().expect("the freeze capability");
     let refused = freeze.freeze(&handle, FREEZE_TIMEOUT).await.err().expect("froze a paused guest");
@@ -478,18 +528,21 @@ pub async fn counters_rise_while_a_guest_runs(fixture: &dyn Fixture) {
     let machine = fixture.machine();
     let handle = start(&*driver, &machine).await;
     let metrics = metrics(&*driver);
+
     let first = eventually("CPU time", || async {
         let totals = metrics.totals(&handle).await.expect("totals").expect("the guest is running");
         totals.cpu.is_some_and(|cpu| !cpu.is_zero()).then_some(totals)
     })
     .await;
     assert!(first.memory.is_some_and(|memory| memory.0 > 0), "{first:?}");
+
     let second = eventually("more CPU time, and disk counters", || async {
         let totals = metrics.totals(&handle).await.expect("totals").expect("the guest is running");
         let has_disks = totals.disk.is_some() || machine.drives.is_empty();
         (totals.cpu > first.cpu && has_disks).then_some(totals)
     })
     .await;
+
     // The counters continue across a daemon restart.
     drop(driver);
     let driver = fixture.driver().await;
@@ -499,6 +552,7 @@ pub async fn counters_rise_while_a_guest_runs(fixture: &dyn Fixture) {
         .expect("totals")
         .expect("the guest is running");
     assert!(after.cpu >= second.cpu, "{after:?} after {second:?}");
+
     cleanup(&*driver, &handle).await;
     assert_eq!(self::metrics(&*driver).totals(&handle).await, Ok(None));
 }
@@ -554,6 +608,7 @@ pub async fn read_until(stream: &mut Box<dyn Duplex>, text: &str) {
             seen.extend_from_slice(&buffer[..read]);
         }
     };
+
     tokio::time::timeout(TIMEOUT, read)
         .await
         .unwrap_or_else(|_| panic!("timed out waiting for {text:?}"));

@@ -14,9 +14,11 @@ pub async fn vcpu_threads_are_pinned(fixture: &dyn Fixture) {
     let [first, last] = [0, last].map(CpuSet::one);
     let crossed = CpuAffinity { vcpus: vec![last.clone(), first.clone()], emulator: first.clone() };
     let machine = Machine { cpus: 2, affinity: Some(crossed.clone()), ..fixture.machine() };
+
     let handle = start(&*driver, &machine).await;
     let actual = affinity.vcpu_affinity(&handle).await.expect("the vCPU affinity");
     assert_eq!(actual, crossed.vcpus, "pinned from the start");
+
     drop(driver);
     let driver = fixture.driver().await;
     let affinity = driver.affinity().expect("the affinity capability");
@@ -26,6 +28,7 @@ pub async fn vcpu_threads_are_pinned(fixture: &dyn Fixture) {
         let actual = affinity.vcpu_affinity(&handle).await.expect("the vCPU affinity");
         assert_eq!(actual, straight.vcpus);
     }
+
     cleanup(&*driver, &handle).await;
     affinity.set_affinity(&handle, &straight).await.expect_err("pinned an absent guest");
 }
@@ -40,6 +43,7 @@ pub async fn guest_boots_with_each_numa_policy(fixture: &dyn Fixture) {
         whole(NumaPolicy::Interleave),
         vec![cell(NumaPolicy::Strict), cell(NumaPolicy::Strict)],
     ];
+
     for cells in layouts {
         let machine = Machine { cpus: 2, cells, ..fixture.machine() };
         let handle = start(&*driver, &machine).await;

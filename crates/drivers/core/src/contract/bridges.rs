@@ -32,15 +32,18 @@ pub async fn missing_bridge_error_names_the_bridge(fixture: &dyn Fixture) {
     fixture.set_bridge(BRIDGE, false).await;
     let driver = fixture.driver().await;
     let bridges = driver.bridges().expect("the bridges capability");
+
     let error = bridges.check(BRIDGE).await.expect_err("there is no such bridge");
     assert_eq!(error.code, Code::Conflict, "{error}");
     assert_eq!(error.message, format!("bridge \"{BRIDGE}\" does not exist"));
+
     let machine = machine(fixture);
     assert_eq!(
         driver.ensure(&machine).await.expect_err("started without its bridge").message,
         error.message
     );
     assert_eq!(driver.find(machine.uid).await, Ok(None));
+
     // A failed attempt leaves nothing behind that blocks the next one.
     fixture.set_bridge(BRIDGE, true).await;
     bridges.check(BRIDGE).await.expect("the bridge exists");
@@ -84,13 +87,16 @@ pub async fn an_adopted_guest_keeps_its_nics(fixture: &dyn Fixture) {
     let machine = machine(fixture);
     let handle = start(&*driver, &machine).await;
     drop(driver);
+
     let driver = fixture.driver().await;
     let bridges = driver.bridges().expect("the bridges capability");
     assert_eq!(nic_links(bridges, &handle, &machine).await, [NicLink::Attached, NicLink::Attached]);
+
     fixture.set_bridge(BRIDGE, false).await;
     fixture.set_bridge(BRIDGE, true).await;
     bridges.attach_nics(&handle, &machine.nics).await.expect("adopted NICs can be attached");
     assert_eq!(nic_links(bridges, &handle, &machine).await, [NicLink::Attached, NicLink::Attached]);
+
     fixture.kill(&handle);
     wait_for_phase(&*driver, &handle, Phase::Absent).await;
     // The killed process leaves nothing behind that blocks a restart.

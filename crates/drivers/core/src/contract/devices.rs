@@ -31,11 +31,13 @@ pub async fn disk_is_hotplugged(fixture: &dyn Fixture) {
     let data = extra_drive(fixture, "data");
     let limits = IoLimits { iops: Some(100), bandwidth: Some(Bytes::mib(1)) };
     let limited = Drive { limits, ..data.clone() };
+
     assert!(!has_drive(&*driver, &handle, &data.source).await);
     for drive in [&data, &data, &limited] {
         hotplug(&*driver).attach(&handle, drive).await.expect("a free slot");
         assert!(has_drive(&*driver, &handle, &data.source).await);
     }
+
     // The hot-plugged disk behaves like any other, even after a daemon restart.
     drop(driver);
     let driver = fixture.driver().await;
@@ -43,8 +45,10 @@ pub async fn disk_is_hotplugged(fixture: &dyn Fixture) {
     let both = [machine.drives[0].clone(), data.clone()];
     let tag = uuid::Uuid::now_v7();
     super::snapshots(&*driver).take(Some(&handle), &both, tag).await.expect("a snapshot");
+
     hotplug(&*driver).limit(&handle, &data.source, limits).await.expect("limits");
     hotplug(&*driver).limit(&handle, &data.source, IoLimits::default()).await.expect("no limits");
+
     cleanup(&*driver, &handle).await;
     let result = hotplug(&*driver).attach(&handle, &data).await;
     assert_eq!(result.expect_err("no guest").code, Code::Conflict);
@@ -54,17 +58,20 @@ pub async fn rejected_hotplug_leaves_guest_unchanged(fixture: &dyn Fixture) {
     let driver = fixture.driver().await;
     let machine = fixture.machine();
     let handle = start(&*driver, &machine).await;
+
     let data = extra_drive(fixture, "data");
     let sata = Drive { bus: DiskBus::Sata, ..data.clone() };
     let refused = hotplug(&*driver).attach(&handle, &sata).await;
     assert_eq!(refused.expect_err("hot-plugged a SATA disk").code, Code::Unsupported);
     assert!(!has_drive(&*driver, &handle, &data.source).await);
+
     // Detaching or limiting a drive that the guest does not have is a no-op.
     for _ in 0..2 {
         hotplug(&*driver).detach(&handle, &data.source).await.expect("detach is idempotent");
     }
     let limit = hotplug(&*driver).limit(&handle, &data.source, IoLimits::default()).await;
     assert_eq!(limit, Ok(()));
+
     assert!(has_drive(&*driver, &handle, &machine.drives[0].source).await);
     cleanup(&*driver, &handle).await;
 }
@@ -78,14 +85,18 @@ pub async fn cdrom_medium_changes_online(fixture: &dyn Fixture) {
     };
     let machine = Machine { cdroms: vec![drive(None)], ..fixture.machine() };
     let handle = start(&*driver, &machine).await;
-    let (one, other) = (extra_drive(fixture, "one"), extra_drive(fixture, "other"));
+
+    let one = extra_drive(fixture, "one");
+    let other = extra_drive(fixture, "other");
     for medium in [Some(&one), Some(&one), Some(&other), None, None, Some(&one)] {
         let changed = hotplug(&*driver).change_medium(&handle, &drive(medium)).await;
         changed.expect("the medium is not locked");
     }
+
     drop(driver);
     let driver = fixture.driver().await;
     hotplug(&*driver).change_medium(&handle, &drive(Some(&other))).await.expect("another");
+
     let unknown = CdromDrive { name: "cd7".to_owned(), ..drive(None) };
     let refused = hotplug(&*driver).change_medium(&handle, &unknown).await;
     assert_eq!(refused.expect_err("there is no such drive").code, Code::Conflict);
@@ -111,11 +122,14 @@ pub async fn port_forwards_change_online(fixture: &dyn Fixture) {
     };
     let machine = Machine { nics: vec![nic], ..fixture.machine() };
     let handle = start(&*driver, &machine).await;
+
     for _ in 0..2 {
-        let (to_remove, to_add) = (std::slice::from_ref(&first), std::slice::from_ref(&second));
+        let to_remove = std::slice::from_ref(&first);
+        let to_add = std::slice::from_ref(&second);
         let changed = hotplug(&*driver).change_forwards(&handle, 0, to_remove, to_add).await;
         changed.expect("a free port");
     }
+
     let back = [first.clone()];
     hotplug(&*driver).change_forwards(&handle, 0, &[second], &back).await.expect("and back");
     cleanup(&*driver, &handle).await;

@@ -21,10 +21,12 @@ pub async fn guest_starts_only_with_supported_cpu_model(fixture: &dyn Fixture) {
     let driver = fixture.driver().await;
     let max_cpu = driver.capabilities().cpu.clone().expect("the host's CPU features are known");
     assert!(max_cpu.level > 1, "{max_cpu}");
+
     let machine = Machine { cpu: Some(max_cpu.clone()), ..fixture.machine() };
     let handle = start(&*driver, &machine).await;
     wait_for_serial(&*driver, machine.uid, "guest is up", 1).await;
     cleanup(&*driver, &handle).await;
+
     let unsupported = max_cpu.all().into_iter().chain(["amx-tile"]);
     let unsupported =
         Machine { cpu: Some(Cpu::new(&max_cpu.vendor, unsupported)), ..fixture.machine() };
@@ -34,18 +36,22 @@ pub async fn guest_starts_only_with_supported_cpu_model(fixture: &dyn Fixture) {
 }
 
 pub async fn migrated_guest_resumes_on_target(fixture: &dyn Fixture) {
-    let (source, target_host) = (fixture.driver().await, fixture.other_host());
+    let source = fixture.driver().await;
+    let target_host = fixture.other_host();
     let target = target_host.driver().await;
     let cpu = source.capabilities().cpu.clone();
     let machine = Machine { cpu, ..fixture.machine() };
     let handle = start(&*source, &machine).await;
     let history = wait_for_serial(&*source, machine.uid, "guest is up", 1).await;
+
     let dirty_rate =
         migration(&*source).measure_dirty_rate(&handle, Bytes(0)).await.expect("the dirty rate");
     assert!(dirty_rate <= machine.memory, "{dirty_rate}");
+
     let waiting = start_incoming(&*target, &machine).await;
     let id = Uuid::now_v7();
     migrate_memory(&*source, &handle, &*target, &waiting, id).await;
+
     // Neither side runs, whatever the daemons do: the control plane decides which one resumes.
     wait_for_phase(&*source, &handle, Phase::Migrated).await;
     wait_for_phase(&*target, &waiting, Phase::Paused).await;
@@ -54,10 +60,12 @@ pub async fn migrated_guest_resumes_on_target(fixture: &dyn Fixture) {
     assert!(transfer.passage.bytes.0 > 0, "{:?}", transfer.passage);
     let refused = control(&*source).resume(&handle).await.expect_err("resumed on both sides");
     assert_eq!(refused.code, Code::Conflict, "{refused}");
+
     serial(&*target).prepend_log(machine.uid, history.as_bytes()).await.expect("prepend_log");
     source.destroy(&handle).await.expect("destroy");
     control(&*target).resume(&waiting).await.expect("the target resumes");
     wait_for_phase(&*target, &waiting, Phase::Running).await;
+
     let mut console = open(serial(&*target), &waiting).await;
     console.write_all(b"abc").await.expect("the console is open");
     read_until(&mut console, "abc").await;
@@ -67,21 +75,25 @@ pub async fn migrated_guest_resumes_on_target(fixture: &dyn Fixture) {
 }
 
 pub async fn guest_migrates_again_after_rollback(fixture: &dyn Fixture) {
-    let (source, target_host) = (fixture.driver().await, fixture.other_host());
+    let source = fixture.driver().await;
+    let target_host = fixture.other_host();
     let target = target_host.driver().await;
     let machine = fixture.machine();
     let handle = start(&*source, &machine).await;
+
     for paused in [true, false] {
         if paused {
             control(&*source).pause(&handle).await.expect("pause");
         } else {
             control(&*source).resume(&handle).await.expect("resume");
         }
+
         for _ in 0..2 {
             let waiting = start_incoming(&*target, &machine).await;
             migrate_memory(&*source, &handle, &*target, &waiting, Uuid::now_v7()).await;
             wait_for_phase(&*source, &handle, Phase::Migrated).await;
             target.destroy(&waiting).await.expect("destroy");
+
             for _ in 0..2 {
                 migration(&*source).roll_back(&handle, paused).await.expect("roll_back");
             }
@@ -89,6 +101,7 @@ pub async fn guest_migrates_again_after_rollback(fixture: &dyn Fixture) {
             wait_for_phase(&*source, &handle, wanted).await;
         }
     }
+
     // A broken stream leaves the source guest unchanged and terminates the target process.
     let waiting = start_incoming(&*target, &machine).await;
     let out =
@@ -98,6 +111,7 @@ pub async fn guest_migrates_again_after_rollback(fixture: &dyn Fixture) {
         migration(&*target).connect_incoming(&waiting).await.expect("the target is listening");
     into.write_all(b"QEVM").await.expect("the incoming stream is open");
     drop((out, into));
+
     eventually("exit of the target process", || async {
         let live = target.find(waiting.uid).await.expect("find");
         live.is_none().then_some(())
@@ -113,14 +127,16 @@ pub async fn guest_migrates_again_after_rollback(fixture: &dyn Fixture) {
 }
 
 pub async fn storage_migration_copies_disk(fixture: &dyn Fixture) {
-    let (source, target_host) = (fixture.driver().await, fixture.other_host());
+    let source = fixture.driver().await;
+    let target_host = fixture.other_host();
     let target = target_host.driver().await;
     let machine = fixture.machine();
     let handle = start(&*source, &machine).await;
     wait_for_serial(&*source, machine.uid, "guest is up", 1).await;
     let target_machine =
         Machine { drives: vec![target_host.empty_disk(&machine.drives[0])], ..machine.clone() };
-    let (source_disk, into) = (&machine.drives[0].source, target_machine.drives[0].source.clone());
+    let source_disk = &machine.drives[0].source;
+    let into = target_machine.drives[0].source.clone();
 
     // On the first attempt the connection breaks during the disk copy; the source keeps its disk.
     let waiting = start_incoming(&*target, &target_machine).await;
@@ -139,6 +155,7 @@ pub async fn storage_migration_copies_disk(fixture: &dyn Fixture) {
     let id = Uuid::now_v7();
     let mut export = migration(&*target).export_disk(&waiting, &into).await.expect("export_disk");
     let Mirror { mut stream, started } = mirror(id).await;
+
     let relayed = async {
         let _ = copy_bidirectional(&mut stream, &mut export).await;
     };
@@ -152,10 +169,12 @@ pub async fn storage_migration_copies_disk(fixture: &dyn Fixture) {
         migrate_memory(&*source, &handle, &*target, &waiting, id).await;
     };
     tokio::join!(relayed, migrate);
+
     wait_for_phase(&*source, &handle, Phase::Migrated).await;
     source.destroy(&handle).await.expect("destroy");
     control(&*target).resume(&waiting).await.expect("the target resumes");
     wait_for_phase(&*target, &waiting, Phase::Running).await;
+
     // The guest boots from the migrated disk.
     control(&*target).reset(&waiting).await.expect("reset");
     wait_for_serial(&*target, machine.uid, "guest is up", 1).await;
@@ -184,6 +203,7 @@ async fn migrate_memory(
         .send(from, &MigrationParams { method, ..migration_params(id) })
         .await
         .expect("send");
+
     relay(
         streams,
         (target, to),
@@ -204,8 +224,10 @@ pub(super) async fn relay(
     let pairs = streams.then(|out| async {
         (out, migration(target).connect_incoming(to).await.expect("the target is listening"))
     });
+
     let relayed = pairs.for_each_concurrent(None, |(out, into)| async {
-        let ((mut from_out, mut to_out), (mut from_into, mut to_into)) = (split(out), split(into));
+        let (mut from_out, mut to_out) = split(out);
+        let (mut from_into, mut to_into) = split(into);
         let back = async {
             while let Ok(byte) = from_into.read_u8().await {
                 if forward_responses.load(Ordering::Relaxed) && to_out.write_u8(byte).await.is_err()
@@ -217,6 +239,7 @@ pub(super) async fn relay(
         // The caller queries both sides for the outcome.
         let _ = tokio::join!(copy(&mut from_out, &mut to_into), back);
     });
+
     tokio::select! {
         _ = work => {}
         () = relayed.then(|()| std::future::pending()) => {}

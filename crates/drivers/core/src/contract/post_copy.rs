@@ -29,15 +29,18 @@ pub async fn post_copy_recovers_from_broken_stream(fixture: &dyn Fixture) {
     let target_host = fixture.other_host();
     let (Pair { source, from, target, to }, streams) =
         start_post_copy(fixture, &*target_host).await;
+
     let resume = async {
         assert!(wait_for_phase(&*target, &to, Phase::Paused).await.partial);
         control(&*target).resume(&to).await.expect("the target resumes");
     };
     let forward_responses = AtomicBool::new(true);
     relay(streams, (&*target, &to), &forward_responses, resume).await;
+
     // Both daemons stop along with the stream.
     drop((source, target));
-    let (source, target) = (fixture.driver().await, target_host.driver().await);
+    let source = fixture.driver().await;
+    let target = target_host.driver().await;
     wait_for_transfer(&*source, &from, |state| *state == TransferState::PostCopy { broken: true })
         .await;
     assert!(observe(&*target, &to).await.partial);
@@ -48,6 +51,7 @@ pub async fn post_copy_recovers_from_broken_stream(fixture: &dyn Fixture) {
     let streams = migration(&*source).resume_post_copy(&from).await.expect("resume_post_copy");
     let done = wait_for_transfer(&*source, &from, |state| *state == TransferState::Done);
     relay(streams, (&*target, &to), &forward_responses, done).await;
+
     source.destroy(&from).await.expect("destroy");
     assert!(!wait_for_phase(&*target, &to, Phase::Running).await.partial);
     let mut console = open(serial(&*target), &to).await;
@@ -60,6 +64,7 @@ pub async fn source_never_resumes_after_post_copy(fixture: &dyn Fixture) {
     let target_host = fixture.other_host();
     let (Pair { source, from, target, to }, streams) =
         start_post_copy(fixture, &*target_host).await;
+
     // The target receives all memory, but its acknowledgement never reaches the source.
     let forward_responses = AtomicBool::new(true);
     let complete = async {
@@ -73,24 +78,29 @@ pub async fn source_never_resumes_after_post_copy(fixture: &dyn Fixture) {
     relay(streams, (&*target, &to), &forward_responses, complete).await;
     wait_for_transfer(&*source, &from, |state| *state != TransferState::PostCopy { broken: false })
         .await;
+
     let resumed = control(&*source).resume(&from).await;
     for refused in [resumed, migration(&*source).roll_back(&from, false).await] {
         assert_eq!(refused.expect_err("resumed on both sides").code, Code::Conflict);
     }
     assert_eq!(observe(&*source, &from).await.phase, Phase::PostCopySource);
+
     source.destroy(&from).await.expect("destroy");
     cleanup(&*target, &to).await;
 }
 
 /// Starts a post-copy migration and returns its streams, which are not relayed yet.
 async fn start_post_copy(source_host: &dyn Fixture, target_host: &dyn Fixture) -> (Pair, Streams) {
-    let (source, target, machine) =
-        (source_host.driver().await, target_host.driver().await, source_host.machine());
+    let source = source_host.driver().await;
+    let target = target_host.driver().await;
+    let machine = source_host.machine();
     let from = start(&*source, &machine).await;
     wait_for_serial(&*source, machine.uid, "guest is up", 1).await;
+
     let to = start_incoming(&*target, &machine).await;
     let method = MigrationMethod { post_copy: true, ..MigrationMethod::default() };
     migration(&*target).receive(&to, method).await.expect("receive");
+
     let params =
         MigrationParams { method, bandwidth: Some(SLOW), ..migration_params(Uuid::now_v7()) };
     let streams = migration(&*source).send(&from, &params).await.expect("send");
@@ -103,7 +113,8 @@ async fn wait_for_transfer(
     handle: &Handle,
     wanted: fn(&TransferState) -> bool,
 ) {
-    let reached =
-        || async { observe(driver, handle).await.transfer.filter(|it| wanted(&it.state)) };
+    let reached = || async {
+        observe(driver, handle).await.transfer.filter(|transfer| wanted(&transfer.state))
+    };
     eventually("the transfer's next state", reached).await;
 }

@@ -25,6 +25,7 @@ pub async fn remote_vm_lifecycle(driver: &dyn RemoteHypervisor, kind: Driver) {
         networks: Vec::new(),
         datastore: None,
     };
+
     let id = driver.create(&new).await.expect("create");
     assert_eq!(driver.create(&new).await.expect("create again"), id);
     let created = read(driver, &id).await;
@@ -59,6 +60,7 @@ pub async fn remote_vm_lifecycle(driver: &dyn RemoteHypervisor, kind: Driver) {
     driver.close().await;
 }
 
+/// Checks snapshots, migration and cloning on a stopped VM, as far as the driver offers them.
 async fn optional_operations(
     driver: &dyn RemoteHypervisor,
     id: &str,
@@ -75,11 +77,13 @@ async fn optional_operations(
         snapshots.restore_snapshot(id, "first").await.expect_err("only one was created");
         snapshots.delete_snapshot(id, "first").await.expect("delete it again");
     }
+
     if let Some(migration) = driver.migration() {
         let target = &inventory.hosts[1].id;
         migration.migrate(id, target).await.expect("migrate");
         assert_eq!(read(driver, id).await.host, *target);
     }
+
     if let Some(cloning) = driver.cloning() {
         let new = NewVm { name: "contract-copy".to_owned(), ..new.clone() };
         let copy = cloning.clone_vm(id, &new).await.expect("clone");
