@@ -12,6 +12,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         .args(["gate.rs", "--edition=2024", "--target", &var("TARGET")?, "-o", &output])
         .args(options.map(|option| format!("-C{option}")))
         .status()?;
+
     if !status.success() {
         println!("cargo::warning=the Docker driver is disabled: it needs a static C library");
         std::fs::write(output, "")?;

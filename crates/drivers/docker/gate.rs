@@ -15,11 +15,13 @@ fn main() -> ExitCode {
     let (Some(file), Some(program)) = (arguments.next(), arguments.next()) else {
         return ExitCode::FAILURE;
     };
+
     let mut pause = Duration::from_millis(1);
     while !Path::new(&file).exists() {
         std::thread::sleep(pause);
         pause = (pause + pause / 16).min(Duration::from_millis(200));
     }
+
     let error = Command::new(&program).args(arguments).exec();
     eprintln!("cannot run {}: {error}", program.to_string_lossy());
     ExitCode::from(127)

@@ -48,6 +48,7 @@ impl Client {
             let bytes = self.read(response).await?;
             Ok(serde_json::from_slice(&bytes).unwrap_or_default())
         };
+
         let result = tokio::time::timeout(TIMEOUT, call).await;
         result.map_err(|elapsed| self.unreachable(&elapsed))?
     }
@@ -62,12 +63,14 @@ impl Client {
     ) -> Result<Response<Incoming>> {
         let response = self.exchange(method, path, body, upgrade).await;
         let response = response.map_err(|error| self.unreachable(&error))?;
+
         let code = match response.status() {
             status if status.as_u16() < 400 => return Ok(response),
             StatusCode::NOT_FOUND => Code::NotFound,
             StatusCode::CONFLICT | StatusCode::BAD_REQUEST => Code::Conflict,
             _ => Code::Unavailable,
         };
+
         let body: Value = serde_json::from_slice(&self.read(response).await?).unwrap_or_default();
         let message = body["message"].as_str().unwrap_or("no reason given");
         Err(Error::new(code, format!("Docker: {message}")))
@@ -89,6 +92,7 @@ impl Client {
         let (mut sender, connection) = hyper::client::conn::http1::handshake(io).await?;
         // It ends when the response has been read or dropped.
         tokio::spawn(connection.with_upgrades());
+
         let mut request = Request::builder()
             .method(method)
             .uri(path)
@@ -132,6 +136,7 @@ pub fn frames(
         if length > FRAME_BYTES_MAX {
             return None;
         }
+
         let mut bytes = vec![0; length];
         reader.read_exact(&mut bytes).await.ok()?;
         Some(((stream, bytes), reader))

@@ -21,7 +21,7 @@ pub fn resources(limits: Limits) -> Value {
     })
 }
 
-/// `gate` is the host's directory with the gate.
+/// The body of the request that creates a container. `gate` is the host's directory with the gate.
 pub fn container(launch: &Launch, gate: &Path) -> Value {
     let mut host = resources(launch.limits);
     for (name, value) in [
@@ -40,6 +40,7 @@ pub fn container(launch: &Launch, gate: &Path) -> Value {
     ] {
         host[name] = value;
     }
+
     let entrypoint = [GATE_PROGRAM, GATE_OPEN].map(|file| format!("{GATE_MOUNT}/{file}"));
     json!({
         "Image": launch.image.name(),
@@ -58,17 +59,21 @@ fn mounts(launch: &Launch, gate: &Path) -> Vec<Value> {
         let source = source.to_string_lossy();
         json!({"Type": "bind", "Source": source, "Target": target, "ReadOnly": true})
     };
-    let mut all = vec![bind(gate, GATE_MOUNT)];
-    all.extend(launch.files.iter().map(|(file, target)| bind(file, target)));
+
+    let mut mounts = vec![bind(gate, GATE_MOUNT)];
+    mounts.extend(launch.files.iter().map(|(file, target)| bind(file, target)));
     for (device, target) in &launch.volumes {
         if launch.ids.is_some() {
-            all.push(json!({"Type": "bind", "Source": device.to_string_lossy(), "Target": target}));
+            mounts.push(
+                json!({"Type": "bind", "Source": device.to_string_lossy(), "Target": target}),
+            );
             continue;
         }
+
         let options =
             json!({"type": "ext4", "device": device.to_string_lossy(), "o": "nosuid,nodev"});
         let volume = json!({"NoCopy": true, "DriverConfig": {"Name": "local", "Options": options}});
-        all.push(json!({"Type": "volume", "Target": target, "VolumeOptions": volume}));
+        mounts.push(json!({"Type": "volume", "Target": target, "VolumeOptions": volume}));
     }
-    all
+    mounts
 }

@@ -79,6 +79,7 @@ fn install_gate(dir: &Path) -> io::Result<()> {
         fs::remove_dir_all(dir)?;
     }
     fs::create_dir(dir)?;
+
     fs::write(dir.join(GATE_PROGRAM), GATE)?;
     fs::set_permissions(dir.join(GATE_PROGRAM), Permissions::from_mode(0o755))?;
     fs::set_permissions(dir, Permissions::from_mode(0o755))
@@ -90,6 +91,7 @@ async fn set_hostname(pid: u32, name: &str) -> Result<()> {
     let script = r#"printf %s "$1" > /proc/sys/kernel/hostname"#;
     let mut command = tokio::process::Command::new("nsenter");
     command.arg(format!("--uts=/proc/{pid}/ns/uts")).args(["sh", "-c", script, "sh", name]);
+
     let reason = match tool::run(command, Kill::OnDrop, Limit::After(tool::QUICK)).await {
         Ok(output) if output.status.success() => return Ok(()),
         Ok(output) => output.stderr.trim().to_owned(),
@@ -119,6 +121,7 @@ impl Engine for Docker {
         if !options.any(|option| option == "name=userns") {
             return Ok(UserNamespace::Absent("Docker runs without `userns-remap`"));
         }
+
         // Its directory is named after the IDs of the containers' root.
         let first_ids = || {
             let (uid, gid) = info["DockerRootDir"].as_str()?.rsplit('/').next()?.split_once('.')?;
@@ -142,6 +145,7 @@ impl Engine for Docker {
         let chunks = ReaderStream::with_capacity(file, CHUNK_BYTES).map_ok(Frame::data);
         let body = StreamBody::new(chunks).boxed_unsync();
         let response = self.client.send(Method::POST, "/images/load?quiet=1", body, false).await?;
+
         // A failure may be reported in the body of a successful response.
         let text = self.client.read(response).await?;
         let mut messages = serde_json::Deserializer::from_slice(&text).into_iter::<Value>();
@@ -162,14 +166,18 @@ impl Engine for Docker {
             return Err(Error::unsupported("this binary was built without the Docker driver")
                 .hint("build it on a system with a static C library"));
         }
+
         let gate = dir.path.join(GATE_DIR);
         install_gate(&gate).map_err(io_error(&gate))?;
+
+        // An existing container is reused, because it holds the files of earlier runs.
         if self.state(dir).await?.is_some() {
             self.set_limits(dir, launch.limits).await?;
         } else {
             let path = format!("/containers/create?name={}", dir.name());
             self.client.post(&path, &config::container(launch, &gate)).await?;
         }
+
         self.act(dir, "/start").await?;
         let container = self.client.get(&path(dir, "/json")).await?;
         let pid: u32 = number(&container["State"]["Pid"]);
@@ -208,6 +216,7 @@ impl Engine for Docker {
             Err(error) if matches!(error.code, Code::NotFound | Code::Conflict) => {}
             killed => killed?,
         }
+
         found(self.act(dir, "/wait").await)?;
         // A container that is started in Docker itself would have no network.
         dir.remove(&format!("{GATE_DIR}/{GATE_OPEN}"))
@@ -225,11 +234,14 @@ impl Engine for Docker {
         });
         let created = self.client.post(&path(dir, "/exec"), &request).await?;
         let base = format!("/exec/{}", created["Id"].as_str().unwrap_or_default());
-        let (start, body) = (format!("{base}/start"), json_body(&json!({"Detach": false})));
+
+        let start = format!("{base}/start");
+        let body = json_body(&json!({"Detach": false}));
         let response = self.client.send(Method::POST, &start, body, true).await?;
         let connection = hyper::upgrade::on(response).await;
         let connection = connection.map_err(|error| self.client.unreachable(&error))?;
         let (reader, writer) = tokio::io::split(TokioIo::new(connection));
+
         let process = Process { client: self.client.clone(), path: format!("{base}/json") };
         let mut output = frames(reader);
         if process.failed_to_start().await? {
@@ -238,6 +250,7 @@ impl Engine for Docker {
             let message = format!("Docker: {}", String::from_utf8_lossy(&reason).trim());
             return Err(explain_start(Error::unavailable(message), "argv", &argv[0]));
         }
+
         Ok(Execution { stdin: Box::new(writer), output, process: Box::new(process) })
     }
 
@@ -245,9 +258,10 @@ impl Engine for Docker {
         // Docker counts lines, and each has at least one byte.
         let query = format!("tail={}", limit.min(100_000));
         let Some(chunks) = found(self.log(dir, &query).await)? else { return Ok(Vec::new()) };
-        let mut all = chunks.concat().await;
+
+        let mut log = chunks.concat().await;
         let limit = usize::try_from(limit).unwrap_or(usize::MAX);
-        Ok(all.split_off(all.len().saturating_sub(limit)))
+        Ok(log.split_off(log.len().saturating_sub(limit)))
     }
 
     async fn follow_log(&self, dir: &ContainerDir) -> Result<BoxStream<'static, Vec<u8>>> {
