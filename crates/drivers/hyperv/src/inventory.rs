@@ -97,6 +97,7 @@ impl From<HypervVm> for VmInfo {
             mac: format_mac(&nic.mac),
             model: String::new(),
         };
+
         Self {
             uuid: vm.id.clone(),
             id: vm.id,

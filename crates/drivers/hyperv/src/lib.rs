@@ -63,6 +63,7 @@ impl RemoteHypervisor for HyperV {
             // The listing follows either way.
             let _ = tokio::time::timeout(POLL_INTERVAL, self.changed.notified()).await;
         }
+
         let request = json!({"operation": "inventory"});
         let inventory: Inventory = powershell::run(&*self.shell, request).await?;
         self.listed.store(true, Ordering::Relaxed);
@@ -124,8 +125,11 @@ fn check_paths(vm: &NewVm) -> Result<()> {
         let message = format!("\"{}\" is not a valid file name on Windows", one_line(&vm.name));
         return Err(Error::invalid("name", message));
     }
+
     // The host would send its credentials to the server that a UNC path names.
-    let is_unc = |path: &str| path.trim_start().chars().take(2).all(|it| it == '\\' || it == '/');
+    let is_unc = |path: &str| {
+        path.trim_start().chars().take(2).all(|letter| letter == '\\' || letter == '/')
+    };
     if vm.datastore.as_deref().is_some_and(is_unc) {
         let message = "the datastore of a Hyper-V VM must be a directory on a drive of the host";
         return Err(Error::invalid("spec.datastore", message));

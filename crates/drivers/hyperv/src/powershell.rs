@@ -43,7 +43,9 @@ pub async fn run<T: DeserializeOwned>(shell: &dyn Shell, request: Value) -> Resu
     let loader: Vec<u8> = LOADER.encode_utf16().flat_map(u16::to_le_bytes).collect();
     let loader = STANDARD.encode(loader);
     let arguments = ["-NoProfile", "-NonInteractive", "-EncodedCommand", loader.as_str()];
-    let (script, request) = (STANDARD.encode(SCRIPT), STANDARD.encode(request.to_string()));
+
+    let script = STANDARD.encode(SCRIPT);
+    let request = STANDARD.encode(request.to_string());
     let stdin = format!("{script}\r\n{request}\r\n");
     read_result(&shell.run("powershell.exe", &arguments, stdin.as_bytes()).await?)
 }
@@ -51,17 +53,20 @@ pub async fn run<T: DeserializeOwned>(shell: &dyn Shell, request: Value) -> Resu
 fn read_result<T: DeserializeOwned>(output: &Output) -> Result<T> {
     let stdout = String::from_utf8_lossy(&output.stdout);
     let Some(line) = stdout.lines().rev().find_map(|line| line.strip_prefix(RESULT_PREFIX)) else {
-        let (status, reason) = (output.exit_code, one_line(&error_text(&output.stderr)));
+        let status = output.exit_code;
+        let reason = one_line(&error_text(&output.stderr));
         return Err(Error::unavailable(format!(
             "PowerShell exited with status {status} and no result: {reason}"
         )));
     };
+
     let invalid = |problem: &dyn std::fmt::Display| {
         let problem = one_line(&problem.to_string());
         Error::unavailable(format!("the result from PowerShell is invalid: {problem}"))
     };
     let json = STANDARD.decode(line.trim()).map_err(|error| invalid(&error))?;
     let outcome: Outcome = serde_json::from_slice(&json).map_err(|error| invalid(&error))?;
+
     match outcome.error {
         Some(failure) => Err(Error::new(failure.code, one_line(&failure.message))),
         None => serde_json::from_value(outcome.value).map_err(|error| invalid(&error)),
@@ -74,6 +79,7 @@ fn error_text(stderr: &[u8]) -> String {
     if !stderr.starts_with("#< CLIXML") {
         return stderr.into_owned();
     }
+
     let parts = stderr.split("<S S=\"Error\">").skip(1);
     let text: String = parts.filter_map(|part| part.split("</S>").next()).collect();
     let text = text.replace("_x000D_", "").replace("_x000A_", " ");

@@ -58,12 +58,15 @@ impl<T: Transport> Shell for Winrm<T> {
             self.shells.acquire().await.map_err(|error| Error::internal(error.to_string()))?;
         let created = self.call(&Request::Create).await?;
         let shell = created.shell_id.ok_or_else(|| missing("shell ID"))?;
+
         let command = self.run_in_shell(&shell, program, arguments, stdin);
         let result = tokio::time::timeout(COMMAND_TIMEOUT, command).await;
+
         // This also stops a command that is still running. Windows deletes an idle shell itself.
         if let Err(error) = self.call(&Request::Delete { shell: &shell }).await {
             tracing::debug!(%error, "cannot delete a WinRM shell");
         }
+
         result.unwrap_or_else(|_| {
             let seconds = COMMAND_TIMEOUT.as_secs();
             Err(Error::new(Code::Timeout, format!("{program} did not finish within {seconds} s")))
@@ -76,6 +79,7 @@ impl<T: Transport> Winrm<T> {
         Self { transport, shells: Semaphore::new(MAX_SHELLS) }
     }
 
+    /// Starts a program in an open shell, sends its input, and collects its output until it exits.
     async fn run_in_shell(
         &self,
         shell: &str,
@@ -86,10 +90,12 @@ impl<T: Transport> Winrm<T> {
         let started = self.call(&Request::Command { shell, program, arguments }).await?;
         let command = started.command_id.ok_or_else(|| missing("command ID"))?;
         let command = command.as_str();
+
         let count = stdin.len().div_ceil(STDIN_CHUNK);
         for (index, data) in stdin.chunks(STDIN_CHUNK).enumerate() {
             self.call(&Request::Send { shell, command, data, end: index + 1 == count }).await?;
         }
+
         let mut output = Output::default();
         loop {
             let mut response = self.exchange(&Request::Receive { shell, command }).await?;
@@ -99,12 +105,14 @@ impl<T: Transport> Winrm<T> {
                 Some(fault) => return Err(fault_error(&fault)),
                 None => {}
             }
+
             output.stdout.append(&mut response.stdout);
             output.stderr.append(&mut response.stderr);
             if output.stdout.len() + output.stderr.len() > MAX_OUTPUT {
                 let limit = MAX_OUTPUT >> 20;
                 return Err(Error::unavailable(format!("{program} printed more than {limit} MiB")));
             }
+
             if response.done {
                 output.exit_code = response.exit_code.ok_or_else(|| missing("exit code"))?;
                 return Ok(output);

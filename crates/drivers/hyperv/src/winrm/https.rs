@@ -42,6 +42,7 @@ impl Https {
                 idle: Some(Duration::from_mins(1)),
             },
         };
+
         let client = policy
             .client_with(Options { user_agent: None, ..Options::default() })
             .map_err(|error| Error::internal(format!("cannot create an HTTPS client: {error}")))?;
@@ -68,22 +69,27 @@ impl Transport for Https {
             .header(CONTENT_TYPE, "application/soap+xml;charset=UTF-8")
             .body(envelope);
         let response = request.send().await.map_err(|error| self.request_error(error))?;
+
         let status = response.status();
         let body = read_body(response, MAX_RESPONSE).await.map_err(|error| match error {
             BodyError::TooLarge => Error::unavailable("the WinRM response is larger than 1 MiB"),
             BodyError::Transport(error) => self.request_error(error),
         })?;
+
         if status == StatusCode::UNAUTHORIZED {
             let message = format!("WinRM rejected the credentials of user \"{}\"", self.user);
             return Err(Error::new(Code::Unauthenticated, message).hint(
                 "use a local account and enable Basic authentication; see docs/compute/hyperv.md",
             ));
         }
+
+        // A SOAP fault comes with an error status, and the caller needs its envelope.
         let is_fault = matches!(status.as_u16(), 400 | 500) && !body.is_empty();
         if status != StatusCode::OK && !is_fault {
             return Err(Error::unavailable(format!("{} responded with HTTP {status}", self.url))
                 .hint("check that the URL is that of a WinRM listener"));
         }
+
         Ok(String::from_utf8_lossy(&body).into_owned())
     }
 }
@@ -97,6 +103,7 @@ pub fn listener_url(text: &str) -> Result<Url> {
     if url.scheme() != "https" || !url.username().is_empty() || url.password().is_some() {
         return Err(invalid());
     }
+
     // The parser drops an explicit port 443.
     let has_port_443 = text.split('/').nth(2).is_some_and(|host| host.ends_with(":443"));
     if url.port().is_none() && !has_port_443 {

@@ -33,6 +33,7 @@ pub enum Request<'a> {
 }
 
 impl Request<'_> {
+    /// The SOAP envelope of this request to the listener at `url`, with a new message ID.
     pub fn envelope(&self, url: &str) -> String {
         let (action, shell) = match self {
             Self::Create => (format!("{TRANSFER}/Create"), None),
@@ -41,11 +42,15 @@ impl Request<'_> {
             Self::Receive { shell, .. } => (format!("{SHELL}/Receive"), Some(*shell)),
             Self::Delete { shell } => (format!("{TRANSFER}/Delete"), Some(*shell)),
         };
+
         let selector = shell.map(escape).map_or_else(String::new, |id| {
             format!("<w:SelectorSet><w:Selector Name=\"ShellId\">{id}</w:Selector></w:SelectorSet>")
         });
         let options = if matches!(self, Self::Command { .. }) { COMMAND_OPTIONS } else { "" };
-        let (url, id, body) = (escape(url), Uuid::now_v7(), self.body());
+        let url = escape(url);
+        let id = Uuid::now_v7();
+        let body = self.body();
+
         format!(
             "<s:Envelope xmlns:s=\"http://www.w3.org/2003/05/soap-envelope\" \
              xmlns:a=\"{ADDRESSING}\" xmlns:w=\"http://schemas.dmtf.org/wbem/wsman/1/wsman.xsd\" \

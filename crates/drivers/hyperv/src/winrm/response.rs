@@ -55,6 +55,7 @@ fn read(envelope: &str) -> Result<Response, String> {
     if root.name != "Envelope" {
         return Err("it is not a SOAP envelope".to_owned());
     }
+
     let mut response = Response::default();
     response.add_descendants(&root)?;
     Ok(response)
@@ -70,6 +71,7 @@ impl Response {
         Ok(())
     }
 
+    /// Records an element's value if the client uses it. `parent` is the name of its parent.
     fn add(&mut self, parent: &str, element: &Element) -> Result<(), String> {
         let text = element.text();
         match (parent, element.name.as_str(), label(element)) {
