@@ -41,15 +41,18 @@ impl Agent for SimHypervisor {
     async fn exec(&self, handle: &Handle, exec: &Exec) -> Result<ExecOutput> {
         let hostname = self.check_agent(handle)?;
         self.latency().await;
+
         let outcome = self.world.with_files(handle.uid, |files| {
             let context =
                 Context { hostname: &hostname, env: &exec.env, stdin: &exec.stdin, files };
             shell::run(&exec.argv, &context)
         });
+
         let program = exec.argv.first().map_or("", String::as_str);
         let outcome = outcome.ok_or_else(|| {
             Error::invalid("argv", format!("the guest has no program \"{program}\""))
         })?;
+
         Ok(ExecOutput {
             exit_code: outcome.exit_code,
             stdout: outcome.stdout,
@@ -65,9 +68,11 @@ impl Agent for SimHypervisor {
         from: &mut (dyn AsyncRead + Send + Unpin),
     ) -> Result<u64> {
         self.check_agent(handle)?;
+
         let mut content = Vec::new();
         let read = from.read_to_end(&mut content).await;
         let length = read.map_err(|error| Error::unavailable(format!("upload failed: {error}")))?;
+
         self.world.with_files(handle.uid, |files| files.insert(path.to_owned(), content));
         Ok(length as u64)
     }
@@ -79,8 +84,10 @@ impl Agent for SimHypervisor {
         to: &mut (dyn AsyncWrite + Send + Unpin),
     ) -> Result<u64> {
         self.check_agent(handle)?;
+
         let content = self.world.with_files(handle.uid, |files| files.get(path).cloned());
         let content = content.ok_or_else(|| no_such_file(path))?;
+
         let written = to.write_all(&content).await;
         written.map_err(|error| Error::unavailable(format!("download failed: {error}")))?;
         Ok(content.len() as u64)

@@ -85,6 +85,7 @@ impl Backups for SimHypervisor {
                 close: async move { server.abort() }.boxed(),
             }
         };
+
         Ok(capture.disks.iter().map(export).collect())
     }
 
@@ -94,7 +95,8 @@ impl Backups for SimHypervisor {
 
     async fn write_disk(&self, disk: &DiskLayers, _: bool) -> Result<DiskWriter> {
         let (local, remote) = tokio::io::duplex(PIPE);
-        let (world, path) = (self.world.clone(), disk_key(&disk.source));
+        let world = self.world.clone();
+        let path = disk_key(&disk.source);
         let done = async move {
             let failed = |error: novacron_backup::Error| Error::unavailable(error.to_string());
             let client = NbdClient::connect(remote, "", None).await.map_err(failed)?;
@@ -103,6 +105,7 @@ impl Backups for SimHypervisor {
             world.change_disk(&path, |disk| disk.written = number);
             Ok(())
         };
+
         Ok(DiskWriter { stream: Box::new(local), done: done.boxed() })
     }
 
@@ -121,9 +124,11 @@ impl Backups for SimHypervisor {
         let failed = |error: novacron_backup::Error| Error::unavailable(error.to_string());
         let config: DiskServerConfig =
             serde_json::from_slice(config).map_err(|error| Error::internal(error.to_string()))?;
+
         let disk = config.open(novacron_backup::IndexCache::default()).await.map_err(failed)?;
         let data = disk.read_at(0, size_of::<u64>()).await.map_err(failed)?;
         let number = data.first_chunk().copied().map_or(0, u64::from_be_bytes);
+
         self.world.change_disk(&server_key(&volume.to_string()), |disk| disk.written = number);
         Ok(server(volume))
     }
@@ -143,6 +148,7 @@ impl Backups for SimHypervisor {
         if !self.world.update_guest(handle, |guest| Ok(guest.drives.contains_key(&key)))? {
             return Ok(Fill::NotOpen);
         }
+
         self.fill(&key);
         Ok(Fill::Complete)
     }

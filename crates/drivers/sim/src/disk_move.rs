@@ -47,8 +47,11 @@ impl DiskMoves for SimHypervisor {
     }
 
     async fn start_mirror(&self, handle: &Handle, plan: &DiskMove) -> Result<()> {
-        let (from, to) = (disk_key(&plan.from.source), disk_key(&plan.to.source));
-        let (size, started, duration) = (plan.size, Instant::now(), copy_time(plan));
+        let from = disk_key(&plan.from.source);
+        let to = disk_key(&plan.to.source);
+        let size = plan.size;
+        let started = Instant::now();
+        let duration = copy_time(plan);
         self.world.update_guest(handle, |guest| {
             guest.moves.insert(plan.id, SimMove { from, to, size, started, duration, held: false });
             Ok(())
@@ -66,6 +69,7 @@ impl DiskMoves for SimHypervisor {
                 _ => MirrorStatus::Ready,
             }
         };
+
         self.world.update_guest(handle, |guest| Ok(guest.moves.get(&id).map(status)))
     }
 
@@ -79,6 +83,7 @@ impl DiskMoves for SimHypervisor {
             moving.ok_or_else(|| Error::conflict("the disk is not being copied"))?.held = true;
             Ok(())
         })?;
+
         self.copy_content(plan);
         Ok(())
     }
@@ -114,6 +119,7 @@ impl DiskMoves for SimHypervisor {
             progress(percent);
             sleep(copy_time(plan) / 4).await;
         }
+
         self.copy_content(plan);
         Ok(())
     }

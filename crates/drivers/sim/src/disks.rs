@@ -61,11 +61,13 @@ impl SimWorld {
         if guest.moves.values().any(|moving| moving.held) {
             return false;
         }
+
         let paths: Vec<PathBuf> = guest.drives.keys().cloned().collect();
         for path in paths {
             state.disks.entry(path).or_default().written = number;
         }
         drop(state);
+
         self.notify_mirrors();
         true
     }
@@ -99,19 +101,25 @@ impl SimWorld {
             if !guest.drives.contains_key(path) {
                 return Err(Error::conflict(format!("there is no disk {}", path.display())));
             }
+
             guest.mirrors.insert(path.to_owned(), (id, MirrorState::Copying));
-            let (state, left) = (TransferState::Disks { in_sync: false }, Bytes(0));
+            let state = TransferState::Disks { in_sync: false };
+            let left = Bytes(0);
             let passage = MigrationStats::default();
             guest.transfer = Some(MigrationProgress { id, state, passage, left, mirrors: 0 });
             Ok(())
         })?;
+
         let (local, remote) = tokio::io::duplex(PIPE);
-        let (world, handle, path) = (self.clone(), handle.clone(), path.to_owned());
+        let world = self.clone();
+        let handle = handle.clone();
+        let path = path.to_owned();
         tokio::spawn(async move {
             if world.copy(&handle, id, &path, remote).await.is_err() {
                 world.set_mirror_state(&handle, id, &path, MirrorState::Lost);
             }
         });
+
         Ok(Mirror { stream: Box::new(local), started: futures::future::ready(Ok(())).boxed() })
     }
 
@@ -128,6 +136,7 @@ impl SimWorld {
             sleep(PART).await;
             self.send_part(path, left, &mut to).await?;
         }
+
         loop {
             written.borrow_and_update();
             let sent = self.send_part(path, 0, &mut to).await?;
@@ -147,6 +156,7 @@ impl SimWorld {
         let number = self.disk(path).written;
         to.write_u64(left).await?;
         to.write_u64(number).await?;
+
         match to.read_u8().await? {
             ACK => Ok(number),
             _ => Err(std::io::ErrorKind::InvalidData.into()),
@@ -155,12 +165,12 @@ impl SimWorld {
 
     /// Records a mirror's state. Returns whether the mirror still exists.
     fn set_mirror_state(&self, handle: &Handle, id: Uuid, path: &Path, how: MirrorState) -> bool {
-        let wanted = self.update_guest(handle, |guest| {
-            let mirror = guest.mirrors.get_mut(path).filter(|(now, _)| *now == id);
+        let exists = self.update_guest(handle, |guest| {
+            let mirror = guest.mirrors.get_mut(path).filter(|(current_id, _)| *current_id == id);
             Ok(mirror.map(|(_, mirror)| *mirror = how).is_some())
         });
         self.mirror_changes.send_modify(|changes| *changes += 1);
-        wanted.unwrap_or(false)
+        exists.unwrap_or(false)
     }
 
     /// Waits until the disks of a paused guest are in sync, then removes the mirrors.
@@ -172,12 +182,14 @@ impl SimWorld {
             if mirrors.values().any(|(_, mirror)| *mirror == MirrorState::Lost) {
                 return Err(Error::unavailable(LOST));
             }
+
             let is_in_sync = |(path, (_, mirror)): (&PathBuf, &(Uuid, MirrorState))| {
                 *mirror == MirrorState::Synced(self.disk(path).written)
             };
             if mirrors.iter().all(is_in_sync) {
                 return self.drop_mirrors(handle);
             }
+
             self.notify_mirrors();
             // The sender lives as long as `self`.
             let _ = mirror_changes.changed().await;
@@ -198,14 +210,18 @@ impl SimWorld {
             Phase::Incoming if guest.drives.contains_key(path) => Ok(()),
             _ => Err(guest.wrong_phase("cannot export this disk")),
         })?;
+
         let (local, mut remote) = tokio::io::duplex(PIPE);
-        let (world, handle, path) = (self.clone(), handle.clone(), path.to_owned());
+        let world = self.clone();
+        let handle = handle.clone();
+        let path = path.to_owned();
         tokio::spawn(async move {
             while let (Ok(left), Ok(written)) = (remote.read_u64().await, remote.read_u64().await) {
                 let is_live = world.find(handle.uid).is_some_and(|live| live == handle);
                 if !is_live {
                     return;
                 }
+
                 if left == 0 {
                     world.change_disk(&path, |disk| disk.written = written);
                 }
@@ -214,6 +230,7 @@ impl SimWorld {
                 }
             }
         });
+
         Ok(Box::new(local))
     }
 }

@@ -56,6 +56,7 @@ pub(super) fn write(
         if left + 3 * scale > width {
             return;
         }
+
         for y in 0..5 * scale {
             for x in 0..3 * scale {
                 let dot = 14 - (y / scale * 3 + x / scale);
@@ -74,6 +75,7 @@ fn glyph(letter: char) -> u16 {
         let at = u32::from(letter.to_ascii_uppercase()).checked_sub(u32::from(base))?;
         table.get(usize::try_from(at).ok()?).copied()
     };
+
     match letter {
         ' ' => 0,
         '-' => 0b000_000_111_000_000,

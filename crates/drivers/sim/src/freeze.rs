@@ -15,6 +15,7 @@ use novacron_driver::{Freeze, Frozen, Handle, Phase};
 impl Freeze for SimHypervisor {
     async fn freeze(&self, handle: &Handle, time_limit: Duration) -> Result<Box<dyn Frozen>> {
         self.latency().await;
+
         let frozen = self.world.update_guest(handle, |guest| match guest.phase {
             Phase::Running => {
                 guest.frozen = !guest.agent_hangs;
@@ -26,17 +27,20 @@ impl Freeze for SimHypervisor {
             sleep(time_limit).await;
             return Err(freeze_timed_out(time_limit));
         }
+
         let (release, released) = oneshot::channel();
-        let (world, handle) = (self.world.clone(), handle.clone());
+        let world = self.world.clone();
+        let handle = handle.clone();
         let task = async move {
             // The guest thaws whether the guard is released, dropped or timed out.
             let released = timeout(HOLD_MAX, released).await;
-            let held = world.thaw(&handle);
+            let stayed_frozen = world.thaw(&handle);
             if let Ok(Ok(reply_tx)) = released {
                 let reply_tx: oneshot::Sender<Result<()>> = reply_tx;
-                let _ = reply_tx.send(if held { Ok(()) } else { Err(thawed_early()) });
+                let _ = reply_tx.send(if stayed_frozen { Ok(()) } else { Err(thawed_early()) });
             }
         };
+
         tokio::spawn(self.stop.clone().run_until_cancelled_owned(task));
         Ok(Box::new(Hold { release }))
     }

@@ -20,6 +20,7 @@ impl Hotplug for SimHypervisor {
         if drive.bus == DiskBus::Sata {
             return Err(Error::unsupported("SATA does not support hot-plug"));
         }
+
         self.world.update_guest(handle, |guest| {
             let (path, new) = SimDrive::of(drive);
             guest.drives.entry(path).or_insert(new).limits = drive.limits;
@@ -56,6 +57,7 @@ impl Hotplug for SimHypervisor {
             if guest.refuses_unplug && *drive != cdrom.medium {
                 return Err(Error::new(Code::Timeout, "the guest has locked the medium"));
             }
+
             drive.clone_from(&cdrom.medium);
             Ok(())
         })
@@ -79,6 +81,7 @@ impl Hotplug for SimHypervisor {
                 Ok(())
             })
         };
+
         self.latency().await;
         change(&[], to_add)?;
         self.latency().await;
@@ -112,11 +115,13 @@ impl Hotplug for SimHypervisor {
         for bridge in machine.nics.iter().skip(keep).filter_map(|nic| nic.bridge.as_deref()) {
             self.world.check_bridge(bridge)?;
         }
+
         self.world.update_guest(handle, |guest| {
             check_release(guest, keep < guest.ports.len(), "NIC")?;
             guest.ports.truncate(keep);
             guest.forwards.truncate(keep);
             guest.links_down.retain(|nic| *nic < keep);
+
             for nic in machine.nics.iter().skip(guest.ports.len()) {
                 guest.ports.push((nic.bridge.clone(), false));
                 guest.forwards.push(nic.forwards.clone());
@@ -131,6 +136,7 @@ impl Hotplug for SimHypervisor {
             if nic >= guest.ports.len() {
                 return Err(no_such_device(handle.uid, &format!("nic{nic}")));
             }
+
             guest.links_down.remove(&nic);
             guest.links_down.extend((!is_up).then_some(nic));
             Ok(())

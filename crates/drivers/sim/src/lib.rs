@@ -85,8 +85,10 @@ impl SimHypervisor {
             cpu: Some(world.cpu()),
             machine_types: Vec::new(),
         };
+
         // Thaw guests that an earlier daemon left frozen.
         world.thaw_all();
+
         let stop = CancellationToken::new();
         Self { world, capabilities, stop: stop.clone(), _stopped: stop.drop_guard() }
     }
@@ -238,7 +240,9 @@ impl Metrics for SimHypervisor {
     }
 
     async fn details(&self, handles: &[Handle]) -> Vec<(Uuid, GuestDetails)> {
-        let measure = |it: &Handle| Some((it.uid, metrics::details(self.world.guest_totals(it)?)));
+        let measure = |handle: &Handle| {
+            Some((handle.uid, metrics::details(self.world.guest_totals(handle)?)))
+        };
         handles.iter().filter_map(measure).collect()
     }
 }
@@ -302,7 +306,9 @@ impl Control for SimHypervisor {
             if matches!(guest.phase, Phase::ShutDown | Phase::Crashed) {
                 guest.phase = Phase::Running;
             }
-            (guest.booted, guest.frozen) = (false, false);
+
+            guest.booted = false;
+            guest.frozen = false;
             guest.reason = None;
             if guest.phase == Phase::Running {
                 guest.boot_once();
@@ -384,7 +390,7 @@ impl Snapshots for SimHypervisor {
     }
 
     async fn size(&self, drives: &[Drive], tag: Uuid) -> Result<Bytes> {
-        let held = |drive: &Drive| {
+        let snapshot_size = |drive: &Drive| {
             let taken = self.world.disk(&disks::disk_key(&drive.source)).snapshots.contains(&tag);
             if taken {
                 Ok(SNAPSHOT_SIZE.0)
@@ -392,7 +398,7 @@ impl Snapshots for SimHypervisor {
                 Err(novacron_driver::snapshot_missing(drive, tag))
             }
         };
-        Ok(Bytes(drives.iter().map(held).sum::<Result<_>>()?))
+        Ok(Bytes(drives.iter().map(snapshot_size).sum::<Result<_>>()?))
     }
 }
 

@@ -35,17 +35,21 @@ impl RunTime {
 pub fn of_guest(uid: Uuid, cpus: u32, memory: Bytes, time: Duration) -> Counters {
     let [height, phase, disk, network] = shares(uid);
     let seconds = time.as_secs_f64();
+
     // CPU seconds for each CPU: a floor, a slow wave and a fast one.
     let slow = wave(seconds, 300.0 + 900.0 * phase, phase);
     let fast = wave(seconds, 40.0, height);
     let busy = 0.02 * seconds + (0.1 + 0.5 * height) * slow + 0.15 * fast;
+
     let disk = DiskCounters {
         read: whole((64.0 + 2000.0 * disk) * 1024.0 * fast),
         written: whole((16.0 + 900.0 * disk) * 1024.0 * slow),
         ..DiskCounters::default()
     };
+
     let filled = 1.0 - (-seconds / 120.0).exp();
     let used = 0.25 + 0.6 * height * filled;
+
     Counters {
         cpu: Some(Duration::from_secs_f64(busy * f64::from(cpus))),
         memory: Some(Bytes(whole(float(memory.0) * used))),
@@ -75,6 +79,7 @@ pub fn details(totals: Counters) -> GuestDetails {
         packets: NetworkCounters { received: bytes.received / 1000, sent: bytes.sent / 1000 },
         ..NicDetails::default()
     };
+
     GuestDetails {
         totals,
         cpu_waits: totals.cpu.iter().map(|cpu| *cpu / 100).collect(),
@@ -108,6 +113,7 @@ pub fn sum(a: Counters, b: Counters) -> Counters {
     let network = a.network.zip(b.network);
     let network = network
         .map(|(a, b)| NetworkCounters { received: a.received + b.received, sent: a.sent + b.sent });
+
     Counters {
         cpu: a.cpu.zip(b.cpu).map(|(a, b)| a + b).or(a.cpu).or(b.cpu),
         memory: memory.or(a.memory).or(b.memory),
@@ -118,7 +124,8 @@ pub fn sum(a: Counters, b: Counters) -> Counters {
 
 /// The integral from zero of a wave between 0 and 1.
 fn wave(seconds: f64, period: f64, phase: f64) -> f64 {
-    let (speed, phase) = (TAU / period, TAU * phase);
+    let speed = TAU / period;
+    let phase = TAU * phase;
     (seconds - ((speed * seconds + phase).sin() - phase.sin()) / speed) / 2.0
 }
 

@@ -80,17 +80,22 @@ impl Migration for SimHypervisor {
 
     async fn send(&self, handle: &Handle, params: &MigrationParams) -> Result<Streams> {
         self.latency().await;
+
         let MigrationParams { id, bandwidth, .. } = *params;
         let was = self.world.update_guest(handle, |guest| {
             if !matches!(guest.phase, Phase::Running | Phase::Paused) {
                 return Err(guest.wrong_phase("cannot be migrated"));
             }
-            let (state, left) = (TransferState::Active, guest.memory);
+
+            let state = TransferState::Active;
+            let left = guest.memory;
             let passage = MigrationStats { passes: 1, ..MigrationStats::default() };
             guest.transfer = Some(MigrationProgress { id, state, passage, left, mirrors: 0 });
             Ok(guest.phase)
         })?;
-        let (world, handle) = (self.world.clone(), handle.clone());
+
+        let world = self.world.clone();
+        let handle = handle.clone();
         Ok(Outgoing { world, handle, id, was, bandwidth }.start())
     }
 
@@ -107,22 +112,26 @@ impl Migration for SimHypervisor {
 
     async fn connect_incoming(&self, handle: &Handle) -> Result<MemoryStream> {
         self.world.check_incoming(handle)?;
+
         let (local, remote) = tokio::io::duplex(PIPE);
-        let (world, handle) = (self.world.clone(), handle.clone());
+        let world = self.world.clone();
+        let handle = handle.clone();
         tokio::spawn(async move {
             let broke = world.receive_stream(&handle, remote).await.is_err();
             if broke && world.observe(&handle).phase == Phase::Incoming {
                 world.kill(&handle);
             }
         });
+
         Ok(MemoryStream::Right(local))
     }
 
     async fn start_post_copy(&self, handle: &Handle) -> Result<()> {
         self.latency().await;
         self.world.change(handle, "STOP", |guest| {
-            let is_active =
-                |it: &MigrationProgress| it.state == TransferState::Active && it.left > Bytes(0);
+            let is_active = |transfer: &MigrationProgress| {
+                transfer.state == TransferState::Active && transfer.left > Bytes(0)
+            };
             let switches = guest.transfer.as_ref().is_some_and(is_active);
             if switches {
                 guest.phase = Phase::PostCopySource;
@@ -133,6 +142,7 @@ impl Migration for SimHypervisor {
 
     async fn resume_post_copy(&self, handle: &Handle) -> Result<Streams> {
         self.latency().await;
+
         let id = self.world.update_guest(handle, |guest| match &mut guest.transfer {
             Some(MigrationProgress { id, state: TransferState::PostCopy { broken }, .. })
                 if *broken =>
@@ -142,17 +152,21 @@ impl Migration for SimHypervisor {
             }
             _ => Err(Error::conflict("no stream has broken")),
         })?;
-        let (world, handle) = (self.world.clone(), handle.clone());
+
+        let world = self.world.clone();
+        let handle = handle.clone();
         Ok(Outgoing { world, handle, id, was: Phase::PostCopySource, bandwidth: None }.start())
     }
 
     async fn roll_back(&self, handle: &Handle, paused: bool) -> Result<()> {
         self.latency().await;
         self.world.drop_mirrors(handle)?;
+
         self.world.change(handle, "RESUME", |guest| {
             if guest.phase == Phase::PostCopySource {
                 return Err(post_copy_source_cannot_resume(handle));
             }
+
             if let Some(transfer) = &mut guest.transfer
                 && guest.phase != Phase::ShutDown
                 && !matches!(transfer.state, TransferState::Failed(_))
@@ -205,15 +219,19 @@ impl Outgoing {
         let part = memory.div_ceil(PARTS);
         let limited = self.bandwidth.map_or(0, |limit| part / FILLED * 1000 / limit.0.max(1));
         let millis = (PART_MS * (memory / Bytes::GIB).max(1)).max(limited);
+
         while self.change(|_, transfer| transfer.left > Bytes(0))? {
             sleep(Duration::from_millis(millis)).await;
             if self.change(|phase, _| *phase == Phase::PostCopySource)?
                 && let Some(guest_state) = self.pack().await?
             {
                 StreamMessage::Early(guest_state).write(&mut to).await?;
-                self.change(|_, it| it.state = TransferState::PostCopy { broken: false })?;
+                self.change(|_, transfer| {
+                    transfer.state = TransferState::PostCopy { broken: false };
+                })?;
                 self.world.emit(self.handle.uid, "MIGRATION");
             }
+
             StreamMessage::Part.write(&mut to).await?;
             self.change(|_, transfer| {
                 transfer.left.0 = transfer.left.0.saturating_sub(part);
@@ -221,6 +239,7 @@ impl Outgoing {
                 transfer.passage.total_ms += millis;
             })?;
         }
+
         StreamMessage::Last(self.pack().await?).write(&mut to).await?;
         to.read_u8().await.map(drop).map_err(broken)
     }
@@ -237,6 +256,7 @@ impl Outgoing {
         if !state_pending {
             return Ok(None);
         }
+
         let Self { world, handle, .. } = self;
         world.end_mirrors(handle).await?;
         let files = world.with_files(handle.uid, |files| files.clone().into_iter().collect());
@@ -259,6 +279,7 @@ impl Outgoing {
                 Some(error) => TransferState::Failed(error.message),
             };
         });
+
         if settled.is_ok() {
             self.world.emit(self.handle.uid, "MIGRATION");
         }
@@ -268,8 +289,11 @@ impl Outgoing {
     /// migration may be running by then.
     fn change<T>(&self, change: impl FnOnce(&mut Phase, &mut MigrationProgress) -> T) -> Result<T> {
         self.world.update_guest(&self.handle, |guest| match &mut guest.transfer {
-            Some(it) if it.id == self.id && !matches!(it.state, TransferState::Failed(_)) => {
-                Ok(change(&mut guest.phase, it))
+            Some(transfer)
+                if transfer.id == self.id
+                    && !matches!(transfer.state, TransferState::Failed(_)) =>
+            {
+                Ok(change(&mut guest.phase, transfer))
             }
             _ => Err(Error::conflict("the migration was rolled back")),
         })
@@ -302,10 +326,12 @@ impl SimWorld {
 
     fn unpack(&self, handle: &Handle, guest_state: &GuestState) -> Result<()> {
         let GuestState { booted, typed, files } = guest_state;
-        self.with_files(handle.uid, |had| had.extend(files.iter().cloned()));
+        self.with_files(handle.uid, |existing| existing.extend(files.iter().cloned()));
+
         let resumes_early = self.lock().resumes_early;
         self.change(handle, "MIGRATION", |guest| {
-            (guest.booted, guest.typed) = (*booted, typed.clone());
+            guest.booted = *booted;
+            guest.typed.clone_from(typed);
             guest.phase = if resumes_early { Phase::Running } else { Phase::Paused };
             Ok(true)
         })

@@ -34,6 +34,7 @@ pub(super) fn serve(name: &str, uid: &str) -> Box<dyn Duplex> {
         changed: true,
         waiting: false,
     };
+
     // An error means a disconnect or a protocol violation; both end the connection.
     tokio::spawn(async move { session.run().await.is_ok() });
     Box::new(client)
@@ -66,24 +67,32 @@ impl Default for PixelFormat {
 type Io<T> = std::io::Result<T>;
 
 impl Session {
+    /// Serves one client until it disconnects or sends an invalid message.
     async fn run(&mut self) -> Io<()> {
         self.handshake().await?;
+
         loop {
             match self.stream.read_u8().await? {
+                // SetPixelFormat
                 0 => self.set_pixel_format().await?,
+                // SetEncodings
                 2 => {
                     self.skip(1).await?;
                     let encodings = self.stream.read_u16().await?;
                     self.skip(usize::from(encodings) * 4).await?;
                 }
+                // FramebufferUpdateRequest
                 3 => {
                     let incremental = self.stream.read_u8().await? != 0;
                     self.skip(8).await?;
                     self.waiting = true;
                     self.changed |= !incremental;
                 }
+                // KeyEvent
                 4 => self.key().await?,
+                // PointerEvent
                 5 => self.skip(5).await?,
+                // ClientCutText
                 6 => {
                     self.skip(3).await?;
                     let length = self.stream.read_u32().await?;
@@ -91,6 +100,7 @@ impl Session {
                 }
                 _ => return Err(std::io::ErrorKind::InvalidData.into()),
             }
+
             if self.waiting && self.changed {
                 self.send_frame().await?;
             }
@@ -100,11 +110,13 @@ impl Session {
     async fn handshake(&mut self) -> Io<()> {
         self.stream.write_all(b"RFB 003.008\n").await?;
         self.skip(12).await?;
+
         // One security type: none.
         self.stream.write_all(&[1, 1]).await?;
         self.skip(1).await?;
         self.stream.write_u32(0).await?;
         self.skip(1).await?;
+
         self.stream.write_u16(WIDTH).await?;
         self.stream.write_u16(HEIGHT).await?;
         let format = [32, 24, 0, 1, 0, 255, 0, 255, 0, 255, 16, 8, 0, 0, 0, 0];
@@ -117,6 +129,7 @@ impl Session {
     async fn set_pixel_format(&mut self) -> Io<()> {
         let mut message = [0; 19];
         self.stream.read_exact(&mut message).await?;
+
         let format = &message[3..];
         let word = |at: usize| u16::from_be_bytes([format[at], format[at + 1]]);
         self.format = PixelFormat {
@@ -130,6 +143,7 @@ impl Session {
             max: [word(4), word(6), word(8)],
             shift: [format[10] & 31, format[11] & 31, format[12] & 31],
         };
+
         self.changed = true;
         Ok(())
     }
@@ -138,12 +152,14 @@ impl Session {
         let down = self.stream.read_u8().await? != 0;
         self.skip(2).await?;
         let symbol = self.stream.read_u32().await?;
+
         // Printable Latin-1 symbols are their own code; 0xff08 is Backspace.
         match (down, char::from_u32(symbol)) {
             (true, Some(key @ ' '..='~')) => self.keys.push(key),
             (true, _) if symbol == 0xff08 => drop(self.keys.pop()),
             _ => return Ok(()),
         }
+
         if self.keys.len() > KEYS_SHOWN {
             self.keys.remove(0);
         }
@@ -159,16 +175,18 @@ impl Session {
         for pixel in draw(&self.name, &self.uid, &self.keys) {
             self.format.put(pixel, &mut message);
         }
-        (self.waiting, self.changed) = (false, false);
+
+        self.waiting = false;
+        self.changed = false;
         self.stream.write_all(&message).await
     }
 
     async fn skip(&mut self, count: usize) -> Io<()> {
-        let mut left = vec![0; count.min(4096)];
-        let mut todo = count;
-        while todo > 0 {
-            let part = todo.min(left.len());
-            todo -= self.stream.read_exact(&mut left[..part]).await?;
+        let mut buffer = vec![0; count.min(4096)];
+        let mut remaining = count;
+        while remaining > 0 {
+            let part = remaining.min(buffer.len());
+            remaining -= self.stream.read_exact(&mut buffer[..part]).await?;
         }
         Ok(())
     }
@@ -183,6 +201,7 @@ impl PixelFormat {
         {
             value |= (u32::from(channel) * u32::from(max) / 255) << shift;
         }
+
         if self.big_endian {
             to.extend_from_slice(&value.to_be_bytes()[4 - self.bytes..]);
         } else {
@@ -193,11 +212,13 @@ impl PixelFormat {
 
 /// The picture, row by row, as `0x00RRGGBB`.
 fn draw(name: &str, uid: &str, keys: &str) -> Vec<u32> {
-    let (width, height) = (usize::from(WIDTH), usize::from(HEIGHT));
+    let width = usize::from(WIDTH);
+    let height = usize::from(HEIGHT);
     let mut picture = vec![0x0010_1820; width * height];
     for (at, pixel) in picture[..width * height / 4].iter_mut().enumerate() {
         *pixel = BARS[at % width * BARS.len() / width];
     }
+
     let mut write = |text: &str, row: usize, scale: usize| {
         font::write(&mut picture, width, (24, row), scale, text);
     };

@@ -30,6 +30,7 @@ async fn relay(
     let (mut from_client, mut to_client) = tokio::io::split(client);
     let mut input = [0; 1024];
     let mut reads = true;
+
     loop {
         tokio::select! {
             printed = output.recv() => match printed {
@@ -92,9 +93,11 @@ fn enter(guest: &mut Guest, files: &Files) {
     let line = String::from_utf8_lossy(&std::mem::take(&mut guest.typed)).into_owned();
     let args: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
     let Some(name) = args.first() else { return };
+
     let hostname = guest.name.clone();
     let context = Context { hostname: &hostname, env: &[], stdin: &[], files };
     let outcome = shell::run(&args, &context).unwrap_or_else(|| shell::not_found(name));
+
     for output in [outcome.stdout, outcome.stderr] {
         guest.print(String::from_utf8_lossy(&output).replace('\n', "\r\n").as_bytes());
     }

@@ -58,6 +58,7 @@ fn cat(arguments: &[String], context: &Context<'_>) -> Outcome {
     if arguments.is_empty() {
         return Outcome::of(0, context.stdin.to_vec());
     }
+
     let mut outcome = Outcome::of(0, Vec::new());
     for path in arguments {
         let Some(bytes) = context.files.get(Path::new(path)) else {
@@ -77,23 +78,24 @@ fn shell(arguments: &[String], context: &Context<'_>) -> Option<Outcome> {
     if flag != "-c" {
         return None;
     }
-    let mut whole = Outcome::of(0, Vec::new());
+
+    let mut combined = Outcome::of(0, Vec::new());
     for command in script.split(';') {
         let arguments: Vec<String> = command.split_whitespace().map(str::to_owned).collect();
         match arguments.first().map(String::as_str) {
             None => {}
             Some("exit") => {
                 let code = arguments.get(1).and_then(|code| code.parse().ok());
-                whole.exit_code = code.unwrap_or(whole.exit_code);
+                combined.exit_code = code.unwrap_or(combined.exit_code);
                 break;
             }
             Some(name) => match run(&arguments, context) {
-                Some(outcome) => whole.append(outcome),
-                None => whole.append(not_found(name)),
+                Some(outcome) => combined.append(outcome),
+                None => combined.append(not_found(name)),
             },
         }
     }
-    Some(whole)
+    Some(combined)
 }
 
 pub(super) fn not_found(name: &str) -> Outcome {

@@ -179,6 +179,7 @@ impl SimWorld {
             let guest = state.guests.get_mut(&uid);
             guest.map(|guest| std::mem::replace(&mut guest.is_stopped, is_stopped))
         };
+
         if was_stopped == Some(!is_stopped) {
             self.emit(uid, "SIGNALLED");
         }
@@ -306,6 +307,7 @@ impl SimWorld {
             .filter(|(bridge, _)| bridge.as_deref() == Some(name))
             .for_each(|(_, detached)| *detached = true);
         drop(state);
+
         self.bridge_updates.send_modify(|changes| *changes += 1);
     }
 
@@ -353,6 +355,7 @@ impl SimWorld {
         for bridge in ports.iter().filter_map(|(bridge, _)| bridge.as_ref()) {
             self.check_bridge(bridge)?;
         }
+
         self.update_guest(handle, |guest| {
             guest.ports.iter_mut().for_each(|(_, detached)| *detached = false);
             Ok(())
@@ -363,7 +366,9 @@ impl SimWorld {
     pub fn reboot(&self) {
         let mut state = self.lock();
         state.boot += 1;
-        (state.booted, state.spent) = (Instant::now(), Counters::default());
+        state.booted = Instant::now();
+        state.spent = Counters::default();
+
         for uid in std::mem::take(&mut state.guests).into_keys() {
             self.emit(uid, "EXITED");
         }
@@ -407,6 +412,7 @@ impl SimWorld {
         if state.latency_max.is_zero() {
             return Duration::ZERO;
         }
+
         // SplitMix64 (Steele, Lea, Flood 2014).
         state.random = state.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = state.random;
@@ -416,13 +422,16 @@ impl SimWorld {
         state.latency_max * share / 1000
     }
 
+    /// Starts a guest, or adopts the live one if it has the same epoch.
     pub(super) fn start(&self, machine: &Machine) -> Result<Handle> {
         let mut state = self.lock();
         if let Some(guest) = state.guests.get(&machine.uid) {
             return novacron_driver::same_epoch(&guest.handle, machine)
                 .map(|()| guest.handle.clone());
         }
+
         state.check(machine)?;
+
         state.processes += 1;
         let handle = Handle {
             driver: DRIVER.to_owned(),
@@ -433,6 +442,7 @@ impl SimWorld {
             boot_id: state.boot_id(),
             id: String::new(),
         };
+
         let mut guest = Guest {
             handle: handle.clone(),
             name: machine.name.clone(),
@@ -467,10 +477,12 @@ impl SimWorld {
             serial: broadcast::channel(256).0,
             unsaved: Vec::new(),
         };
+
         guest.run_time.set(guest.phase == Phase::Running);
         if guest.phase == Phase::Running {
             guest.boot_once();
         }
+
         state.exit_reasons.remove(&machine.uid);
         state.guests.insert(machine.uid, guest);
         state.save_history(machine.uid);
@@ -483,6 +495,7 @@ impl SimWorld {
         else {
             return Observed::absent(state.exit_reasons.get(&handle.uid).cloned());
         };
+
         let agent_responds = guest.booted && guest.phase == Phase::Running;
         Observed {
             phase: guest.phase,
@@ -510,6 +523,7 @@ impl SimWorld {
             if guest.phase != Phase::Running || guest.ignores_power_button {
                 return Ok(false);
             }
+
             guest.print(b"\r\n[    9.9] reboot: Power down\r\n");
             guest.phase = Phase::ShutDown;
             guest.reason = Some("the guest powered itself off".to_owned());
@@ -530,6 +544,7 @@ impl SimWorld {
         if state.guests.contains_key(&uid) {
             return Err(novacron_driver::still_running(uid));
         }
+
         state.histories.remove(&uid);
         state.files.remove(&uid);
         state.exit_reasons.remove(&uid);
@@ -561,6 +576,7 @@ impl SimWorld {
         let mut state = self.lock();
         let guest = state.guests.get_mut(&handle.uid).filter(|guest| guest.handle == *handle);
         let guest = guest.ok_or_else(|| novacron_driver::not_running(handle.uid))?;
+
         let done = change(guest)?;
         guest.run_time.set(guest.phase == Phase::Running);
         state.save_history(handle.uid);
@@ -576,6 +592,7 @@ impl SimWorld {
         let mut state = self.lock();
         let history = state.histories.entry(uid).or_default();
         history.splice(0..0, before.iter().copied());
+
         if history.len() > HISTORY {
             history.drain(..history.len() - HISTORY);
         }
@@ -647,12 +664,14 @@ impl State {
         if let Some(message) = &self.refusal {
             return Err(Error::unavailable(message.clone()));
         }
+
         if let Some(missing) = machine.cpu.as_ref().map(|cpu| self.cpu.lacks(cpu))
             && !missing.is_empty()
         {
             let message = format!("this machine's CPU lacks {}", missing.join(", "));
             return Err(Error::unsupported(message));
         }
+
         let bridges = machine.nics.iter().filter_map(|nic| nic.bridge.as_ref());
         for bridge in bridges {
             if !self.bridges.contains(bridge) {
@@ -682,6 +701,7 @@ impl State {
         if guest.unsaved.is_empty() {
             return;
         }
+
         let history = self.histories.entry(uid).or_default();
         history.append(&mut guest.unsaved);
         if history.len() > HISTORY {
@@ -700,6 +720,7 @@ impl Guest {
         if self.booted {
             return;
         }
+
         self.booted = true;
         let banner = format!(
             "NovaCron simulated firmware\r\nBooting {name}\r\n\
