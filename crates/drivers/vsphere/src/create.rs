@@ -27,14 +27,18 @@ pub(crate) struct Location {
 }
 
 impl Location {
+    /// Finds a host's location by walking from the host up to the root of the inventory.
     pub async fn of_host(client: &Client, id: &str) -> Result<Self> {
         let host = client.get(HOST, id, &["parent", "datastore", "network"]).await?;
-        let link = |object: &Properties| {
+        let parent_of = |object: &Properties| {
             let parent = object.values.get("parent").filter(|parent| !parent.text.is_empty())?;
             Some((parent.target.clone(), parent.text.clone()))
         };
-        let (mut pool, mut vm_folder, mut path) = (String::new(), String::new(), Vec::new());
-        let mut next = link(&host);
+
+        let mut pool = String::new();
+        let mut vm_folder = String::new();
+        let mut path = Vec::new();
+        let mut next = parent_of(&host);
         for _ in 0..ANCESTORS_MAX {
             let Some((class, id)) = next else { break };
             let paths: &[&str] = match class.as_str() {
@@ -43,14 +47,18 @@ impl Location {
                 _ => &["name", "parent", "resourcePool"],
             };
             let ancestor = client.get(&class, &id, paths).await?;
+
             pool.push_str(ancestor.text("resourcePool"));
             vm_folder.push_str(ancestor.text("vmFolder"));
-            next = link(&ancestor);
+            next = parent_of(&ancestor);
+            // The path has the datacenter and the folders above it, except the root folder.
             if !vm_folder.is_empty() && next.is_some() {
                 path.insert(0, ancestor.text("name").to_owned());
             }
         }
-        let datastores = host.items("datastore").iter().map(|it| it.text.clone()).collect();
+
+        let datastores =
+            host.items("datastore").iter().map(|datastore| datastore.text.clone()).collect();
         Ok(Self { pool, datacenter_path: path.join("/"), datastores, vm_folder, host })
     }
 
@@ -65,13 +73,16 @@ impl Location {
     /// The ID and name of the named datastore, or of the usable one with the most free space.
     async fn datastore(&self, client: &Client, name: Option<&str>) -> Result<(String, String)> {
         let ids: Vec<&str> = self.datastores.iter().map(String::as_str).collect();
-        let all = client.retrieve("Datastore", &ids, &["summary"]).await?;
-        let summaries = all.iter().filter_map(|it| Some((&it.id, it.values.get("summary")?)));
+        let datastores = client.retrieve("Datastore", &ids, &["summary"]).await?;
+
+        let summaries =
+            datastores.iter().filter_map(|store| Some((&store.id, store.values.get("summary")?)));
         let usable = summaries.filter(|(_, summary)| {
             summary.text_at("accessible") == "true"
                 && matches!(summary.text_at("maintenanceMode"), "" | "normal")
                 && name.is_none_or(|name| unescape_name(summary.text_at("name")) == name)
         });
+
         let best = usable.max_by_key(|(_, summary)| summary.number_at("freeSpace"));
         best.map(|(id, summary)| (id.clone(), summary.text_at("name").to_owned())).ok_or_else(
             || {
@@ -84,11 +95,13 @@ impl Location {
     /// The `backing` element for a standard network or a distributed port group.
     async fn network_backing(&self, client: &Client, name: &str) -> Result<String> {
         for class in ["Network", PORT_GROUP] {
-            let of_class = self.host.items("network").iter().filter(|it| it.target == class);
-            let ids: Vec<&str> = of_class.map(|it| it.text.as_str()).collect();
-            let all = client.retrieve(class, &ids, &["name"]).await?;
-            let found =
-                all.iter().find(|it| unescape_name(it.text("name")) == name || it.id == name);
+            let of_class =
+                self.host.items("network").iter().filter(|network| network.target == class);
+            let ids: Vec<&str> = of_class.map(|network| network.text.as_str()).collect();
+            let networks = client.retrieve(class, &ids, &["name"]).await?;
+            let found = networks
+                .iter()
+                .find(|network| unescape_name(network.text("name")) == name || network.id == name);
             match found {
                 None => {}
                 Some(network) if class == "Network" => {
@@ -98,6 +111,7 @@ impl Location {
                 Some(group) => return port_group_backing(client, &group.id).await,
             }
         }
+
         Err(Error::conflict(format!("the host has no network \"{name}\"")))
     }
 }
@@ -109,6 +123,7 @@ pub(crate) async fn datastore_names(client: &Client, hosts: &[String]) -> Result
     let references = hosts.iter().flat_map(|host| host.items("datastore"));
     let ids: BTreeSet<&str> = references.map(|reference| reference.text.as_str()).collect();
     let datastores = client.retrieve("Datastore", &Vec::from_iter(ids), &["summary"]).await?;
+
     let summaries = datastores.iter().filter_map(|datastore| datastore.values.get("summary"));
     let names: BTreeSet<String> =
         summaries.map(|summary| unescape_name(summary.text_at("name"))).collect();
@@ -120,8 +135,9 @@ async fn port_group_backing(client: &Client, id: &str) -> Result<String> {
     let mut group = client.get(PORT_GROUP, id, &["key", path]).await?;
     let switch: Element = group.values.remove(path).unwrap_or_default();
     let switch = client.get(&switch.target, &switch.text, &["uuid"]).await?;
-    let (uuid, key) =
-        (tag("switchUuid", switch.text("uuid")), tag("portgroupKey", group.text("key")));
+
+    let uuid = tag("switchUuid", switch.text("uuid"));
+    let key = tag("portgroupKey", group.text("key"));
     let class = "VirtualEthernetCardDistributedVirtualPortBackingInfo";
     Ok(backing(class, &format!("<port>{uuid}{key}</port>")))
 }
@@ -139,13 +155,17 @@ pub(crate) fn size(cpus: Option<u32>, memory: Option<Bytes>, one_core: bool) -> 
     [cpus, cores, memory].into_iter().flatten().collect()
 }
 
+/// Creates a stopped VM with empty disks, and returns its ID.
 pub(crate) async fn create(client: &Client, vm: &NewVm) -> Result<String> {
     let location = Location::of_host(client, &vm.host).await?;
+    // An earlier attempt may have created it. The name is unique to this VM.
     if let Some(id) = location.find_vm(client, &vm.name).await? {
         return Ok(id);
     }
+
     let (_, datastore) = location.datastore(client, vm.datastore.as_deref()).await?;
     let directory = format!("[{datastore}]");
+
     let mut devices = storage_devices(&directory, &vm.disks);
     for (position, network) in vm.networks.iter().enumerate() {
         let backing = location.network_backing(client, network).await?;
@@ -158,6 +178,7 @@ pub(crate) async fn create(client: &Client, vm: &NewVm) -> Result<String> {
             300 + position
         );
     }
+
     let secure_boot =
         "<bootOptions><efiSecureBootEnabled>true</efiSecureBootEnabled></bootOptions>";
     // The schema prescribes the order of the elements.
@@ -173,6 +194,7 @@ pub(crate) async fn create(client: &Client, vm: &NewVm) -> Result<String> {
         if vm.firmware == Firmware::UefiSecure { secure_boot } else { "" }.to_owned(),
         tag("firmware", if vm.firmware == Firmware::Bios { "bios" } else { "efi" }),
     ];
+
     let arguments = [
         reference("_this", "Folder", &location.vm_folder),
         format!("<config>{}</config>", config.concat()),
@@ -192,6 +214,7 @@ fn storage_devices(directory: &str, sizes: &[Bytes]) -> String {
     let file = tag("fileName", directory)
         + "<diskMode>persistent</diskMode><thinProvisioned>true</thinProvisioned>";
     let backing = backing("VirtualDiskFlatVer2BackingInfo", &file);
+
     for (position, size) in sizes.iter().enumerate() {
         let _ = write!(
             devices,
@@ -212,10 +235,12 @@ pub(crate) async fn clone(client: &Client, source: &str, vm: &NewVm) -> Result<S
     if client.session().await?.content.text_at("about.apiType") == "HostAgent" {
         return Err(Error::unsupported("an ESXi host cannot clone VMs").hint("add its vCenter"));
     }
+
     let location = Location::of_host(client, &vm.host).await?;
     if let Some(id) = location.find_vm(client, &vm.name).await? {
         return Ok(id);
     }
+
     let (datastore, _) = location.datastore(client, vm.datastore.as_deref()).await?;
     let arguments = format!(
         "{}{}{}<spec><location>{}{}{}</location><template>false</template>\

@@ -57,6 +57,7 @@ impl RemoteExport for Vsphere {
         while self.find_snapshot(id, snapshot).await?.is_some() {
             self.delete_snapshot(id, snapshot).await?;
         }
+
         // A removal that could not merge the changes still succeeds, and sets this flag.
         let vm = self.client.get(VM, id, &["runtime.consolidationNeeded"]).await?;
         if vm.text("runtime.consolidationNeeded") == "true" {
@@ -113,12 +114,14 @@ impl Vsphere {
                 Err(error) if error.code == Code::NotFound => None,
                 other => Some(other?),
             };
+
             let mut infos = tasks.iter().flatten().filter_map(|task| task.values.get("info"));
             let is_busy = infos.any(|info| {
                 let kind = info.text_at("descriptionId").to_ascii_lowercase();
                 matches!(info.text_at("state"), "queued" | "running")
                     && ["snapshot", "consolidate", "export"].iter().any(|word| kind.contains(*word))
             });
+
             if tasks.is_some() && !is_busy {
                 return Ok(());
             }

@@ -30,6 +30,7 @@ pub(crate) struct Feed {
 }
 
 impl Feed {
+    /// Creates a property collector that watches all hosts, VMs and distributed port groups.
     pub async fn open(client: &Client) -> Result<Self> {
         let session = client.session().await?;
         let arguments = [
@@ -41,10 +42,12 @@ impl Feed {
             tag("recursive", true),
         ];
         let view = client.call_in(&session, "CreateContainerView", &arguments.concat()).await?;
+
         let this = session.this("propertyCollector");
         let collector = client.call_in(&session, "CreatePropertyCollector", &this).await?;
         let view = view.text_at("returnval").to_owned();
         let collector = reference("_this", "PropertyCollector", collector.text_at("returnval"));
+
         let arguments = format!(
             "{collector}<spec>{}{}{}<objectSet>{}<skip>true</skip>\
              <selectSet xsi:type=\"TraversalSpec\"><type>ContainerView</type><path>view</path>\
@@ -55,7 +58,10 @@ impl Feed {
             reference("obj", "ContainerView", &view),
         );
         client.call_in(&session, "CreateFilter", &arguments).await?;
-        let (vms, hosts, port_groups) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+
+        let vms = BTreeMap::new();
+        let hosts = BTreeMap::new();
+        let port_groups = BTreeMap::new();
         Ok(Self { session, collector, view, version: String::new(), vms, hosts, port_groups })
     }
 
@@ -87,6 +93,7 @@ impl Feed {
             );
             let mut response =
                 client.call_in(&self.session, "WaitForUpdatesEx", &arguments).await?;
+
             let update = response.take("returnval").unwrap_or_default();
             let is_truncated = update.text_at("truncated") == "true";
             self.apply(update, &mut changed);
@@ -94,18 +101,22 @@ impl Feed {
                 return Ok(self.changes(complete, changed));
             }
         }
+
         Err(Error::unavailable("an update of the inventory does not end"))
     }
 
+    /// Applies one page of an update, and adds the IDs of the affected hosts and VMs to `changed`.
     fn apply(&mut self, mut update: Element, changed: &mut BTreeSet<String>) {
         if let Some(version) = update.take("version") {
             self.version = version.text;
         }
+
         let objects = update.children.into_iter().flat_map(|filter| filter.children);
         for object in objects.filter(|child| child.name == "objectSet") {
             let has_left = object.text_at("kind") == "leave";
             let object = properties(object);
             let id = object.id.clone();
+
             if object.class == PORT_GROUP {
                 match object.values.get("name") {
                     Some(name) => self.port_groups.insert(id, unescape_name(&name.text)),
@@ -113,6 +124,7 @@ impl Feed {
                 };
                 continue;
             }
+
             if has_left {
                 self.vms.remove(&id);
                 self.hosts.remove(&id);

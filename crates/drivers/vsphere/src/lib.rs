@@ -53,16 +53,20 @@ impl Vsphere {
         })
     }
 
+    /// Waits for the feed's next update. A feed that fails is not used again, so the next call
+    /// opens a new one and returns the complete inventory.
     async fn next_changes(&self) -> Result<Changes> {
         let mut current = self.feed.lock().await;
         let mut feed = match current.take() {
             Some(feed) => feed,
             None => Feed::open(&self.client).await?,
         };
+
         let abandoned = self.abandoned.lock().take();
         if let Some(abandoned) = abandoned {
             abandoned.close(&self.client).await;
         }
+
         let changes = feed.next(&self.client).await;
         match &changes {
             Ok(_) => {
@@ -141,6 +145,7 @@ impl RemoteHypervisor for Vsphere {
         let paths = paths.each_ref().map(String::as_str);
         let vm = self.client.get(VM, id, &paths).await?;
         let [old_cpus, cores, old_memory] = paths.map(|path| vm.text(path));
+
         let size = create::size(
             (old_cpus != cpus.to_string()).then_some(cpus),
             (mebibytes(old_memory) != memory).then_some(memory),
@@ -153,19 +158,23 @@ impl RemoteHypervisor for Vsphere {
     async fn usage(&self, vms: &[String]) -> Result<Vec<Usage>> {
         const STATS: &str = "summary.quickStats";
         const MHZ: &str = "summary.hardware.cpuMhz";
+
         let hosts = self.hosts.lock().clone();
         let hosts: Vec<&str> = hosts.iter().map(String::as_str).collect();
         let vms: Vec<&str> = vms.iter().map(String::as_str).collect();
         let hosts = self.client.retrieve(HOST, &hosts, &[STATS, MHZ]).await?;
         let vms = self.client.retrieve(VM, &vms, &[STATS, "runtime.host"]).await?;
+
         let speeds: BTreeMap<&str, &str> =
             hosts.iter().map(|host| (host.id.as_str(), host.text(MHZ))).collect();
-        let of_hosts = hosts.iter().map(|it| (it, it.id.as_str(), "overallMemoryUsage"));
-        let of_vms = vms.iter().map(|it| (it, it.text("runtime.host"), "hostMemoryUsage"));
+        let of_hosts = hosts.iter().map(|host| (host, host.id.as_str(), "overallMemoryUsage"));
+        let of_vms = vms.iter().map(|vm| (vm, vm.text("runtime.host"), "hostMemoryUsage"));
         let usage = of_hosts.chain(of_vms).map(|(object, host, memory)| {
             let statistics = object.values.get(STATS);
             let mhz = speeds.get(host).and_then(|speed| speed.parse().ok());
-            let memory = statistics.and_then(|it| it.at(memory)).map(|it| mebibytes(&it.text));
+            let memory = statistics
+                .and_then(|statistics| statistics.at(memory))
+                .map(|value| mebibytes(&value.text));
             Usage { id: object.id.clone(), cpu: cpu_usage(statistics, mhz), memory }
         });
         Ok(usage.collect())
@@ -212,6 +221,7 @@ impl RemoteMigration for Vsphere {
         let vm = self.client.get(VM, id, &["runtime.host"]).await?;
         let from = Location::of_host(&self.client, vm.text("runtime.host")).await?;
         let to = Location::of_host(&self.client, host).await?;
+
         // Within its cluster, the VM keeps its resource pool and that pool's limits.
         let pool = (from.pool != to.pool).then(|| reference("pool", "ResourcePool", &to.pool));
         let arguments = format!(

@@ -43,9 +43,11 @@ pub(crate) struct VmRecord {
 }
 
 impl VmRecord {
+    /// Updates the record with the properties that have changed. The others keep their values.
     pub fn apply(&mut self, changed: &Properties) {
         let info = &mut self.info;
         info.id.clone_from(&changed.id);
+
         for (name, value) in &changed.values {
             let text = value.text.as_str();
             match name.as_str() {
@@ -80,6 +82,7 @@ impl VmRecord {
                 nic.network.clone_from(name);
             }
         }
+
         // A VM has no configuration while it is being created, or while its files are inaccessible.
         if !self.is_connected || info.cpus == 0 || info.uuid.is_empty() {
             info.power = PowerState::Unknown;
@@ -102,6 +105,7 @@ impl HostRecord {
     pub fn apply(&mut self, changed: &Properties) {
         let info = &mut self.info;
         info.id.clone_from(&changed.id);
+
         for (name, value) in &changed.values {
             match name.as_str() {
                 "name" => info.name = unescape_name(&value.text),
@@ -167,11 +171,13 @@ pub(crate) fn nic_network(nic: &Element) -> String {
 
 fn devices(all: &[Element]) -> (Vec<DiskInfo>, Vec<NicInfo>) {
     let disk = |disk: &Element| {
-        let controller = all.iter().find(|it| it.text_at("key") == disk.text_at("controllerKey"));
+        let controller =
+            all.iter().find(|device| device.text_at("key") == disk.text_at("controllerKey"));
         DiskInfo {
             path: disk.text_at("backing.fileName").to_owned(),
             size: disk_size(disk),
-            controller: controller_model(controller.map_or("", |it| it.class.as_str())).to_owned(),
+            controller: controller_model(controller.map_or("", |device| device.class.as_str()))
+                .to_owned(),
         }
     };
     let nic = |nic: &Element| NicInfo {
@@ -179,6 +185,7 @@ fn devices(all: &[Element]) -> (Vec<DiskInfo>, Vec<NicInfo>) {
         mac: nic.text_at("macAddress").to_ascii_lowercase(),
         model: nic.class.trim_start_matches("Virtual").to_ascii_lowercase(),
     };
+
     let nics = all.iter().filter(|device| device.at("macAddress").is_some());
     (disks(all).into_iter().map(disk).collect(), nics.map(nic).collect())
 }

@@ -14,12 +14,13 @@ pub(crate) const SNAPSHOT: &str = "VirtualMachineSnapshot";
 /// Every node of the tree in a VM's property `snapshot`.
 pub(crate) fn snapshot_trees(vm: &Properties) -> Vec<&Element> {
     let roots = vm.items("snapshot").iter().filter(|item| item.name == "rootSnapshotList");
-    let (mut open, mut all): (Vec<&Element>, _) = (roots.collect(), Vec::new());
-    while let Some(tree) = open.pop() {
-        open.extend(tree.named("childSnapshotList"));
-        all.push(tree);
+    let mut pending: Vec<&Element> = roots.collect();
+    let mut trees = Vec::new();
+    while let Some(tree) = pending.pop() {
+        pending.extend(tree.named("childSnapshotList"));
+        trees.push(tree);
     }
-    all
+    trees
 }
 
 impl Vsphere {
@@ -37,6 +38,7 @@ impl RemoteSnapshots for Vsphere {
         if self.find_snapshot(id, name).await?.is_some() {
             return Ok(());
         }
+
         let arguments = [
             reference("_this", VM, id),
             tag("name", name),
@@ -50,6 +52,7 @@ impl RemoteSnapshots for Vsphere {
     async fn restore_snapshot(&self, id: &str, name: &str) -> Result<()> {
         let missing = || Error::conflict("the snapshot was deleted outside NovaCron");
         let snapshot = self.find_snapshot(id, name).await?.ok_or_else(missing)?;
+
         let this = reference("_this", SNAPSHOT, &snapshot);
         let arguments = this + tag("suppressPowerOn", true).as_str();
         self.client.run_task("RevertToSnapshot_Task", &arguments).await.map(drop)

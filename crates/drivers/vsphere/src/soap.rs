@@ -93,6 +93,7 @@ impl Client {
         if !url.path().trim_end_matches('/').ends_with("/sdk") {
             url.set_path("/sdk");
         }
+
         let http = http_client(tls)?;
         Ok(Self {
             http,
@@ -110,6 +111,7 @@ impl Client {
         if let Some(known) = &*current {
             return known.clone();
         }
+
         let session = self.login().await;
         if session.as_ref().err().is_none_or(|error| error.code == Code::Unauthenticated) {
             *current = Some(session.clone());
@@ -121,12 +123,14 @@ impl Client {
         self.session.lock().await.take_if(|session| session.is_err());
     }
 
+    /// Opens a session. A login that the server rejects fails with `Unauthenticated`.
     async fn login(&self) -> Result<Arc<Session>> {
         let instance = reference("_this", "ServiceInstance", "ServiceInstance");
         let mut session =
             Session { cookie: String::new(), key: String::new(), content: Element::default() };
         let (mut response, _) = self.post(&session, "RetrieveServiceContent", &instance).await?;
         session.content = response.take("returnval").unwrap_or_default();
+
         let arguments = [
             session.this("sessionManager"),
             tag("userName", &self.endpoint.user),
@@ -142,6 +146,7 @@ impl Client {
                 Error::new(Code::Unauthenticated, message)
                     .hint("check the user name and the password")
             })?;
+
         session.cookie = cookie.ok_or_else(|| Error::unavailable("the login gave no session"))?;
         login.text_at("returnval.key").clone_into(&mut session.key);
         Ok(Arc::new(session))
@@ -189,7 +194,7 @@ impl Client {
         self.session.lock().await.take_if(|current| current.as_ref().is_ok_and(is_same));
     }
 
-    /// Returns the response element, and the session cookie if the server has set one.
+    /// Sends one SOAP request. Returns the response element, and any session cookie that it sets.
     async fn post(
         &self,
         session: &Session,
@@ -208,8 +213,10 @@ impl Client {
         if !session.cookie.is_empty() {
             request = request.header(COOKIE, &session.cookie);
         }
+
         let response = request.send().await.map_err(transport_error)?;
-        let (status, cookie) = (response.status(), session_cookie(&response));
+        let status = response.status();
+        let cookie = session_cookie(&response);
         let unexpected = || {
             Error::unavailable(format!("{} returned {status} without a SOAP response", self.url))
                 .hint("check that the URL is that of a running vCenter server or ESXi host")
@@ -218,6 +225,7 @@ impl Client {
         if !matches!(status.as_u16(), 200 | 500) {
             return Err(unexpected());
         }
+
         let body = xml::parse(&read_body(response).await?)?.take("Body");
         let element =
             body.and_then(|body| body.children.into_iter().next()).ok_or_else(unexpected)?;
@@ -237,6 +245,7 @@ impl Client {
         if ids.is_empty() {
             return Ok(Vec::new());
         }
+
         let object = |id: &&str| format!("<objectSet>{}</objectSet>", reference("obj", class, id));
         let spec = property_set(class, paths) + &ids.iter().map(object).collect::<String>();
         self.retrieve_spec(&spec).await
@@ -248,11 +257,13 @@ impl Client {
         let options = tag("maxObjects", PAGE);
         let arguments = format!("{this}<specSet>{spec}</specSet><options>{options}</options>");
         let mut response = self.call("RetrievePropertiesEx", &arguments).await?;
+
         let mut found = Vec::new();
         for _ in 0..PAGES_MAX {
             let mut page = response.take("returnval").unwrap_or_default();
             let token = page.take("token").filter(|token| !token.text.is_empty());
             found.extend(page.children.into_iter().map(properties));
+
             let Some(token) = token else { return Ok(found) };
             let arguments = format!("{this}{}", tag("token", token.text));
             response = self.call("ContinueRetrievePropertiesEx", &arguments).await?;
@@ -274,6 +285,7 @@ impl Client {
             // Whatever the reason, the outcome of the task is unknown.
             let mut task = task.map_err(|error| Error { code: Code::Unavailable, ..error })?;
             let info = task.values.remove("info").unwrap_or_default();
+
             match info.text_at("state") {
                 "success" => return Ok(info.text_at("result").to_owned()),
                 "error" => {
@@ -322,9 +334,14 @@ pub(crate) fn properties(mut content: Element) -> Properties {
 fn soap_fault(response: &Element) -> Option<Error> {
     if response.name == "Fault" {
         let detail = response.at("detail").and_then(|detail| detail.children.first());
-        let class = detail.map_or("", |it| if it.class.is_empty() { &it.name } else { &it.class });
+        let class =
+            detail.map_or(
+                "",
+                |detail| if detail.class.is_empty() { &detail.name } else { &detail.class },
+            );
         return Some(fault(class, response.text_at("faultstring")));
     }
+
     let missing = response.at("returnval.objects.missingSet.fault.fault")?;
     (missing.class == "NotAuthenticated").then(|| fault(&missing.class, ""))
 }
@@ -340,8 +357,10 @@ fn fault(class: &str, message: &str) -> Error {
         "TaskInProgress" => Code::Unavailable,
         _ => Code::Conflict,
     };
+
     let message: String = message.chars().filter(|c| !c.is_control()).take(500).collect();
-    let (class, message) = (novacron_model::text::excerpt(class), message.trim_end_matches('.'));
+    let class = novacron_model::text::excerpt(class);
+    let message = message.trim_end_matches('.');
     let separator = if message.is_empty() { "" } else { ": " };
     let error = Error::new(code, format!("vSphere reports {class}{separator}{message}"));
 

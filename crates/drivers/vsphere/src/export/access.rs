@@ -27,10 +27,12 @@ pub(super) async fn check(client: &Client, source: &SourceVm) -> SourceAccess {
         Ok(missing) => access.missing_privileges = missing,
         Err(error) => access.warnings.push(format!("the privileges cannot be checked: {error}")),
     }
+
     match has_free_licence(client).await {
         Ok(is_free) => access.read_only = is_free,
         Err(error) => access.warnings.push(format!("the licence cannot be checked: {error}")),
     }
+
     access
 }
 
@@ -72,6 +74,7 @@ async fn missing_privileges(client: &Client, id: &str) -> Result<Vec<&'static st
         PRIVILEGES.map(|privilege| tag("privId", privilege)).concat(),
     ];
     let response = client.call_in(&session, "HasPrivilegeOnEntity", &arguments.concat()).await?;
+
     if response.named("returnval").count() != PRIVILEGES.len() {
         return Err(Error::conflict("the hypervisor did not answer for each privilege"));
     }

@@ -21,6 +21,7 @@ pub(super) fn file_url(server: &Url, datacenter: Option<&str>, datastore: &str, 
     if let Ok(mut segments) = url.path_segments_mut() {
         segments.clear().push("folder").extend(path.split('/'));
     }
+
     if let Some(datacenter) = datacenter {
         url.query_pairs_mut().append_pair("dcPath", datacenter);
     }

@@ -41,6 +41,7 @@ impl Definition {
             ["numvcpus", "memsize", "firmware"].contains(&key)
                 || key.starts_with("ethernet") && of_nic
         };
+
         let relevant = self.0.iter().filter(|(key, _)| is_relevant(key));
         let lines: Vec<_> = relevant.map(|(key, (_, value))| format!("{key}={value}")).collect();
         let hash = digest::digest(&digest::SHA256, lines.join("\n").as_bytes());
@@ -61,6 +62,8 @@ impl fmt::Display for Definition {
     }
 }
 
+/// Translates a VM's configuration and devices into `.vmx` settings. `port_groups` has the names of
+/// distributed port groups, by ID.
 pub(super) fn write(
     name: &str,
     config: &Element,
@@ -76,12 +79,14 @@ pub(super) fn write(
             vmx.set(key, if has_value { option.text_at("value") } else { "" });
         }
     }
+
     vmx.set("config.version", "8");
     vmx.set("displayName", name);
     vmx.set("virtualHW.version", config.text_at("version").trim_start_matches("vmx-"));
     for (key, path) in SETTINGS {
         vmx.set(key, config.text_at(path));
     }
+
     let mut slots = BTreeMap::new();
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
     let mut numbered = |kind: String| {
@@ -89,6 +94,7 @@ pub(super) fn write(
         *count += 1;
         format!("{kind}{}", *count - 1)
     };
+
     for device in devices {
         let slot = match (device.class.as_str(), other_device(device)) {
             ("VirtualDisk" | "VirtualCdrom", _) => drive(&mut vmx, device, devices),
@@ -104,11 +110,12 @@ pub(super) fn write(
         vmx.set(format!("{slot}.present"), "true");
         slots.insert(device.text_at("key"), slot);
     }
+
     boot_order(&mut vmx, config, &slots);
     vmx
 }
 
-/// Returns the drive's slot.
+/// Adds the settings of a disk or CD-ROM drive, and returns its slot, such as `scsi0:1`.
 fn drive(vmx: &mut Definition, device: &Element, devices: &[Element]) -> String {
     let is_controller = |other: &&Element| other.text_at("key") == device.text_at("controllerKey");
     let controller = devices.iter().find(is_controller);
@@ -116,6 +123,7 @@ fn drive(vmx: &mut Definition, device: &Element, devices: &[Element]) -> String 
     let bus = if ["ide", "sata", "nvme"].contains(&model) { model } else { "scsi" };
     let number = controller.and_then(|controller| controller.number_at("busNumber")).unwrap_or(0);
     vmx.set(format!("{bus}{number}.virtualDev"), model);
+
     let mut unit = device.number_at("unitNumber").unwrap_or(0);
     while vmx
         .0
@@ -125,6 +133,7 @@ fn drive(vmx: &mut Definition, device: &Element, devices: &[Element]) -> String 
         unit = unit.wrapping_add(1);
     }
     let slot = format!("{bus}{number}:{unit}");
+
     let kind = if device.class == "VirtualCdrom" { "cdrom-image" } else { "disk" };
     vmx.set(format!("{slot}.deviceType"), kind);
     vmx.set(format!("{slot}.fileName"), device.text_at("backing.fileName"));
@@ -144,6 +153,7 @@ fn nic(vmx: &mut Definition, slot: &str, device: &Element, port_groups: &BTreeMa
         ("pciSlotNumber", device.text_at("slotInfo.pciSlotNumber")),
         ("startConnected", device.text_at("connectable.startConnected")),
     ];
+
     for (key, value) in settings {
         vmx.set(format!("{slot}.{key}"), value);
     }
@@ -151,7 +161,8 @@ fn nic(vmx: &mut Definition, slot: &str, device: &Element, port_groups: &BTreeMa
 
 /// `slots` has the slot of each device, by its key.
 fn boot_order(vmx: &mut Definition, config: &Element, slots: &BTreeMap<&str, String>) {
-    let (mut kinds, mut disks) = (Vec::new(), Vec::new());
+    let mut kinds = Vec::new();
+    let mut disks = Vec::new();
     for entry in config.at("bootOptions").into_iter().flat_map(|options| options.named("bootOrder"))
     {
         let slot = slots.get(entry.text_at("deviceKey")).map(String::as_str);
@@ -165,6 +176,7 @@ fn boot_order(vmx: &mut Definition, config: &Element, slots: &BTreeMap<&str, Str
             _ => kinds.extend(slot),
         }
     }
+
     if !kinds.is_empty() {
         vmx.set("bios.bootOrder", &kinds.join(","));
         vmx.set("bios.hddOrder", &disks.join(","));

@@ -48,6 +48,7 @@ impl<'a> FlatFile<'a> {
         let device = devices(&config).iter().find(|device| device.text_at("key") == key);
         let device =
             device.ok_or_else(|| Error::conflict("a disk of the source has been removed"))?;
+
         let name = device.text_at("backing.fileName");
         let refused =
             |reason: &str| Error::conflict(format!("disk \"{}\" {reason}", excerpt(name)));
@@ -58,20 +59,25 @@ impl<'a> FlatFile<'a> {
             split_path(name).and_then(|(store, path)| Some((store, path.strip_suffix(".vmdk")?)));
         let (datastore, stem) = file.ok_or_else(|| refused("is not a flat file").hint(OVA_HINT))?;
         let path = format!("{stem}-flat.vmdk");
+
         let host = client.get(VM, id, &["runtime.host"]).await?;
         let location = Location::of_host(client, host.text("runtime.host")).await?;
         let url = file_url(&client.url, Some(&location.datacenter_path), datastore, &path);
         let on_host = HostFile::locate(client, host.text("runtime.host"), datastore, &path).await?;
+
         let snapshot = snapshot.map(|snapshot| reference("snapshot", SNAPSHOT, &snapshot));
         let disk =
             [reference("_this", VM, id), snapshot.unwrap_or_default(), tag("deviceKey", key)];
-        let (size, change_id) = (disk_size(device).0, change_id(device));
+        let size = disk_size(device).0;
+        let change_id = change_id(device);
         Ok(Self { client, disk: disk.concat(), url, on_host, path, size, change_id })
     }
 
+    /// The byte ranges that have changed since a change ID, read page by page.
     /// `None` if the hypervisor cannot answer for this change ID.
     async fn query(&self, since: &str) -> Result<Option<Vec<Range<u64>>>> {
-        let (mut ranges, mut offset) = (Vec::new(), 0);
+        let mut ranges = Vec::new();
+        let mut offset = 0;
         while offset < self.size {
             let arguments = [self.disk.clone(), tag("startOffset", offset), tag("changeId", since)];
             let response =
@@ -81,6 +87,7 @@ impl<'a> FlatFile<'a> {
                     }
                     response => response?,
                 };
+
             let invalid = || Error::conflict("the hypervisor reports invalid changed areas");
             let page = response.at("returnval").ok_or_else(invalid)?;
             for area in page.named("changedArea") {
@@ -88,6 +95,9 @@ impl<'a> FlatFile<'a> {
                     area.number_at("start").zip(area.number_at("length")).ok_or_else(invalid)?;
                 ranges.push(start.min(self.size)..start.saturating_add(length).min(self.size));
             }
+
+            // A page that leaves a gap could hide changes, and one that does not advance would
+            // repeat for ever.
             let covered = page.number_at("startOffset").zip(page.number_at("length"));
             let covered = covered.filter(|(start, _)| *start <= offset);
             let end = covered.map(|(start, length)| start.saturating_add(length));
@@ -98,6 +108,7 @@ impl<'a> FlatFile<'a> {
 
     async fn receive(&self, mut response: reqwest::Response, range: &Range<u64>) -> Result<Chunk> {
         self.check_response(&response, range)?;
+
         let length = usize::try_from(range.end - range.start).unwrap_or(usize::MAX);
         let mut data = BytesMut::with_capacity(length);
         while data.len() <= length
@@ -105,6 +116,7 @@ impl<'a> FlatFile<'a> {
         {
             data.extend_from_slice(&chunk);
         }
+
         if data.len() != length {
             return Err(Error::unavailable("the datastore sent a part of the wrong length"));
         }
@@ -112,10 +124,12 @@ impl<'a> FlatFile<'a> {
     }
 
     fn check_response(&self, response: &reqwest::Response, range: &Range<u64>) -> Result<()> {
-        let (status, file) = (response.status(), excerpt(&self.path));
+        let status = response.status();
+        let file = excerpt(&self.path);
         if status != StatusCode::PARTIAL_CONTENT {
             return Err(status_error(&self.path, status));
         }
+
         let sent = response.headers().get(CONTENT_RANGE).and_then(|value| value.to_str().ok());
         let wanted = format!("bytes {}-{}/{}", range.start, range.end - 1, self.size);
         if sent != Some(&wanted) {

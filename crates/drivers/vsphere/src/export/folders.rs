@@ -20,6 +20,7 @@ pub(super) async fn of_all_vms(client: &Client) -> Result<BTreeMap<String, Vec<S
     arguments += &tag("recursive", true);
     let view = client.call("CreateContainerView", &arguments).await?;
     let view = view.text_at("returnval");
+
     let properties = CLASSES.map(|class| match class {
         VM => property_set(VM, &["parent", "parentVApp"]),
         "VirtualApp" => property_set(class, &["name", "parentFolder", "parentVApp"]),
@@ -31,10 +32,12 @@ pub(super) async fn of_all_vms(client: &Client) -> Result<BTreeMap<String, Vec<S
         properties.concat(),
         reference("obj", "ContainerView", view),
     );
+
     let objects = client.retrieve_spec(&spec).await;
     // The view also ends with the session.
     let _ = client.call("DestroyView", &reference("_this", "ContainerView", view)).await;
     let objects = objects?;
+
     let by_id = objects.iter().map(|object| (object.id.as_str(), object)).collect();
     let vms = objects.iter().filter(|object| object.class == VM);
     Ok(vms.map(|vm| (vm.id.clone(), paths(vm, &by_id))).collect())
@@ -47,11 +50,13 @@ fn paths(vm: &Properties, by_id: &BTreeMap<&str, &Properties>) -> Vec<String> {
     };
     let ancestors = std::iter::successors(parent_of(vm), |object| parent_of(object));
     let ancestors: Vec<_> = ancestors.take(ANCESTORS_MAX).collect();
+
     let path = |objects: &[&Properties]| {
         let names: Vec<_> =
             objects.iter().rev().map(|object| unescape_name(object.text("name"))).collect();
         format!("/{}", names.join("/"))
     };
+
     // The web client hides the folder `vm` below each datacenter.
     let datacenter = ancestors.iter().position(|object| object.class == "Datacenter");
     let visible = datacenter.map(|position| path(&ancestors[..position.saturating_sub(1)]));

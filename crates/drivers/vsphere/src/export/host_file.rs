@@ -28,6 +28,7 @@ impl HostFile {
         if !client.session().await?.is_vcenter() {
             return Ok(None);
         }
+
         let mut host = client.get(HOST, host, &["summary.config"]).await?;
         let config = host.values.remove("summary.config").unwrap_or_default();
         let thumbprint = config.text_at("sslThumbprint");

@@ -40,14 +40,17 @@ pub(super) async fn export<'a>(
         Some(snapshot) => ("ExportSnapshot", SNAPSHOT, snapshot),
         None => ("ExportVm", VM, vm),
     };
+
     let config =
         client.get(class, id, &["config"]).await?.values.remove("config").unwrap_or_default();
     let devices = devices(&config);
     let disk = devices.iter().find(|device| device.text_at("key") == key);
     let disk = disk.ok_or_else(|| Error::conflict("a disk of the source has been removed"))?;
+
     let lease = client.call(method, &reference("_this", class, id)).await?;
     let lease = lease.text_at("returnval");
     let this = reference("_this", LEASE, lease);
+
     let opened = async {
         let info = wait_until_ready(client, lease).await?;
         let body = download(client, device_url(&info, disk, devices)?).await?.bytes_stream();
@@ -55,6 +58,7 @@ pub(super) async fn export<'a>(
         Decoder::new(input, disk_size(disk).0).await
     };
     let decoder = end_on_error(client, &this, opened.await).await?;
+
     let extents = futures::stream::try_unfold(
         (decoder, Instant::now()),
         move |(mut decoder, mut renewed)| {
@@ -66,6 +70,7 @@ pub(super) async fn export<'a>(
                         .await?;
                     renewed = Instant::now();
                 }
+
                 let Some(extent) = end_on_error(client, &this, decoder.next().await).await? else {
                     return client.call("HttpNfcLeaseComplete", &this).await.map(|_| None);
                 };
@@ -105,9 +110,11 @@ fn device_url<'a>(info: &'a Element, disk: &Element, devices: &[Element]) -> Res
     let controller =
         devices.iter().find(|other| other.text_at("key") == disk.text_at("controllerKey"));
     let place = controller.map(|controller| {
-        let (bus, unit) = (controller.text_at("busNumber"), disk.text_at("unitNumber"));
+        let bus = controller.text_at("busNumber");
+        let unit = disk.text_at("unitNumber");
         format!("/{}{bus}:{unit}", controller.class)
     });
+
     let mut urls = info.named("deviceUrl");
     let url = place.and_then(|place| urls.find(|url| url.text_at("key").ends_with(&place)));
     url.ok_or_else(|| Error::conflict("vSphere's export lacks a disk of the VM"))
@@ -122,6 +129,8 @@ async fn download(client: &Client, device: &Element) -> Result<reqwest::Response
     if url.scheme() != "https" {
         return Err(invalid());
     }
+
+    // The session's cookie goes only to the server that has issued it.
     let request = if url.authority() == client.url.authority() {
         client.http.get(url).header(COOKIE, client.session().await?.cookie.as_str())
     } else {
@@ -136,6 +145,7 @@ pub(super) fn pinned(thumbprint: &str) -> Result<ClientConfig> {
     let builder =
         ClientConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions();
     let builder = builder.map_err(|error| Error::internal(error.to_string()))?;
+
     let verifier = Arc::new(Thumbprint { hex: thumbprint.replace(':', ""), provider });
     Ok(builder.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth())
 }
@@ -165,6 +175,7 @@ impl ServerCertVerifier for Thumbprint {
                     hash.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
                 self.hex.eq_ignore_ascii_case(&bytes.concat())
             });
+
         let other = || rustls::Error::General("the host's certificate is not the lease's".into());
         matches.then(ServerCertVerified::assertion).ok_or_else(other)
     }

@@ -27,12 +27,14 @@ const PATHS: &[&str] = &[
 /// The types of datastores that store disks as objects.
 const OBJECT_STORES: [&str; 4] = ["vsan", "vsand", "vvol", "pmem"];
 
+/// Reads a VM's settings, disks and snapshots. `access` is left for a separate check.
 pub(super) async fn inspect(client: &Client, id: &str) -> Result<SourceVm> {
     let mut vm = client.get(VM, id, PATHS).await?;
     let config = vm.values.remove("config").unwrap_or_default();
     let devices = devices(&config);
     let ids: Vec<&str> = vm.items("datastore").iter().map(|store| store.text.as_str()).collect();
     let datastores = client.retrieve("Datastore", &ids, &["summary"]).await?;
+
     let name = unescape_name(vm.text("name"));
     let definition =
         definition::write(&name, &config, devices, &port_groups(client, devices).await?);
@@ -40,6 +42,7 @@ pub(super) async fn inspect(client: &Client, id: &str) -> Result<SourceVm> {
         disks(devices).into_iter().map(|disk| describe(disk, &datastores)).collect();
     let is_connected = vm.text("runtime.connectionState") == "connected";
     let snapshots = snapshot_trees(&vm).into_iter().map(|tree| tree.text_at("name").to_owned());
+
     Ok(SourceVm {
         id: id.to_owned(),
         uuid: config.text_at("instanceUuid").to_owned(),
@@ -70,6 +73,7 @@ async fn port_groups(client: &Client, devices: &[Element]) -> Result<BTreeMap<St
     let mut keys: Vec<&str> = keys.filter(|key| !key.is_empty()).collect();
     keys.sort_unstable();
     keys.dedup();
+
     let groups = client.retrieve(PORT_GROUP, &keys, &["name"]).await?;
     Ok(groups.iter().map(|group| (group.id.clone(), unescape_name(group.text("name")))).collect())
 }
@@ -102,12 +106,14 @@ pub(super) fn change_id(disk: &Element) -> Option<String> {
     Some(disk.text_at("backing.changeId").to_owned()).filter(|id| !id.is_empty())
 }
 
+/// Describes a disk, and decides from its backing and its datastore how it can be read.
 fn describe(disk: &Element, datastores: &[Properties]) -> SourceDisk {
     let path = disk.text_at("backing.fileName");
     let datastore = split_path(path).map_or("", |(datastore, _)| datastore);
     let mut summaries = datastores.iter().filter_map(|store| store.values.get("summary"));
     let summary = summaries.find(|summary| unescape_name(summary.text_at("name")) == datastore);
     let kind = summary.map_or("", |summary| summary.text_at("type")).to_ascii_lowercase();
+
     let class = disk.at("backing").map_or("", |backing| backing.class.as_str());
     let has_parent = disk.at("backing.parent").is_some();
     let access = match class {
@@ -119,6 +125,7 @@ fn describe(disk: &Element, datastores: &[Properties]) -> SourceDisk {
         _ if has_parent => DiskAccess::FlatFile,
         _ => DiskAccess::Unsupported,
     };
+
     SourceDisk {
         key: disk.text_at("key").to_owned(),
         path: path.to_owned(),

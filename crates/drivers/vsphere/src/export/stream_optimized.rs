@@ -40,6 +40,7 @@ impl<R: AsyncRead + Unpin> Decoder<R> {
     pub async fn new(mut input: R, size: u64) -> Result<Self> {
         let mut header = [0; HEADER_BYTES];
         input.read_exact(&mut header).await.map_err(interrupted)?;
+
         let number =
             |at: usize| header[at..].first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes));
         let flags = number(8);
@@ -47,10 +48,12 @@ impl<R: AsyncRead + Unpin> Decoder<R> {
         {
             return Err(damaged("it is not a streamOptimized VMDK"));
         }
+
         let [capacity, grain, overhead] = [12, 20, 64].map(|at| number(at).saturating_mul(SECTOR));
         if capacity != size || !(SECTOR..=GRAIN_BYTES_MAX).contains(&grain) {
             return Err(damaged("its header has other sizes than expected"));
         }
+
         let mut decoder = Self { input, size, grain, position: 0 };
         decoder.skip(overhead.saturating_sub(SECTOR)).await?;
         Ok(decoder)
@@ -64,6 +67,7 @@ impl<R: AsyncRead + Unpin> Decoder<R> {
             if size > 0 {
                 return self.grain(number.saturating_mul(SECTOR), size).await.map(Some);
             }
+
             if self.input.read_u32_le().await.map_err(interrupted)? == END_OF_STREAM {
                 return Ok(None);
             }
@@ -76,15 +80,18 @@ impl<R: AsyncRead + Unpin> Decoder<R> {
         if size > 2 * GRAIN_BYTES_MAX || !(self.position..self.size).contains(&offset) {
             return Err(damaged("a grain is out of place"));
         }
+
         let padded = (GRAIN_HEADER + size).next_multiple_of(SECTOR) - GRAIN_HEADER;
         let mut compressed = vec![0; usize::try_from(padded).unwrap_or_default()];
         self.input.read_exact(&mut compressed).await.map_err(interrupted)?;
+
         let mut data = Vec::new();
         let decoded = ZlibDecoder::new(&compressed[..]).take(self.grain + 1).read_to_end(&mut data);
         let length = self.grain.min(self.size - offset);
         if !decoded.is_ok_and(|decoded| (length..=self.grain).contains(&(decoded as u64))) {
             return Err(damaged("a grain cannot be decompressed"));
         }
+
         data.truncate(usize::try_from(length).unwrap_or(usize::MAX));
         self.position = offset + length;
         Ok((offset, data.into()))
