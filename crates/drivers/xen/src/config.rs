@@ -39,6 +39,7 @@ pub struct DomainConfig {
 }
 
 impl DomainConfig {
+    /// Builds a machine's configuration, with room to add CPUs and memory while it runs.
     pub fn new(machine: &Machine, host: &HostInfo) -> Result<Self> {
         let (kernel, initrd, cmdline) = match &machine.boot {
             // The last console becomes `/dev/console`.
@@ -53,6 +54,7 @@ impl DomainConfig {
                     .hint("install grub-xen-host on the node"));
             }
         };
+
         let mut drives: Vec<_> = machine.drives.iter().collect();
         drives.sort_by_key(|drive| drive.boot_index);
         let mut disks = drives.into_iter().map(Disk::of_drive).collect::<Result<Vec<_>>>()?;
@@ -60,10 +62,12 @@ impl DomainConfig {
         if disks.len() > MAX_DISKS {
             return Err(Error::unsupported(format!("a Xen guest has at most {MAX_DISKS} disks")));
         }
+
         let is_capped = matches!(host.scheduler.as_str(), "credit" | "credit2");
         let grown_cpus = machine.cpus.saturating_mul(if is_capped { GROWTH_FACTOR } else { 1 });
         let memory_mib = machine.memory.0.div_ceil(Bytes::MIB);
         let grown_memory = memory_mib * u64::from(GROWTH_FACTOR);
+
         Ok(Self {
             uid: machine.uid,
             cpus: machine.cpus,
@@ -83,6 +87,7 @@ impl DomainConfig {
     pub fn render(&self) -> Result<String> {
         let disks = ('a'..='z').zip(&self.disks).map(|(letter, disk)| disk.spec(letter));
         let disks = disks.collect::<Result<Vec<_>>>()?;
+
         let mut lines = vec![
             format!("name = \"novacron-{}\"", self.uid),
             format!("uuid = \"{}\"", self.uid),
@@ -95,6 +100,7 @@ impl DomainConfig {
             format!("disk = {}", list(disks.into_iter())?),
             format!("vif = {}", list(self.nics.iter().map(Nic::spec))?),
         ];
+
         if self.is_capped {
             lines.push(format!("cap = {}", self.cpus * 100));
         }
@@ -104,6 +110,7 @@ impl DomainConfig {
         if let Some(cmdline) = &self.cmdline {
             lines.push(format!("cmdline = {}", quote(cmdline)?));
         }
+
         Ok(lines.join("\n") + "\n")
     }
 }

@@ -50,7 +50,9 @@ impl Console {
         // SAFETY: the `AsyncFd` owns the file, so its descriptor stays open and unchanged.
         let terminal = unsafe { AsyncFd::register(file) };
         let terminal = terminal.map_err(|error| io_error("watch", tty, &error.into()))?;
-        let (output, input) = (self.output.clone(), Arc::clone(&self.pending_input));
+
+        let output = self.output.clone();
+        let input = Arc::clone(&self.pending_input);
         let stop = CancellationToken::new();
         tokio::spawn(stop.clone().run_until_cancelled_owned(async move {
             // Both end with an error when the domain is destroyed.
@@ -59,6 +61,7 @@ impl Console {
                 _ = relay_input(&terminal, &input) => {}
             }
         }));
+
         self.relay = Some(stop.drop_guard());
         Ok(())
     }
@@ -81,11 +84,13 @@ async fn relay_output(
         if read == 0 {
             return Ok(());
         }
+
         if let Err(error) = dir.append_serial(&buffer[..read]) {
             tracing::debug!(%error, "cannot write a serial log");
         }
         // There may be no client.
         let _ = output.send(Bytes::copy_from_slice(&buffer[..read]));
+
         // A guest that prints without pause must not occupy this thread.
         tokio::task::yield_now().await;
     }
@@ -113,6 +118,7 @@ async fn serve(
     input: mpsc::Sender<Bytes>,
 ) {
     let (mut from_client, mut to_client) = tokio::io::split(client);
+
     let send_output = async {
         loop {
             match output.recv().await {
@@ -123,6 +129,7 @@ async fn serve(
             }
         }
     };
+
     let receive_input = async {
         let mut buffer = vec![0; CHUNK];
         while let Ok(read @ 1..) = from_client.read(&mut buffer).await {
@@ -131,6 +138,7 @@ async fn serve(
             }
         }
     };
+
     tokio::select! {
         () = send_output => {}
         () = receive_input => {}

@@ -44,13 +44,15 @@ impl XenHypervisor {
             (DomainState::Rebooting, _) => live.guest.boot(&self.host.networks, paused).await?,
             _ => return Err(Error::conflict(format!("guest {} has shut down", handle.uid))),
         }
+
         live.guest.refresh().await.map(drop)
     }
 
     /// Sets the targets of a domain, which its guest then follows.
     async fn set_size(&self, handle: &Handle, cpus: u32, memory_mib: u64) -> Result<()> {
         let mut live = self.host.live(handle).await?;
-        let (domain, dir) = (live.domain.id, live.guest.dir.clone());
+        let domain = live.domain.id;
+        let dir = live.guest.dir.clone();
         let record = &mut live.guest.run_mut()?.record;
         let config = &mut record.config;
         if cpus > config.max_cpus || memory_mib > config.max_memory_mib {
@@ -59,6 +61,7 @@ impl XenHypervisor {
                 config.max_cpus, config.max_memory_mib
             )));
         }
+
         // Memory comes first, because Xen may refuse it.
         xl::control(&["mem-set"], domain, &[&format!("{memory_mib}m")]).await?;
         xl::control(&["vcpu-set", "--ignore-host"], domain, &[&cpus.to_string()]).await?;
@@ -66,7 +69,9 @@ impl XenHypervisor {
             let scheduler = format!("sched-{}", self.info.scheduler);
             xl::control(&[&scheduler, "-d"], domain, &["-c", &(cpus * 100).to_string()]).await?;
         }
-        (config.cpus, config.memory_mib) = (cpus, memory_mib);
+
+        config.cpus = cpus;
+        config.memory_mib = memory_mib;
         dir.save(record)
     }
 }
@@ -76,12 +81,14 @@ impl LiveResize for XenHypervisor {
     async fn resize(&self, handle: &Handle, cpus: u32, memory: Bytes) -> Result<()> {
         let memory_mib = memory.0.div_ceil(Bytes::MIB);
         self.set_size(handle, cpus, memory_mib).await?;
+
         let deadline = Instant::now() + BALLOON_TIMEOUT;
         loop {
             let held = self.host.live(handle).await?.domain.memory;
             if held.0 <= memory_mib * Bytes::MIB + BALLOON_SLACK {
                 return Ok(());
             }
+
             if Instant::now() >= deadline {
                 let message = format!("the guest has not returned its memory and holds {held}");
                 return Err(Error::new(Code::Timeout, message)

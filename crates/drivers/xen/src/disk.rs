@@ -33,6 +33,7 @@ impl Disk {
             (DiskSource::Block(path), DiskFormat::Raw) => (path, false),
             _ => return Err(unsupported(drive, "it is neither a file nor a raw block device")),
         };
+
         if drive.format == DiskFormat::Qcow2 {
             check_backing(drive, path)?;
         }
@@ -53,6 +54,7 @@ impl Disk {
             ))
             .hint("use a data directory and pools without spaces in their paths"));
         }
+
         let format = if self.format == DiskFormat::Qcow2 { "qcow2" } else { "raw" };
         let access = match (self.read_only, self.is_file) {
             (false, _) => "rw",
@@ -61,6 +63,7 @@ impl Disk {
             (true, false) => "ro",
         };
         let backend = if self.is_file { "qdisk" } else { "phy" };
+
         Ok(format!(
             "vdev=xvd{letter},format={format},access={access},backendtype={backend},target={path}"
         ))
@@ -76,6 +79,7 @@ pub async fn wait_for_backend(uid: Uuid, domain: u32, disks: &[Disk]) -> Result<
             continue;
         }
         has_backend = true;
+
         let device = device_number(index);
         let key = format!("/local/domain/0/backend/qdisk/{domain}/{device}/hotplug-status");
         if xl::wait_for_key(&key).await.is_err() {
@@ -85,6 +89,7 @@ pub async fn wait_for_backend(uid: Uuid, domain: u32, disks: &[Disk]) -> Result<
             return Err(Error::conflict(format!("Xen cannot open disk {path}: {reason}")));
         }
     }
+
     if !has_backend {
         return Ok(None);
     }
@@ -100,7 +105,8 @@ fn device_number(index: u32) -> u32 {
 /// Xen opens the backing file that a qcow2 header names and cannot be given another. This checks
 /// that the chain in the headers is exactly the drive's.
 fn check_backing(drive: &Drive, path: &Path) -> Result<()> {
-    let read = |path: &Path| backing_file(path).map_err(|it| crate::io_error("read", path, &it));
+    let read =
+        |path: &Path| backing_file(path).map_err(|error| crate::io_error("read", path, &error));
     let is_expected = match (read(path)?, &drive.backing) {
         (None, None) => true,
         (Some(named), Some((DiskSource::File(image), format))) => {
@@ -109,6 +115,7 @@ fn check_backing(drive: &Drive, path: &Path) -> Result<()> {
         }
         _ => false,
     };
+
     if is_expected {
         return Ok(());
     }
@@ -118,13 +125,15 @@ fn check_backing(drive: &Drive, path: &Path) -> Result<()> {
 /// The canonical path of the backing file that a qcow2 file names.
 fn backing_file(path: &Path) -> io::Result<Option<PathBuf>> {
     let file = File::open(path)?;
-    let (mut offset, mut length) = ([0; 8], [0; 4]);
+    let mut offset = [0; 8];
+    let mut length = [0; 4];
     file.read_exact_at(&mut offset, 8)?;
     file.read_exact_at(&mut length, 16)?;
     let offset = u64::from_be_bytes(offset);
     if offset == 0 {
         return Ok(None);
     }
+
     let mut name = vec![0; u32::from_be_bytes(length).min(MAX_BACKING_NAME) as usize];
     file.read_exact_at(&mut name, offset)?;
     let name = String::from_utf8_lossy(&name);

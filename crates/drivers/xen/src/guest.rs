@@ -100,16 +100,19 @@ impl Guest {
             self.destroy(Some("its start was interrupted".to_owned())).await?;
             return Ok(None);
         }
+
         let Some(domain) = xl::domain(self.uid).await? else {
             self.end_run(Some("its domain was killed outside NovaCron".to_owned()))?;
             return Ok(None);
         };
+
         if !run.console.is_attached() {
             let tty = xl::read_store(&console_key(domain.id)).await.map(PathBuf::from);
             if let Err(error) = tty.and_then(|tty| run.console.attach(&tty, self.dir.clone())) {
                 tracing::debug!(uid = %self.uid, %error, "cannot open a Xen console");
             }
         }
+
         let phase = run.phase_of(&domain).0;
         if std::mem::replace(&mut run.phase, phase) != phase {
             self.notify(match phase {
@@ -119,6 +122,7 @@ impl Guest {
                 _ => "GUEST_PANICKED",
             });
         }
+
         Ok(Some(domain))
     }
 
@@ -128,32 +132,43 @@ impl Guest {
             self.notify("RESET");
             return Ok(());
         };
+
         if let Err(cleanup) = self.destroy(Some(error.message.clone())).await {
             tracing::warn!(uid = %self.uid, error = %cleanup, "cannot destroy a Xen domain");
         }
         Err(error)
     }
 
+    /// Destroys the run's domain, if it has one, and builds a new one from the record.
     async fn replace_domain(&mut self, networks: &Networks, paused: bool) -> Result<()> {
-        let (uid, dir) = (self.uid, self.dir.clone());
+        let uid = self.uid;
+        let dir = self.dir.clone();
         let run = self.run_mut()?;
+
+        // Saved first, so that the next daemon does not adopt a half-built domain.
         run.record.is_complete = false;
         dir.save(&run.record)?;
         destroy_domain(uid).await?;
-        let (config, path) = (&run.record.config, dir.config_path());
+
+        let config = &run.record.config;
+        let path = dir.config_path();
         std::fs::write(&path, config.render()?)
             .map_err(|error| crate::io_error("write", &path, &error))?;
         xl::create(&path, &dir.log_path()).await?;
         let vanished = || Error::unavailable("the domain disappeared right after it was created");
         let domain = xl::domain(uid).await?.ok_or_else(vanished)?.id;
+
         networks.connect(uid, domain, &config.nics).await?;
         run.record.backend_pid = disk::wait_for_backend(uid, domain, &config.disks).await?;
         let tty = xl::wait_for_key(&console_key(domain)).await.map_err(|_| {
             Error::unavailable("the domain has no console").hint("start xenconsoled on the node")
         })?;
         run.console.attach(Path::new(&tty), dir.clone())?;
+
+        // Saved before the guest runs, because a domain with an incomplete record is destroyed.
         run.record.is_complete = true;
         dir.save(&run.record)?;
+
         run.phase = if paused { Phase::Paused } else { Phase::Running };
         if paused { Ok(()) } else { xl::control(&["unpause"], domain, &[]).await }
     }
@@ -165,7 +180,8 @@ impl Guest {
 
     fn end_run(&mut self, reason: Option<String>) -> Result<()> {
         self.dir.remove_record()?;
-        (self.run, self.exit_reason) = (None, reason);
+        self.run = None;
+        self.exit_reason = reason;
         self.notify("EXITED");
         Ok(())
     }

@@ -43,6 +43,7 @@ impl Host {
             dir: data_dir.join("xen"),
             guests: Mutex::default(),
         };
+
         let names = novacron_base::file::entry_names(&host.dir);
         for name in names.map_err(|error| crate::io_error("read", &host.dir, &error))? {
             if let Ok(uid) = name.parse() {
@@ -108,6 +109,7 @@ impl Host {
         if guests.values().all(|guest| guest.try_lock().is_ok_and(|guest| guest.run.is_none())) {
             return Ok(());
         }
+
         let domains = xl::domains().await?;
         for (uid, guest) in guests {
             let Ok(mut guest) = guest.try_lock_owned() else { continue };
@@ -115,6 +117,7 @@ impl Host {
             if guest.is_current(domains.iter().find(|domain| domain.uuid == uid)) {
                 continue;
             }
+
             let host = Arc::clone(self);
             tokio::spawn(async move {
                 if let Err(error) = host.reconcile(&mut guest).await {

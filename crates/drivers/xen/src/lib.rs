@@ -52,9 +52,11 @@ impl XenHypervisor {
     /// Adopts the guests in this data directory. Fails outside dom0.
     pub async fn new(data_dir: &Path) -> Result<Self> {
         let (info, dom0_memory) = probe().await?;
+
         let host = Arc::new(Host::load(data_dir)?);
         let stop = CancellationToken::new();
         tokio::spawn(stop.clone().run_until_cancelled_owned(Arc::clone(&host).watch()));
+
         let capabilities = Capabilities {
             driver: Driver::Xen.as_str(),
             version: info.version.clone(),
@@ -66,6 +68,7 @@ impl XenHypervisor {
             cpu: None,
             machine_types: Vec::new(),
         };
+
         let guest_memory = Bytes(info.memory.0.saturating_sub(dom0_memory.0));
         Ok(Self { host, info, guest_memory, capabilities, _stop: stop.drop_guard() })
     }
@@ -88,6 +91,7 @@ async fn probe() -> Result<(HostInfo, Bytes)> {
         return Err(Error::unsupported("this host is not the dom0 of a Xen hypervisor")
             .hint("boot it under Xen, or set xen.enabled to false; see docs/compute/xen.md"));
     }
+
     let info = xl::info().await.map_err(|error| error.hint("run the server as root"))?;
     let dom0 = xl::domains().await?.into_iter().find(|domain| domain.id == 0);
     Ok((info, dom0.map_or(Bytes(0), |domain| domain.memory)))
@@ -105,6 +109,9 @@ impl Hypervisor for XenHypervisor {
         if let Some(handle) = guest.handle() {
             return same_epoch(handle, machine).map(|()| handle.clone());
         }
+
+        // A domain without a record belongs to the host's administrator, and `boot` would destroy
+        // it.
         if let Some(domain) = xl::domain(machine.uid).await? {
             let id = domain.id;
             return Err(Error::conflict(format!(
@@ -112,8 +119,10 @@ impl Hypervisor for XenHypervisor {
             ))
             .hint(format!("this node did not start it; `xl shutdown {id}` stops it")));
         }
+
         let config = DomainConfig::new(machine, &self.info)?;
         self.host.networks.check(&config.nics).await?;
+
         let run_id = Uuid::now_v7().to_string();
         let handle = Handle {
             boot_id: novacron_host::hardware::boot_id(),
@@ -126,6 +135,7 @@ impl Hypervisor for XenHypervisor {
             is_complete: false,
             backend_pid: None,
         }));
+
         guest.boot(&self.host.networks, machine.paused).await?;
         Ok(handle)
     }
@@ -134,6 +144,7 @@ impl Hypervisor for XenHypervisor {
         if let Some(mut live) = self.host.find_live(handle).await? {
             return Ok(live.guest.run_mut()?.observe(&live.domain));
         }
+
         let guest = self.host.lock(handle.uid).await;
         Ok(Observed::absent(guest.and_then(|guest| guest.exit_reason.clone())))
     }
@@ -177,6 +188,7 @@ impl Hypervisor for XenHypervisor {
         if guest.refresh().await?.is_some() {
             return Err(still_running(uid));
         }
+
         guest.dir.remove()?;
         self.host.remove(uid);
         Ok(())

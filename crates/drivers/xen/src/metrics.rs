@@ -32,15 +32,17 @@ impl Metrics for XenHypervisor {
     }
 
     async fn details(&self, handles: &[Handle]) -> Vec<(Uuid, GuestDetails)> {
-        let mut all = Vec::new();
+        let mut measured = Vec::new();
         if handles.is_empty() {
-            return all;
+            return measured;
         }
+
         let domains = xl::domains().await.unwrap_or_default();
         for handle in handles {
-            all.extend(self.measure(handle, &domains).await.map(|details| (handle.uid, details)));
+            measured
+                .extend(self.measure(handle, &domains).await.map(|details| (handle.uid, details)));
         }
-        all
+        measured
     }
 }
 
@@ -48,8 +50,9 @@ impl XenHypervisor {
     async fn measure(&self, handle: &Handle, domains: &[Domain]) -> Option<GuestDetails> {
         // The stored record needs no lock, which a reboot holds for seconds.
         let record =
-            self.host.run_dir(handle.uid).load().ok()?.filter(|it| it.handle == *handle)?;
+            self.host.run_dir(handle.uid).load().ok()?.filter(|record| record.handle == *handle)?;
         let domain = domains.iter().find(|domain| domain.uuid == handle.uid)?;
+
         let numbered = record.config.nics.iter().enumerate();
         let nics: Vec<NicDetails> =
             numbered.filter_map(|(index, nic)| self.measure_nic(handle.uid, index, nic)).collect();
@@ -57,8 +60,10 @@ impl XenHypervisor {
             received: nics.iter().map(|nic| nic.bytes.received).sum(),
             sent: nics.iter().map(|nic| nic.bytes.sent).sum(),
         });
+
         let disk = disk_counters(domain.id, &record.config).await;
-        let (cpu, memory) = (Some(domain.cpu_time), Some(domain.memory));
+        let cpu = Some(domain.cpu_time);
+        let memory = Some(domain.memory);
         let totals = Counters { cpu, memory, disk, network };
         Some(GuestDetails { totals, nics, ..GuestDetails::default() })
     }
@@ -76,8 +81,11 @@ impl XenHypervisor {
 fn parse_link(table: &str, name: &str, index: usize) -> Option<NicDetails> {
     let mut lines = table.lines().filter_map(|line| line.split_once(':'));
     let (_, values) = lines.find(|(link, _)| link.trim() == name)?;
-    let values: Vec<u64> = values.split_whitespace().filter_map(|it| it.parse().ok()).collect();
-    let (from_guest, to_guest) = (values.get(..4)?, values.get(8..12)?);
+    let values: Vec<u64> =
+        values.split_whitespace().filter_map(|field| field.parse().ok()).collect();
+
+    let from_guest = values.get(..4)?;
+    let to_guest = values.get(8..12)?;
     Some(NicDetails {
         index,
         bytes: NetworkCounters { received: to_guest[0], sent: from_guest[0] },
@@ -91,6 +99,7 @@ async fn disk_counters(domain: u32, config: &DomainConfig) -> Option<DiskCounter
     if config.disks.iter().any(|disk| disk.is_file) {
         parts.extend(tokio::time::timeout(QMP_TIMEOUT, file_counters(domain)).await.ok()??);
     }
+
     parts.into_iter().reduce(|sum, part| DiskCounters {
         read: sum.read + part.read,
         written: sum.written + part.written,
@@ -103,10 +112,12 @@ async fn disk_counters(domain: u32, config: &DomainConfig) -> Option<DiskCounter
 async fn file_counters(domain: u32) -> Option<Vec<DiskCounters>> {
     let mut socket = UnixStream::connect(format!("/run/xen/qmp-libxenstat-{domain}")).await.ok()?;
     socket.write_all(QMP_REQUESTS).await.ok()?;
+
     let mut lines = BufReader::new(socket).lines();
     loop {
         let message: Value = serde_json::from_str(&lines.next_line().await.ok()??).ok()?;
         let Some(devices) = message["return"].as_array() else { continue };
+
         let counters = |device: &Value| {
             let value = |name: &str| device["stats"][name].as_u64().unwrap_or(0);
             DiskCounters {
@@ -133,6 +144,7 @@ fn block_device_counters(domain: u32) -> Vec<DiskCounters> {
             writes: value("wr_req")?,
         })
     };
+
     let devices = std::fs::read_dir("/sys/bus/xen-backend/devices").into_iter().flatten().flatten();
     let own = devices.filter(|device| device.file_name().to_string_lossy().starts_with(&prefix));
     own.filter_map(|device| counters(&device.path())).collect()

@@ -73,6 +73,7 @@ impl Networks {
             if let Some(port) = nic.port(uid, index) {
                 self.links(nic)?.adopt(&self.host, &format!("vif{domain}.{index}"), &port).await?;
             }
+
             // The back end waits for this report before it connects to the guest.
             let key = format!("/local/domain/0/backend/vif/{domain}/{index}/hotplug-status");
             xl::write_store(&key, "connected").await?;
@@ -105,6 +106,7 @@ impl Bridges for XenHypervisor {
     async fn nic_links(&self, handle: &Handle, nics: &[NicPort]) -> Result<Vec<NicLink>> {
         // The vifs are missing while the guest reboots.
         let _guest = self.host.lock(handle.uid).await;
+
         let mut states = Vec::with_capacity(nics.len());
         for (index, nic) in nics.iter().enumerate() {
             let nic = Nic::from(nic);

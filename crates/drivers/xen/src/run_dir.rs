@@ -86,6 +86,7 @@ impl RunDir {
         let path = self.0.join(SERIAL_LOG);
         let mut log = OpenOptions::new().append(true).create(true).open(&path)?;
         log.write_all(output)?;
+
         if log.metadata()?.len() >= MAX_SERIAL_LOG {
             fs::rename(&path, self.0.join(OLD_SERIAL_LOG))?;
         }
@@ -110,12 +111,13 @@ impl RunDir {
 
 /// The last `limit` bytes of these files together.
 fn tail(paths: &[PathBuf], limit: u64) -> Result<Vec<u8>> {
-    let mut all = Vec::new();
+    let mut content = Vec::new();
     for path in paths.iter().map(Path::new) {
-        all.extend(or_default(fs::read(path)).map_err(|error| io_error("read", path, &error))?);
+        content.extend(or_default(fs::read(path)).map_err(|error| io_error("read", path, &error))?);
     }
-    let start = all.len().saturating_sub(usize::try_from(limit).unwrap_or(usize::MAX));
-    Ok(all.split_off(start))
+
+    let start = content.len().saturating_sub(usize::try_from(limit).unwrap_or(usize::MAX));
+    Ok(content.split_off(start))
 }
 
 /// Treats a missing file as an empty result.

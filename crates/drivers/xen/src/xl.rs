@@ -69,11 +69,13 @@ pub async fn create(config: &Path, log: &Path) -> Result<()> {
     let output = File::create(log).map_err(failed)?;
     // `xl` inherits the lock with its output, and holds it until it exits.
     lock(&output).await?;
+
     let mut command = command("xl")?;
     command.args(["create", "-q", "-e", "-p"]).arg(config);
     command.stdout(output.try_clone().map_err(failed)?).stderr(output);
     let child = command.spawn();
     drop(command);
+
     if with_timeout("xl create", async { child?.wait().await }).await?.success() {
         return Ok(());
     }
@@ -136,6 +138,7 @@ async fn run_program(program: &str, arguments: &[&str]) -> Result<String> {
     command.args(arguments);
     let output = tool::run(command, Kill::OnDrop, Limit::After(TIMEOUT)).await;
     let output = output.map_err(|error| run_error(&shown, error))?;
+
     if !output.status.success() {
         let reason = failure_reason(output.stderr.as_bytes());
         return Err(Error::unavailable(format!("`{shown}` failed: {reason}")));
@@ -147,6 +150,7 @@ fn command(program: &str) -> Result<Command> {
     let path = find_program(program).ok_or_else(|| {
         Error::unsupported(format!("{program} is not installed")).hint("see docs/compute/xen.md")
     })?;
+
     let mut command = Command::new(path);
     // In its own process group, a disk back end does not receive the daemon's Ctrl-C.
     command.env("LC_ALL", "C").stdin(Stdio::null()).process_group(0).kill_on_drop(true);
@@ -176,6 +180,7 @@ pub fn failure_reason(output: &[u8]) -> String {
     let mut lines = output.lines().map(str::trim).filter(|line| !line.is_empty());
     let first = lines.clone().find(|line| line.contains("error")).or_else(|| lines.next());
     let line = first.unwrap_or("it printed no reason");
+
     // `libxl: error: FILE:LINE:FUNCTION: MESSAGE`
     let located = line.strip_prefix("libxl: error: ").and_then(|rest| rest.split_once(": "));
     located.map_or(line, |(_, message)| message).trim_end_matches('.').to_owned()
@@ -186,6 +191,7 @@ fn parse_info(text: &str) -> Option<HostInfo> {
         let mut pairs = text.lines().filter_map(|line| line.split_once(':'));
         pairs.find(|(name, _)| name.trim() == key).map(|(_, value)| value.trim())
     };
+
     Some(HostInfo {
         version: value("xen_version")?.to_owned(),
         cpus: value("nr_cpus")?.parse().ok()?,
@@ -205,6 +211,7 @@ fn parse_domains(text: &str) -> Result<Vec<Domain>> {
             domains.push(domain);
         }
     }
+
     if domains.iter().all(|domain| domain.id != 0) {
         return Err(Error::unavailable("`xl list` does not show dom0").hint("check xenstored"));
     }
@@ -215,6 +222,7 @@ fn parse_domains(text: &str) -> Result<Vec<Domain>> {
 fn parse_domain(line: &str) -> Option<Domain> {
     let fields: Vec<&str> = line.split_whitespace().collect();
     let [.., id, memory, _, flags, seconds, uuid, reason, _] = fields[..] else { return None };
+
     let state = match reason {
         _ if flags.contains('d') => DomainState::Dying,
         "-" if flags.contains('p') => DomainState::Paused,
@@ -226,6 +234,7 @@ fn parse_domain(line: &str) -> Option<Domain> {
         // A panic, an expired watchdog, or a `kexec`, which needs an `xl` process.
         _ => DomainState::Crashed,
     };
+
     Some(Domain {
         id: id.parse().ok()?,
         uuid: uuid.parse().ok()?,
