@@ -69,6 +69,8 @@ impl Connector {
     ) -> Result<BoxStream<'static, Result<Bytes>>> {
         let connection = Connection(self.connect(hypervisor).await?);
         let mut source = connection.export()?.inspect(&vm.id).await?;
+
+        // `position` refers to the caller's list of disks, which must still be current.
         let current = connection.0.vm(&vm.id).await?.map(cleaned);
         if !current.is_some_and(|current| current.uuid == vm.uuid && current.disks == vm.disks) {
             return Err(Error::conflict("the VM has just been changed").hint("try again"));
@@ -77,12 +79,14 @@ impl Connector {
             return Err(Error::conflict("the VM is not powered off, so its disks may change")
                 .hint("shut it down first"));
         }
+
         let disk = source.disks.get(position).cloned();
         let disk = disk.ok_or_else(|| Error::conflict(format!("the VM has no disk {position}")))?;
         source.disks = vec![disk.clone()];
         if let Some(obstacle) = source.obstacles(false, None).into_iter().next() {
             return Err(obstacle);
         }
+
         let (sender, mut receiver) = mpsc::channel(1);
         tokio::spawn(async move {
             let sent = async { send_disk(connection.export()?, &vm.id, &disk, &sender).await };
@@ -91,6 +95,7 @@ impl Connector {
                 let _ = sender.send(Err(error)).await;
             }
         });
+
         // An error of the first read belongs in the response's status.
         let first = receiver.recv().await.transpose()?;
         let rest = futures::stream::poll_fn(move |context| receiver.poll_recv(context));
@@ -114,6 +119,7 @@ async fn send_disk(
         return send_extents(export.export_disk(id, None, &disk.key).await?, disk.size.0, sender)
             .await;
     }
+
     let file = export.open_disk(id, None, &disk.key).await?;
     let file = file.as_ref();
     let starts = (0..file.size().div_ceil(CHUNK)).map(|number| number * CHUNK);
@@ -132,6 +138,7 @@ async fn send_extents(
     let send = async |data: Bytes| {
         sender.send(Ok(data)).await.map_err(|_| Error::unavailable("the reader has left"))
     };
+
     let mut position = 0;
     loop {
         let extent = extents.try_next().await?;
@@ -142,6 +149,7 @@ async fn send_extents(
             send(Bytes::from_static(&ZEROS[..length])).await?;
             position += length as u64;
         }
+
         let Some((_, data)) = extent else { return Ok(()) };
         position += data.len() as u64;
         send(data).await?;

@@ -29,11 +29,14 @@ const RETRY_MAX: Duration = Duration::from_secs(15);
 /// expensive. A change of the spec retries at once.
 const REJECTED_RETRY: Duration = Duration::from_mins(15);
 
+/// Copies each change of the inventory into the store, and records a loss of contact. Never
+/// returns.
 pub(crate) async fn run(session: &Session) {
     // The IDs of the VMs whose stored copy may be out of date.
     let mut stale = BTreeSet::new();
     let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
     let mut failed_before = true;
+
     loop {
         let error = match receive(session, &mut stale).await {
             Ok(()) => {
@@ -46,11 +49,13 @@ pub(crate) async fn run(session: &Session) {
             }
             Err(error) => error,
         };
+
         let is_rejected = matches!(error.code, Code::Unauthenticated | Code::TooLarge);
         // One broken connection or expired session is not a loss of contact.
         if !std::mem::replace(&mut failed_before, true) && !is_rejected {
             continue;
         }
+
         while let Err(error) = report_unreachable(session, &error).await {
             warn!(%error, hypervisor = session.name(), "cannot record the loss of contact");
             sleep(RETRY_MIN).await;
@@ -59,11 +64,14 @@ pub(crate) async fn run(session: &Session) {
     }
 }
 
+/// Waits for changes and applies them to the session's view. Adds the IDs to store again to
+/// `stale`.
 async fn receive(session: &Session, stale: &mut BTreeSet<String>) -> Result<()> {
     if session.driver.get().is_none() {
         let driver = session.service.connector.connect(&session.hypervisor.spec).await?;
         session.driver.get_or_init(|| driver);
     }
+
     let changes = session.connected_driver()?.changes().await?;
     if changes.hosts.len() + changes.vms.len() > OBJECTS_MAX {
         // In this session, the feed would report only changes to the listing that is dropped here.
@@ -71,10 +79,13 @@ async fn receive(session: &Session, stale: &mut BTreeSet<String>) -> Result<()> 
         let message = format!("the inventory has more than {OBJECTS_MAX} hosts and VMs");
         return Err(Error::new(Code::TooLarge, message).hint("limit what its user can see"));
     }
+
+    // Stored VMs may have been removed while there was no contact.
     if changes.complete && session.view().contact != Contact::Reachable {
         let stored = stored_vms(&session.service.store.snapshot(), session.name());
         stale.extend(stored.into_iter().map(|vm| vm.id));
     }
+
     let is_check_due = changes.complete || session.view().inventory.datastore_error.is_some();
     apply(&mut session.view().inventory, changes, stale);
     if is_check_due {
@@ -92,6 +103,7 @@ async fn datastore_error(session: &Session) -> Result<Option<Error>> {
     let Some(wanted) = &session.hypervisor.spec.datastore else { return Ok(None) };
     let names = session.connected_driver()?.datastores().await?;
     let Some(names) = names.filter(|names| !names.contains(wanted)) else { return Ok(None) };
+
     let mut known = names.join(", ");
     clean(&mut known);
     let hint = if known.is_empty() {
@@ -103,27 +115,32 @@ async fn datastore_error(session: &Session) -> Result<Option<Error>> {
     Ok(Some(Error::invalid("spec.datastore", message).hint(hint)))
 }
 
+/// Merges changes into the inventory. Adds the IDs of changed VMs and removed objects to `stale`.
 fn apply(inventory: &mut Inventory, mut changes: Changes, stale: &mut BTreeSet<String>) {
     if changes.complete {
         let listed: BTreeSet<&String> = changes.vms.iter().map(|vm| &vm.id).collect();
         changes.removed = inventory.vms.keys().filter(|id| !listed.contains(id)).cloned().collect();
         inventory.hosts.clear();
     }
+
     if !changes.product.is_empty() {
         clean(&mut changes.product);
         inventory.product = changes.product;
     }
+
     for id in changes.removed {
         inventory.hosts.remove(&id);
         inventory.vms.remove(&id);
         stale.insert(id);
     }
+
     for mut host in changes.hosts {
         for text in [&mut host.id, &mut host.name, &mut host.cpu_model] {
             clean(text);
         }
         inventory.hosts.insert(host.id.clone(), host);
     }
+
     for vm in changes.vms.into_iter().map(cleaned) {
         if inventory.vms.get(&vm.id) != Some(&vm) {
             stale.insert(vm.id.clone());
@@ -139,6 +156,7 @@ pub(crate) fn cleaned(mut vm: VmInfo) -> VmInfo {
     vm.other_devices.truncate(DEVICES_MAX);
     vm.addresses.retain(|address| address.parse::<std::net::IpAddr>().is_ok());
     vm.addresses.truncate(DEVICES_MAX);
+
     let disks = vm.disks.iter_mut().flat_map(|disk| [&mut disk.path, &mut disk.controller]);
     let nics = vm.nics.iter_mut().flat_map(|nic| [&mut nic.network, &mut nic.mac, &mut nic.model]);
     let own = [&mut vm.id, &mut vm.uuid, &mut vm.name, &mut vm.host, &mut vm.os];
@@ -161,11 +179,13 @@ async fn publish(session: &Session, stale: &mut BTreeSet<String>) -> Result<()> 
     }
     session.commit(|state| mirror(session, state).reachable(&session.view().inventory)).await?;
     stale.clear();
+
     let current = session.service.store.snapshot();
     let manager =
         |id: &String| current.indexed(COUNTERPART_INDEX, &object_name(session.name(), id), "");
     let keys: Vec<_> = ids.iter().flat_map(manager).collect();
     session.enqueue(keys);
+
     set_contact(session, Contact::Reachable);
     Ok(())
 }
@@ -187,7 +207,8 @@ fn set_contact(session: &Session, contact: Contact) {
 }
 
 fn mirror<'a>(session: &'a Session, state: &'a Snapshot) -> Mirror<'a> {
-    let (hypervisor, fresh_uid) = (&session.hypervisor, session.service.fresh_uid);
+    let hypervisor = &session.hypervisor;
+    let fresh_uid = session.service.fresh_uid;
     Mirror { state, hypervisor, now: session.now(), fresh_uid }
 }
 

@@ -68,7 +68,9 @@ impl RemoteConnector for Connector {
             user: spec.user.clone(),
             password: password.unwrap_or_default(),
         };
-        let (kind, spec) = (spec.kind, spec.clone());
+
+        let kind = spec.kind;
+        let spec = spec.clone();
         // The host's CA certificates are read from disk.
         let tls = tokio::task::spawn_blocking(move || client_config(&spec)).await;
         let tls = tls.map_err(|error| Error::internal(error.to_string()))??;
@@ -96,19 +98,24 @@ impl RemoteHypervisors {
     pub async fn run(&self, stop: CancellationToken) -> Result<()> {
         let mut running: BTreeMap<SessionId, CancellationToken> = BTreeMap::new();
         let mut sessions = JoinSet::new();
+
         while !stop.is_cancelled() {
             let state = self.store.snapshot();
             let assigned = self.assigned(&state);
-            for (_, end) in running.extract_if(.., |id, _| !assigned.contains_key(id)) {
-                end.cancel();
+            for (_, session_stop) in running.extract_if(.., |id, _| !assigned.contains_key(id)) {
+                session_stop.cancel();
             }
+
             for (id, hypervisor) in assigned {
                 running.entry(id).or_insert_with(|| {
-                    let end = stop.child_token();
-                    sessions.spawn(Session::new(self.clone(), &state, hypervisor).run(end.clone()));
-                    end
+                    let session_stop = stop.child_token();
+                    sessions.spawn(
+                        Session::new(self.clone(), &state, hypervisor).run(session_stop.clone()),
+                    );
+                    session_stop
                 });
             }
+
             let selection = Selection::Prefix(key::prefix::<Hypervisor>(None));
             let mut watch = self.store.watch(selection, state.revision());
             tokio::select! {
@@ -119,6 +126,7 @@ impl RemoteHypervisors {
                 }
             }
         }
+
         while sessions.join_next().await.is_some() {}
         Ok(())
     }

@@ -68,8 +68,10 @@ impl RemoteMetrics {
     }
 
     fn update(&self, hypervisor: &str, mut subjects: BTreeMap<String, Subject>, all: Vec<Usage>) {
-        let (mut readings, time) = (self.readings(), Instant::now());
+        let mut readings = self.readings();
+        let time = Instant::now();
         let old = readings.remove(hypervisor).unwrap_or_default();
+
         let new = all.into_iter().filter_map(|usage| {
             let (id, subject) = subjects.remove_entry(&usage.id)?;
             let cpu_seconds = old.get(&id).map_or(0.0, |old| old.cpu_seconds_at(time));
@@ -82,12 +84,14 @@ impl RemoteMetrics {
 #[async_trait]
 impl MetricSource for RemoteMetrics {
     async fn collect(&self, out: &mut Scrape) {
-        let (readings, now) = (self.readings(), Instant::now());
+        let readings = self.readings();
+        let now = Instant::now();
         for reading in readings.values().flat_map(BTreeMap::values) {
             let Reading { subject, usage, .. } = reading;
             let labels = subject.labels.iter().map(|(name, value)| (*name, value.as_str()));
             let labels: Vec<_> = labels.collect();
             let [cpus, memory_max, cpu, memory] = subject.names;
+
             out.record(cpus, &labels, f64::from(subject.cpus));
             out.record(memory_max, &labels, float(subject.memory.0));
             if usage.cpu.is_some() {
@@ -103,6 +107,7 @@ impl MetricSource for RemoteMetrics {
 pub(crate) async fn run(session: &Session) {
     loop {
         sleep(POLL_INTERVAL).await;
+
         let is_reachable = session.view().contact == Contact::Reachable;
         if !is_reachable {
             session.service.metrics.clear(session.name());
@@ -118,20 +123,25 @@ async fn poll(session: &Session) -> Result<()> {
     let mut subjects = BTreeMap::new();
     for vm in object::indexed::<Vm>(&state, VMS_INDEX, session.name()) {
         let is_running = matches!(vm.status.state, VmState::Running | VmState::Stopping);
-        let Some(info) = vm.status.remote.and_then(|it| it.vm).filter(|_| is_running) else {
+        let Some(info) = vm.status.remote.and_then(|remote| remote.vm).filter(|_| is_running)
+        else {
             continue;
         };
+
         let project = vm.meta.project.as_ref().map(ToString::to_string).unwrap_or_default();
         let labels = vec![("project", project), ("vm", vm.meta.name)];
         let subject = Subject { names: VM_NAMES, labels, cpus: info.cpus, memory: info.memory };
         subjects.insert(info.id, subject);
     }
     let vms: Vec<String> = subjects.keys().cloned().collect();
+
     for (node, remote) in hosts(&state, session.name()) {
-        let (labels, host) = (vec![("node", node.meta.name)], remote.host);
+        let labels = vec![("node", node.meta.name)];
+        let host = remote.host;
         let subject = Subject { names: NODE_NAMES, labels, cpus: host.cpus, memory: host.memory };
         subjects.insert(host.id, subject);
     }
+
     let usage = session.connected_driver()?.usage(&vms).await?;
     session.service.metrics.update(session.name(), subjects, usage);
     Ok(())

@@ -22,6 +22,7 @@ pub(crate) async fn perform(
     let unsupported =
         || Error::unsupported(format!("driver {} lacks this operation", vm.vm.spec.driver));
     let snapshots = driver.snapshots().ok_or_else(unsupported);
+
     tracing::info!(vm = vm.vm.name(), hypervisor = session.name(), ?operation, "remote operation");
     match operation {
         Operation::Create => {
@@ -70,10 +71,12 @@ pub(crate) async fn perform(
 fn check_disks_unshared(inventory: &Inventory, id: &str) -> Result<()> {
     let others = inventory.vms.values().filter(|other| other.id != id);
     let is_shared = |path: &str| {
-        !path.is_empty() && others.clone().flat_map(|it| &it.disks).any(|disk| disk.path == path)
+        !path.is_empty()
+            && others.clone().flat_map(|other| &other.disks).any(|disk| disk.path == path)
     };
-    let mut own = inventory.vms.get(id).into_iter().flat_map(|vm| &vm.disks);
-    let Some(disk) = own.find(|disk| is_shared(&disk.path)) else { return Ok(()) };
+
+    let mut own_disks = inventory.vms.get(id).into_iter().flat_map(|vm| &vm.disks);
+    let Some(disk) = own_disks.find(|disk| is_shared(&disk.path)) else { return Ok(()) };
     Err(Error::conflict(format!("disk \"{}\" is also attached to another VM", disk.path))
         .hint("detach it with the hypervisor's tools, or see `novacron hypervisor release --help`"))
 }
@@ -88,6 +91,7 @@ fn new_vm(session: &Session, state: &Snapshot, vm: &ManagedVm<'_>) -> Result<New
     let node = vm.vm.status.placement.as_ref().and_then(|placement| placement.node.as_ref());
     let node = object::expect::<Node>(state, None, node.map_or("", novacron_model::Name::as_str))?;
     let remote = spec.remote.clone().unwrap_or_default();
+
     Ok(NewVm {
         name: vm.remote.name.clone(),
         host: node.status.remote.map(|remote| remote.host.id).unwrap_or_default(),

@@ -77,6 +77,7 @@ impl Session {
             () = vms::run(&self) => {}
             () = metrics::run(&self) => {}
         }
+
         self.service.metrics.clear(self.name());
         if let Some(driver) = self.driver.get() {
             // The hypervisor expires the session if this fails.

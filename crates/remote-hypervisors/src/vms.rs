@@ -28,7 +28,8 @@ const RETRY: Seconds = Seconds(3);
 /// Delay after the hypervisor has refused a deletion.
 const DELETE_RETRY: Seconds = Seconds(60);
 
-/// Runs until the store is closed.
+/// Reconciles a VM when it or one of its snapshots changes, when the feed queues it, or when its
+/// timer is due. Runs until the store is closed.
 pub(crate) async fn run(session: &Arc<Session>) {
     let store = &session.service.store;
     let mut tasks = JoinSet::new();
@@ -36,6 +37,7 @@ pub(crate) async fn run(session: &Arc<Session>) {
     let mut timers: BTreeMap<Key, Time> = BTreeMap::new();
     let mut tick = tokio::time::interval(TIMER_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+
     loop {
         let state = store.snapshot();
         let managed = Selection::Index {
@@ -48,6 +50,7 @@ pub(crate) async fn run(session: &Arc<Session>) {
             store.watch(Selection::Prefix(key::prefix::<Snapshot>(None)), state.revision());
         session.enqueue(state.indexed(VMS_INDEX, session.name(), ""));
         drop(state);
+
         loop {
             start_tasks(session, &mut tasks, &mut busy);
             let changes = tokio::select! {
@@ -71,9 +74,11 @@ pub(crate) async fn run(session: &Arc<Session>) {
                     continue;
                 }
             };
+
             match changes {
                 None => return,
                 Some(Ok(changes)) => session.enqueue(changes.iter().filter_map(vm_key)),
+                // Changes may have been missed, so the outer loop queues all VMs again.
                 Some(Err(_)) => break,
             }
         }
@@ -88,6 +93,7 @@ fn vm_key(change: &Change) -> Option<Key> {
     Some(Key::from(key::prefix::<Vm>(None) + vm))
 }
 
+/// Starts a task for each queued VM. A VM stays queued while it is busy or all tasks are in use.
 /// Busy VMs are tracked by UID, because a rename changes the key.
 fn start_tasks(
     session: &Arc<Session>,
@@ -99,6 +105,7 @@ fn start_tasks(
         if busy.len() >= TASKS_MAX {
             return true;
         }
+
         let vm = object::get_spec::<Vm>(&state, key.as_str()).ok().flatten();
         let is_own = |vm: &novacron_model::Object<Vm>| {
             let hypervisor = novacron_control::compute::vm::remote::hypervisor_of(vm);
@@ -108,7 +115,9 @@ fn start_tasks(
         if !busy.insert(uid) {
             return true;
         }
-        let (session, key) = (session.clone(), key.clone());
+
+        let session = session.clone();
+        let key = key.clone();
         tasks.spawn(async move {
             let due = reconcile(&session, key.as_str(), uid).await.unwrap_or_else(|error| {
                 tracing::warn!(%error, vm = %key, "cannot reconcile a remote VM; trying again");
@@ -122,15 +131,19 @@ fn start_tasks(
 
 /// Takes steps until none is left. Returns when to continue even if nothing changes.
 async fn reconcile(session: &Session, key: &str, uid: Uuid) -> Result<Option<Time>> {
-    let (mut created, mut succeeded) = (None, None);
+    let mut created = None;
+    let mut succeeded = None;
     for step in 0..STEPS_MAX {
         let state = session.service.store.snapshot();
-        let vm = ManagedVm::load(&state, key, session.now())?.filter(|it| it.vm.meta.uid == uid);
+        let vm = ManagedVm::load(&state, key, session.now())?
+            .filter(|managed| managed.vm.meta.uid == uid);
         let Some(vm) = vm else { return Ok(None) };
+
         let Some(cached) = cached_observation(session, &vm) else { return Ok(None) };
         if step == 0 && matches!(vm.next_step(&cached)?, Step::Idle) {
             return Ok(None);
         }
+
         let observation = observe(session, &vm, cached, created.as_deref()).await?;
         let operation = match vm.next_step(&observation)? {
             Step::Idle => return Ok(None),
@@ -141,19 +154,24 @@ async fn reconcile(session: &Session, key: &str, uid: Uuid) -> Result<Option<Tim
             }
             Step::Run(operation) => operation,
         };
+
         if !authorize(session, key, &vm).await? {
             continue;
         }
+        // An operation that is due again right after it has succeeded would repeat for ever.
         let result = if succeeded.take().as_ref() == Some(&operation) {
             Err(Error::conflict("the hypervisor accepted the operation, but it had no effect"))
         } else {
             operation::perform(session, &state, &vm, &operation, &mut created).await
         };
+
+        // These errors are not a refusal of the operation, so it is retried and not recorded.
         let is_unknown =
             |code| matches!(code, Code::Unavailable | Code::Timeout | Code::Unauthenticated);
         if let Some(error) = result.as_ref().err().filter(|error| is_unknown(error.code)) {
             return Err(error.clone());
         }
+
         record(session, key, &vm, &operation, &result).await?;
         let is_deletion =
             vm.vm.meta.deleting.is_some() || matches!(operation, Operation::DeleteSnapshot(_));
@@ -166,6 +184,7 @@ async fn reconcile(session: &Session, key: &str, uid: Uuid) -> Result<Option<Tim
             Err(_) => {}
         }
     }
+
     Ok(Some(session.now()))
 }
 
@@ -196,6 +215,7 @@ async fn observe(
         (_, Some(id)) => id,
         (Observation::Present(info), None) => info.id.as_str(),
     };
+
     let info = session.connected_driver()?.vm(id).await?;
     Ok(info.map_or(Observation::Absent, |info| Observation::Present(Box::new(cleaned(info)))))
 }
@@ -205,6 +225,7 @@ async fn authorize(session: &Session, key: &str, vm: &ManagedVm<'_>) -> Result<b
     if !session.service.lease.renew().await {
         return Err(Error::unavailable("this node has no lease"));
     }
+
     let unchanged = Precondition::At(Key::new(key), vm.vm.meta.revision);
     session.try_commit(Txn::new().freeing().require(unchanged)).await
 }
