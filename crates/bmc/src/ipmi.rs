@@ -28,6 +28,7 @@ impl Ipmi {
 
     pub async fn power_state(&self) -> Result<PowerState> {
         let output = self.chassis_power("status").await?;
+
         let state = |line: &str| match line.trim() {
             "Chassis Power is on" => Some(PowerState::On),
             "Chassis Power is off" => Some(PowerState::Off),
@@ -47,13 +48,16 @@ impl Ipmi {
         command.args(["-v", "-I", "lanplus", "-L", "OPERATOR", "-N", "1", "-R", "2"]);
         command.args(["-H", self.address.host.trim_matches(['[', ']'])]);
         command.args(["-p", &self.address.port.to_string(), "-U", &self.user]);
+
         // Other users can read a command line, but not the environment. This variable has
         // precedence over `IPMI_PASSWORD`.
         command.arg("-E").env("IPMITOOL_PASSWORD", &self.password);
+
         if let Some(suite) = self.cipher_suite {
             command.args(["-C", &suite.to_string()]);
         }
         command.args(["chassis", "power", action]);
+
         let output = run(command).await?;
         if output.status.success() {
             Ok(output.stdout_text())

@@ -82,13 +82,17 @@ impl BmcClient {
             Protocol::Redfish(redfish) => redfish.request(target).await,
             Protocol::Ipmi(ipmi) => ipmi.request(target).await,
         };
+
+        // A request that failed may still have taken effect, so it gets a shorter wait.
         let deadline = Instant::now() + if sent.is_ok() { limit } else { limit / 6 };
         loop {
             let state = self.power_state().await;
             if state == Ok(target.state()) {
                 return Ok(());
             }
+
             if Instant::now() >= deadline {
+                // The request's error explains more than that of the last poll.
                 sent?;
                 state?;
                 return Err(Error::unavailable(format!(

@@ -36,15 +36,18 @@ pub(crate) struct Redfish {
 }
 
 impl Redfish {
+    /// Builds a client for the BMC at `address`. It sends nothing yet.
     pub fn new(address: BmcAddress, spec: &BmcSpec, password: String) -> Result<Self> {
         let origin = Url::parse(&format!("https://{}:{}", address.host, address.port));
         let origin = origin.map_err(|error| Error::invalid("spec.url", error.to_string()))?;
+
         let trust = ServerTrust {
             fingerprint: spec.fingerprint.as_deref(),
             ca: spec.ca.as_deref(),
             flag_prefix: "--bmc-",
         };
         let tls = tls::client_config(&trust).map_err(|text| Error::invalid("spec.ca", text))?;
+
         let policy = Policy {
             trust: Trust::Custom(Box::new(tls)),
             proxy: Proxy::None,
@@ -59,6 +62,7 @@ impl Redfish {
             },
         };
         let client = policy.client().map_err(|error| Error::internal(root_cause(error)))?;
+
         let system = OnceCell::new_with(address.system);
         Ok(Self { client, origin, user: spec.user.clone(), password, system })
     }
@@ -76,11 +80,13 @@ impl Redfish {
         let action = &system["Actions"][RESET_ACTION];
         let allowed = action["ResetType@Redfish.AllowableValues"].as_array();
         let allows = |name: &str| allowed.is_some_and(|names| names.contains(&json!(name)));
+
         let reset_type = match target {
             PowerTarget::Off => "ForceOff",
             PowerTarget::On if allows("ForceOn") && !allows("On") => "ForceOn",
             PowerTarget::On => "On",
         };
+
         let url = self.resolve(action["target"].as_str().unwrap_or_default())?;
         self.send(self.client.post(url).json(&json!({"ResetType": reset_type}))).await.map(drop)
     }
@@ -92,6 +98,7 @@ impl Redfish {
         if system["Actions"][RESET_ACTION]["target"].is_string() {
             return Ok(system);
         }
+
         let message = format!("{} is not a computer system that can be reset", one_line(path));
         Err(Error::unavailable(message).hint(format!("give a path below {SYSTEMS}, or none")))
     }
@@ -101,6 +108,7 @@ impl Redfish {
         let members = collection["Members"].as_array().into_iter().flatten();
         let paths: Vec<&str> = members.filter_map(|member| member["@odata.id"].as_str()).collect();
         let has_more_pages = collection["Members@odata.nextLink"].is_string();
+
         match paths[..] {
             [path] if !has_more_pages => Ok(path.to_owned()),
             [] => Err(Error::unavailable("the BMC lists no computer system")),
@@ -128,6 +136,7 @@ impl Redfish {
         let request = request.basic_auth(&self.user, Some(&self.password));
         let request = request.header(ACCEPT, "application/json").header("OData-Version", "4.0");
         let response = request.send().await.map_err(transport_error)?;
+
         let status = response.status();
         let body = read_body(response, BODY_BYTES_MAX).await.map_err(|error| match error {
             BodyError::TooLarge => Error::unavailable("the BMC's response exceeds 1 MiB"),
@@ -153,6 +162,7 @@ fn transport_error(error: reqwest::Error) -> Error {
     if error.is_timeout() {
         return Error::unavailable("the BMC does not answer");
     }
+
     let cause = root_cause(error);
     let cause = cause.trim_start_matches("unexpected error: ");
     Error::unavailable(format!("cannot reach the BMC: {cause}"))
@@ -163,6 +173,7 @@ fn status_error(status: StatusCode, body: &[u8]) -> Error {
         return Error::unavailable("the BMC refused the user name or the password");
     }
     let body: Value = serde_json::from_slice(body).unwrap_or_default();
+
     // iLO gives only an identifier, and spells its key in two ways.
     let info = &body["error"]["@Message.ExtendedInfo"][0];
     let specific = ["Message", "MessageId", "MessageID"].iter().find_map(|key| info[key].as_str());
