@@ -27,6 +27,7 @@ pub fn is_denied(address: IpAddr, hosts: &[IpAddr], denied: &[IpNet]) -> bool {
                 || embedded_v4(v6).is_some_and(|v4| is_denied(v4.into(), hosts, denied))
         }
     };
+
     is_special
         || address.is_loopback()
         || address.is_multicast()
@@ -53,6 +54,7 @@ pub fn check_host(url: &Url, is_denied: fn(IpAddr) -> bool) -> Result<(), &'stat
     if is_proxy(host) {
         return Err("the host of the node's proxy is not allowed");
     }
+
     let literal = host.trim_matches(['[', ']']).parse().ok();
     if literal.is_some_and(is_denied) { Err(DENIED) } else { Ok(()) }
 }
@@ -82,6 +84,7 @@ impl Resolve for GuardedResolver {
             if !is_proxy(name.as_str()) && found.iter().any(|address| is_denied(address.ip())) {
                 return Err(DENIED.into());
             }
+
             let addresses: Addrs = Box::new(found.into_iter());
             Ok(addresses)
         })

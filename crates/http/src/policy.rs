@@ -113,6 +113,7 @@ impl Policy {
         if let Some(user_agent) = options.user_agent {
             builder = builder.user_agent(user_agent);
         }
+
         builder = self.trust.apply(builder);
         builder = self.proxy.apply(builder);
         builder = self.addresses.apply(builder);

@@ -36,6 +36,7 @@ pub fn client_config(server: &ServerTrust<'_>) -> Result<ClientConfig, String> {
             )
         })?),
     };
+
     let builder = ClientConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()
         .map_err(|error| error.to_string())?;
@@ -70,6 +71,8 @@ struct Verifier {
 }
 
 impl ServerCertVerifier for Verifier {
+    /// Accepts the pinned certificate, or one from a trusted CA. A refusal names the certificate's
+    /// fingerprint, so that the user can pin it.
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -79,15 +82,22 @@ impl ServerCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
         let digest = Sha256::digest(end_entity);
-        let bytes: Vec<String> = digest.iter().map(|byte| format!("{byte:02X}")).collect();
+        let hex_pairs: Vec<String> = digest.iter().map(|byte| format!("{byte:02X}")).collect();
+
         let problem = match &self.trust {
-            Trust::Pinned(pinned) if pinned.eq_ignore_ascii_case(&bytes.concat()) => {
+            Trust::Pinned(pinned) if pinned.eq_ignore_ascii_case(&hex_pairs.concat()) => {
                 return Ok(ServerCertVerified::assertion());
             }
             Trust::Pinned(_) => "is not the pinned one".to_owned(),
             Trust::Authorities(verifier) => {
-                let (chain, name) = (intermediates, server_name);
-                match verifier.verify_server_cert(end_entity, chain, name, ocsp_response, now) {
+                let result = verifier.verify_server_cert(
+                    end_entity,
+                    intermediates,
+                    server_name,
+                    ocsp_response,
+                    now,
+                );
+                match result {
                     Ok(proof) => return Ok(proof),
                     Err(rustls::Error::InvalidCertificate(
                         CertificateError::UnknownIssuer | CertificateError::Other(_),
@@ -96,10 +106,11 @@ impl ServerCertVerifier for Verifier {
                 }
             }
         };
+
         Err(rustls::Error::General(format!(
             "its certificate {problem}; if its fingerprint {} is the right one, give that with \
              {}fingerprint",
-            bytes.join(":"),
+            hex_pairs.join(":"),
             self.flag_prefix
         )))
     }
