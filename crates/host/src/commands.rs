@@ -108,6 +108,7 @@ impl HostCommands {
         let setting = action.setting();
         let dir = self.dir.join(setting);
         let failed = |error: std::io::Error| Error::unavailable(format!("{setting}: {error}"));
+
         let run = match Run::read(&dir).map_err(failed)? {
             Some(run) if run.task == task => run,
             earlier if may_start => {
@@ -116,11 +117,13 @@ impl HostCommands {
                     let message = format!("an earlier {setting} is still running as process {pid}");
                     return Err(Error::conflict(message));
                 }
+
                 let missing = || Error::unsupported(format!("its settings have no {setting}"));
                 start(&dir, task, self.command(action).ok_or_else(missing)?).map_err(failed)?
             }
             _ => return Err(Error::conflict(format!("it rebooted before its {setting} ran"))),
         };
+
         let output = format!("its output is in {}", dir.join(OUTPUT).display());
         if let Some(process) = run.live_process().map_err(failed)? {
             let remaining = (run.started + self.timeout.0).saturating_sub(uptime());
@@ -132,6 +135,7 @@ impl HostCommands {
                 )));
             }
         }
+
         let status = fs::read_to_string(dir.join(STATUS)).ok();
         let problem = match status.and_then(|status| status.trim().parse::<u32>().ok()) {
             Some(0) => return Ok(()),
@@ -146,9 +150,13 @@ impl HostCommands {
 
 fn start(dir: &Path, task: Uuid, script: &str) -> std::io::Result<Run> {
     fs::create_dir_all(dir)?;
+    // The status of an earlier run must not pass for this one's.
     AtomicFile::new(&dir.join(STATUS)).write("")?;
+
+    // The record comes first, so that no daemon repeats the command after a crash.
     let mut run = Run { task, boot_id: hardware::boot_id(), started: uptime(), process: None };
     run.write(dir)?;
+
     let mut command = Command::new("/bin/sh");
     command.args(["-c", WRAPPER, "novacron-host-command", script]).arg(dir);
     command.env_remove("NOTIFY_SOCKET").env_remove("NOVACRON_JOIN_TOKEN");
@@ -156,6 +164,7 @@ fn start(dir: &Path, task: Uuid, script: &str) -> std::io::Result<Run> {
     // SAFETY: between fork and exec this makes one system call, and neither allocates nor locks.
     unsafe { command.pre_exec(|| Ok(rustix::process::setsid().map(drop)?)) };
     let child = command.spawn()?;
+
     let process = child.id().map(Process::open).transpose()?.flatten();
     run.process = process.map(|process| (process.pid, process.start_ticks));
     run.write(dir)?;

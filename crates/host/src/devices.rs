@@ -51,8 +51,10 @@ impl Sysfs {
         if bus != DeviceBus::Usb {
             return Some(self.root.join(format!("dev/vfio/{}", iommu_group(&dir)?)));
         }
+
         let number = |name| attribute(&dir, name)?.parse::<u32>().ok();
-        let (bus, device) = (number("busnum")?, number("devnum")?);
+        let bus = number("busnum")?;
+        let device = number("devnum")?;
         Some(self.root.join(format!("dev/bus/usb/{bus:03}/{device:03}")))
     }
 
@@ -86,6 +88,7 @@ fn pci_obstacle(dir: &Path, usage: &HostUsage) -> Option<String> {
     if iommu_group(dir).is_none() {
         return Some("the host has no IOMMU, or it is disabled".to_owned());
     }
+
     let in_group = |member: &PathBuf| {
         let address = file_name(member)?;
         let reason = if is_chipset(&attribute(member, "class")?) {
@@ -103,7 +106,10 @@ fn group_members(dir: &Path) -> Vec<PathBuf> {
     let is_bridge = |member: &Path| {
         attribute(member, "class").is_some_and(|class| class.starts_with(PCI_BRIDGE))
     };
-    entries(&dir.join("iommu_group/devices")).into_iter().filter(|it| !is_bridge(it)).collect()
+    entries(&dir.join("iommu_group/devices"))
+        .into_iter()
+        .filter(|member| !is_bridge(member))
+        .collect()
 }
 
 fn is_chipset(class: &str) -> bool {

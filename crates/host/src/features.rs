@@ -23,12 +23,14 @@ pub fn why_no_io_uring() -> Option<&'static str> {
     if release.split(['.', '-']).flat_map(str::parse::<u32>).lt(IO_URING_SINCE) {
         return Some("the node's kernel is older than 5.13");
     }
+
     let mut parameters = [0_u32; 30];
     // SAFETY: the kernel reads and writes one `io_uring_params`, which is 120 bytes.
     let ring = unsafe { libc::syscall(libc::SYS_io_uring_setup, 1_u32, parameters.as_mut_ptr()) };
     let Some(ring) = RawFd::try_from(ring).ok().filter(|fd| *fd >= 0) else {
         return Some("the node's kernel or its seccomp policy denies io_uring");
     };
+
     // SAFETY: the call returned a new descriptor, which nothing else owns.
     drop(unsafe { OwnedFd::from_raw_fd(ring) });
     None

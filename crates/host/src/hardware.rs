@@ -19,7 +19,6 @@ pub use numa::cells;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hardware {
     pub hostname: String,
-    /// Changes with every boot.
     /// The kernel's boot id, which changes on every boot; empty if it cannot be read.
     pub boot_id: String,
     /// CPUs that this process may use.
@@ -37,11 +36,14 @@ impl Hardware {
         let cpuinfo = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
         let meminfo = fs::read_to_string("/proc/meminfo").unwrap_or_default();
         let uname = rustix::system::uname();
-        let (usable, memory) = (usable_cpus(), memory(&meminfo));
+
+        let usable = usable_cpus();
+        let memory = memory(&meminfo);
         let mut cells = cells(Path::new("/sys"), &usable);
         if cells.is_empty() {
             cells.push(Cell { cell: 0, cpus: usable, memory, distances: vec![10] });
         }
+
         Self {
             hostname: uname.nodename().to_string_lossy().into_owned(),
             boot_id: boot_id(),
@@ -117,6 +119,7 @@ pub fn accelerator() -> (Accelerator, String) {
 fn choose(device: Result<(), String>, cpuinfo: &str) -> (Accelerator, String) {
     let flags = field(cpuinfo, "flags").unwrap_or_default();
     let flag = flags.split_whitespace().find(|flag| matches!(*flag, "vmx" | "svm"));
+
     match (device, flag) {
         (Ok(()), Some(flag)) => {
             (Accelerator::Kvm, format!("/dev/kvm opens and the CPU offers {flag}"))

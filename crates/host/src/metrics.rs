@@ -47,7 +47,9 @@ impl Load for HostLoad {
         let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
         let pressure =
             |resource| Some((resource, stalled(&read(&format!("/proc/pressure/{resource}")))?));
-        let steal = read("/proc/stat").split_whitespace().nth(8).and_then(|it| it.parse().ok());
+        let steal =
+            read("/proc/stat").split_whitespace().nth(8).and_then(|field| field.parse().ok());
+
         HostDetails {
             steal: steal.map(ticks),
             load: read("/proc/loadavg").split(' ').next().and_then(|load| load.parse().ok()),
@@ -80,8 +82,12 @@ fn busy(stat: &str) -> Option<Duration> {
     let line = stat.lines().next()?.strip_prefix("cpu ")?;
     let mut fields = line.split_whitespace();
     let mut next = || fields.next()?.parse::<u64>().ok();
-    let (user, nice, system) = (next()?, next()?, next()?);
-    let (_idle, _iowait) = (next()?, next()?);
+
+    let user = next()?;
+    let nice = next()?;
+    let system = next()?;
+    let _idle = next()?;
+    let _iowait = next()?;
     let interrupts = next().unwrap_or(0) + next().unwrap_or(0);
     Some(ticks(user + nice + system + interrupts))
 }
@@ -99,15 +105,16 @@ fn disks(diskstats: &str, is_device: impl Fn(&str) -> bool) -> Option<DiskCounte
     let disk = |line: &str| {
         let fields: Vec<&str> = line.split_whitespace().collect();
         let number = |index: usize| fields.get(index)?.parse::<u64>().ok();
-        let own = is_device(fields.get(2)?);
+        let is_hardware = is_device(fields.get(2)?);
         let totals = DiskCounters {
             reads: number(3)?,
             read: number(5)?.saturating_mul(SECTOR),
             writes: number(7)?,
             written: number(9)?.saturating_mul(SECTOR),
         };
-        own.then_some(totals)
+        is_hardware.then_some(totals)
     };
+
     diskstats.lines().filter_map(disk).reduce(|sum, disk| DiskCounters {
         read: sum.read + disk.read,
         written: sum.written + disk.written,
@@ -119,9 +126,9 @@ fn disks(diskstats: &str, is_device: impl Fn(&str) -> bool) -> Option<DiskCounte
 /// Sums the traffic of hardware interfaces. A container has none, so its default-route interfaces
 /// are used.
 fn network(dev: &str, route: &str, is_device: impl Fn(&str) -> bool) -> Option<NetworkCounters> {
-    let counted: Vec<(&str, NetworkCounters)> = dev.lines().filter_map(interface).collect();
+    let interfaces: Vec<(&str, NetworkCounters)> = dev.lines().filter_map(interface).collect();
     let sum = |wanted: &dyn Fn(&str) -> bool| {
-        let wanted = counted.iter().filter(|(name, _)| wanted(name)).map(|(_, totals)| *totals);
+        let wanted = interfaces.iter().filter(|(name, _)| wanted(name)).map(|(_, totals)| *totals);
         wanted.reduce(|sum, totals| NetworkCounters {
             received: sum.received + totals.received,
             sent: sum.sent + totals.sent,

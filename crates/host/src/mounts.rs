@@ -34,8 +34,11 @@ fn find(mountinfo: &str, path: &Path) -> Option<PoolMount> {
         let point = unescape(mount.split(' ').nth(4)?);
         path.starts_with(&point).then(|| (point.components().count(), kind))
     });
+
     let mut fields = mounts.max_by_key(|(depth, _)| *depth)?.1.split(' ');
-    let (filesystem, options) = (fields.next()?, fields.nth(1)?);
+    let filesystem = fields.next()?;
+    let options = fields.nth(1)?;
+
     let is_nfs = matches!(filesystem, "nfs" | "nfs4");
     let ha_problem = if is_nfs { nfs_problem(options) } else { None };
     Some(PoolMount { filesystem: filesystem.to_owned(), ha_problem, record_size_bytes: None })
@@ -49,6 +52,7 @@ fn nfs_problem(options: &str) -> Option<String> {
              mount it with vers=4"
         ));
     }
+
     let local = value("local_lock=").filter(|kind| matches!(*kind, "all" | "posix"))?;
     Some(format!(
         "it is mounted with local_lock={local}, which hides disk locks from other nodes; \

@@ -126,6 +126,7 @@ async fn smartctl(arguments: &[&str]) -> Option<Value> {
 fn parse(device: &str, report: &Value) -> Option<DiskHealth> {
     let text = |value: &Value| value.as_str().map(str::to_owned);
     let nvme = &report["nvme_smart_health_information_log"];
+
     let attributes = items(&report["ata_smart_attributes"]["table"]);
     let bad_sectors = attributes
         .filter(|entry| entry["id"].as_u64().is_some_and(|id| BAD_SECTOR_ATTRIBUTES.contains(&id)))
@@ -133,6 +134,7 @@ fn parse(device: &str, report: &Value) -> Option<DiskHealth> {
         .filter_map(|entry| entry["raw"]["string"].as_str()?.split(' ').next()?.parse().ok())
         .reduce(u64::saturating_add);
     let errors = nvme["media_errors"].as_u64().or(report["scsi_grown_defect_list"].as_u64());
+
     Some(DiskHealth {
         device: device.to_owned(),
         model: text(&report["model_name"]).or_else(|| text(&report["scsi_model_name"])),

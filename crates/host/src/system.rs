@@ -13,6 +13,7 @@ pub fn reboot_reason() -> Option<String> {
     let installed: Vec<String> = entries
         .filter_map(|entry| Some(entry.file_name().to_str()?.strip_prefix("vmlinuz-")?.to_owned()))
         .collect();
+
     let kernel = newer_kernel(&kernel_release(), &installed);
     kernel.map(|release| format!("kernel {release} is installed")).or_else(|| {
         Path::new("/run/reboot-required").exists().then(|| "a package asks for it".to_owned())

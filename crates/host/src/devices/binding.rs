@@ -57,23 +57,29 @@ impl DeviceClaims {
     /// node. Idempotent. After an error, [`Self::release`] undoes the steps that were taken.
     pub fn claim(&self, vm: Uuid, device: &AssignedDevice, user: Option<u32>) -> Result<PathBuf> {
         let mut unreleased = self.unreleased.lock();
+        // A release that failed earlier may still hold this device.
         unreleased.retain(|other| *other != vm && self.release_locked(*other, &[]).is_err());
+
         let refuse = |reason: String| {
-            let (address, class) = (&device.address, &device.class);
+            let address = &device.address;
+            let class = &device.class;
             Error::conflict(format!(
                 "device {address} of class \"{class}\" cannot be passed through: {reason}"
             ))
         };
         let failed = |error: io::Error| refuse(error.to_string());
+
         let members = self.check(vm, device).map_err(refuse)?;
         for dir in &members {
             let address = file_name(dir).unwrap_or_default();
             let keep_driver = link_name(dir, "driver").as_deref() == Some(VFIO);
+            // Recorded first, so that the next daemon can return the device after a crash.
             self.record(&Claim { vm, bus: device.bus, address, keep_driver }).map_err(failed)?;
             if device.bus == DeviceBus::Pci {
                 self.bind_to_vfio(dir).map_err(failed)?;
             }
         }
+
         let node = self.sysfs.device_node(device.bus, &device.address);
         let node = node.ok_or_else(|| refuse("it has no device node".to_owned()))?;
         if user.is_some() {
@@ -87,6 +93,7 @@ impl DeviceClaims {
     pub fn release(&self, vm: Uuid, keep: &[AssignedDevice]) -> Result<()> {
         let mut unreleased = self.unreleased.lock();
         let released = self.release_locked(vm, keep);
+
         if released.is_err() && keep.is_empty() {
             unreleased.insert(vm);
         }
@@ -97,14 +104,17 @@ impl DeviceClaims {
         let kept: BTreeSet<&str> = keep.iter().flat_map(AssignedDevice::addresses).collect();
         let mut claims = self.claims();
         claims.retain(|claim| claim.vm == vm && !kept.contains(claim.address.as_str()));
+
         let failed = |claim: &Claim, error: io::Error| {
             let address = &claim.address;
             Error::internal(format!("device {address} cannot be returned to the host: {error}"))
         };
+
         // A host driver can bind only after the whole IOMMU group has left VFIO.
         for claim in &claims {
             self.unbind_from_guest(claim).map_err(|error| failed(claim, error))?;
         }
+
         for claim in &claims {
             self.probe_host_driver(claim);
             fs::remove_file(self.file(&claim.address)).map_err(|error| failed(claim, error))?;
@@ -116,26 +126,32 @@ impl DeviceClaims {
     /// Returns the directories of the devices to take, or the reason against it.
     fn check(&self, vm: Uuid, device: &AssignedDevice) -> Result<Vec<PathBuf>, String> {
         let inventory = self.sysfs.inventory();
-        let found = inventory.iter().find(|it| it.address == device.address && it.id == device.id);
+        let found = inventory
+            .iter()
+            .find(|listed| listed.address == device.address && listed.id == device.id);
         let found = found.ok_or_else(|| format!("no device {} is at this address", device.id))?;
+
         let dir = self.sysfs.device_dir(found.bus, &found.address);
         let members = if found.bus == DeviceBus::Pci { group_members(&dir) } else { vec![dir] };
         if let Some(reason) = &found.unavailable {
             return Err(reason.clone());
         }
+
         let claims = self.claims();
         for member in &members {
             let address = file_name(member).unwrap_or_default();
             if !device.addresses().any(|reserved| reserved == address) {
                 return Err(format!("{address} has joined its IOMMU group and is not reserved"));
             }
-            let other = claims
+
+            let conflict = claims
                 .iter()
                 .filter(|claim| claim.vm != vm)
                 .find(|claim| overlap(member, &self.sysfs.device_dir(claim.bus, &claim.address)));
-            if let Some(claim) = other {
+            if let Some(claim) = conflict {
                 return Err(format!("another VM uses {}", claim.address));
             }
+
             if let Some(reason) = usage::busy_disk(&self.sysfs.root, member) {
                 return Err(reason);
             }
@@ -143,11 +159,13 @@ impl DeviceClaims {
         Ok(members)
     }
 
+    /// Moves a PCI device from its host driver to `vfio-pci`, loading that module if needed.
     fn bind_to_vfio(&self, dir: &Path) -> io::Result<()> {
         let is_bound = || link_name(dir, "driver").as_deref() == Some(VFIO);
         if is_bound() {
             return Ok(());
         }
+
         let bus = self.sysfs.bus_dir(DeviceBus::Pci);
         if !bus.join("drivers").join(VFIO).exists() {
             // Not every `modprobe` loads the IOMMU back end with it. If this fails, the check below
@@ -159,12 +177,15 @@ impl DeviceClaims {
         if !bus.join("drivers").join(VFIO).exists() {
             return Err(io::Error::other("the kernel module vfio-pci cannot be loaded"));
         }
+
         let address = file_name(dir).unwrap_or_default();
         fs::write(dir.join("driver_override"), VFIO)?;
         if dir.join("driver").exists() {
             fs::write(dir.join("driver/unbind"), &address)?;
         }
         fs::write(bus.join("drivers_probe"), &address)?;
+
+        // The write succeeds even if the driver refuses the device.
         if is_bound() {
             return Ok(());
         }
@@ -176,10 +197,12 @@ impl DeviceClaims {
         if let Some(node) = node.filter(|node| node.exists()) {
             chown(node, Some(rustix::process::geteuid().as_raw()), None)?;
         }
+
         let dir = self.sysfs.device_dir(claim.bus, &claim.address);
         if claim.bus != DeviceBus::Pci || claim.keep_driver || !dir.exists() {
             return Ok(());
         }
+
         fs::write(dir.join("driver_override"), "\n")?;
         if link_name(&dir, "driver").as_deref() == Some(VFIO) {
             fs::write(dir.join("driver/unbind"), &claim.address)?;
@@ -199,6 +222,7 @@ impl DeviceClaims {
             }
             DeviceBus::Mdev => Vec::new(),
         };
+
         for name in names {
             let _ = fs::write(self.sysfs.bus_dir(claim.bus).join("drivers_probe"), name);
         }
@@ -210,6 +234,7 @@ impl DeviceClaims {
         if self.claims().iter().any(|known| known.address == claim.address) {
             return Ok(());
         }
+
         fs::create_dir_all(&self.dir)?;
         let path = self.file(&claim.address);
         let file = AtomicFile::new(&path).volatile().temporary(self.dir.join("partial"));
@@ -218,7 +243,7 @@ impl DeviceClaims {
 
     fn claims(&self) -> Vec<Claim> {
         let files = entries(&self.dir).into_iter();
-        let complete = files.filter(|file| file.extension().is_some_and(|it| it == "json"));
+        let complete = files.filter(|file| file.extension().is_some_and(|suffix| suffix == "json"));
         complete.filter_map(|file| serde_json::from_slice(&fs::read(file).ok()?).ok()).collect()
     }
 

@@ -11,16 +11,20 @@ use super::{attribute, entries, file_name};
 pub(super) struct HostUsage(Vec<(PathBuf, String)>);
 
 impl HostUsage {
+    /// Lists the active network interfaces, the disks in use and the parents of mediated devices.
     pub fn read(root: &Path) -> Self {
         let mut used = Vec::new();
         let mut add = |dir: &Path, reason: String| {
             used.extend(physical_paths(dir).into_iter().map(|path| (path, reason.clone())));
         };
+
         for dir in entries(&root.join("sys/class/net")).iter().filter(|dir| is_active(dir)) {
             add(dir, format!("the host uses its network interface {}", name(dir)));
         }
+
         let read = |file| fs::read_to_string(root.join(file)).unwrap_or_default();
-        let (mounts, swaps) = (read("proc/self/mountinfo"), read("proc/swaps"));
+        let mounts = read("proc/self/mountinfo");
+        let swaps = read("proc/swaps");
         for dir in entries(&root.join("sys/class/block")) {
             let node = format!("/dev/{}", name(&dir));
             let number = attribute(&dir, "dev").unwrap_or_default();
@@ -31,8 +35,10 @@ impl HostUsage {
                 add(&dir, format!("the host uses its disk {}", name(&dir)));
             }
         }
+
         for dir in entries(&root.join("sys/bus/mdev/devices")) {
-            let parent = fs::canonicalize(dir).ok().and_then(|it| Some(it.parent()?.to_owned()));
+            let parent =
+                fs::canonicalize(dir).ok().and_then(|path| Some(path.parent()?.to_owned()));
             if let Some(parent) = parent {
                 add(&parent, "it has mediated devices".to_owned());
             }
@@ -48,6 +54,7 @@ impl HostUsage {
         if attribute(dir, "sriov_numvfs").is_some_and(|count| count != "0") {
             return Some("it has virtual functions".to_owned());
         }
+
         let dir = fs::canonicalize(dir).ok()?;
         self.0.iter().find(|(path, _)| path.starts_with(&dir)).map(|(_, reason)| reason.clone())
     }
@@ -58,8 +65,10 @@ impl HostUsage {
 pub(super) fn busy_disk(root: &Path, dir: &Path) -> Option<String> {
     let dir = fs::canonicalize(dir).ok()?;
     let disks = entries(&root.join("sys/class/block")).into_iter();
-    let mut own = disks.filter(|disk| physical_paths(disk).iter().any(|it| it.starts_with(&dir)));
-    let busy = own.find(|disk| {
+    let mut own_disks =
+        disks.filter(|disk| physical_paths(disk).iter().any(|path| path.starts_with(&dir)));
+
+    let busy = own_disks.find(|disk| {
         let mut exclusive = fs::File::options();
         exclusive.read(true).custom_flags(libc::O_EXCL | libc::O_NONBLOCK);
         let opened = exclusive.open(root.join("dev").join(name(disk)));
@@ -72,6 +81,7 @@ pub(super) fn busy_disk(root: &Path, dir: &Path) -> Option<String> {
 fn is_active(dir: &Path) -> bool {
     let flags = attribute(dir, "flags").unwrap_or_default();
     let flags = i32::from_str_radix(flags.trim_start_matches("0x"), 16).unwrap_or_default();
+
     flags & libc::IFF_UP != 0 || dir.join("master").exists()
 }
 
@@ -79,6 +89,7 @@ fn is_active(dir: &Path) -> bool {
 /// is below a virtual subsystem, which links to its controllers.
 fn physical_paths(dir: &Path) -> Vec<PathBuf> {
     let Ok(path) = fs::canonicalize(dir) else { return Vec::new() };
+
     let is_subsystem = |ancestor: &&Path| {
         ancestor.parent().is_some_and(|parent| parent.ends_with("nvme-subsystem"))
     };

@@ -25,6 +25,7 @@ fn read(cell: u32, dir: &Path, usable: &CpuSet) -> Option<Cell> {
     let text = |name: &str| fs::read_to_string(dir.join(name)).ok();
     let cpus: CpuSet = text("cpulist")?.parse().ok()?;
     let distances = text("distance").unwrap_or_default();
+
     Some(Cell {
         cell,
         cpus: cpus.and(usable),

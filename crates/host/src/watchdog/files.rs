@@ -87,17 +87,21 @@ impl Files {
     /// Reads the lease; `None` if there is none for this boot or it is being written right now.
     pub fn lease(&self) -> Option<Lease> {
         let text = fs::read_to_string(self.dir.join("lease")).ok()?;
-        let (one, other) = text.trim_end().split_once('\n')?;
-        let mut fields = one.split(' ').filter(|_| one == other);
+        let (line, copy) = text.trim_end().split_once('\n')?;
+        // The two copies differ if this read has overlapped a write.
+        let mut fields = line.split(' ').filter(|_| line == copy);
         fields.next().filter(|boot| *boot == self.boot_id)?;
+
         let number = fields.next()?.parse().ok()?;
         let until = Duration::from_millis(fields.next()?.parse().ok()?);
         Some(Lease { number, until })
     }
 
     pub fn set_lease(&self, lease: Lease) -> io::Result<()> {
-        let (number, until) = (lease.number, lease.until.as_millis());
+        let number = lease.number;
+        let until = lease.until.as_millis();
         let line = format!("{} {number:020} {until:020}\n", self.boot_id);
+
         let path = self.dir.join("lease");
         let file =
             OpenOptions::new().create(true).truncate(false).write(true).mode(0o600).open(path)?;

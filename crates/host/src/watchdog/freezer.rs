@@ -128,6 +128,7 @@ fn freezer_switch(guest: GuestProcess) -> Option<PathBuf> {
     if !group.ends_with(guest.uid.to_string()) {
         return None;
     }
+
     let switches = CGROUP_MOUNTS.map(|mount| Path::new(mount).join(group).join("cgroup.freeze"));
     switches.into_iter().find(|switch| switch.exists())
 }

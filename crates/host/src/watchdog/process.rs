@@ -61,8 +61,8 @@ impl ProcessWatchdog {
         work: impl FnOnce(&Shared) -> io::Result<T> + Send + 'static,
     ) -> Result<T> {
         let shared = self.0.clone();
-        let done = tokio::task::spawn_blocking(move || work(&shared)).await;
-        done.map_err(io::Error::other).flatten().map_err(|error| failed(&error))
+        let result = tokio::task::spawn_blocking(move || work(&shared)).await;
+        result.map_err(io::Error::other).flatten().map_err(|error| failed(&error))
     }
 }
 
@@ -100,6 +100,7 @@ impl FencingWatchdog for ProcessWatchdog {
             if shared.may_be_frozen(guest)? {
                 return Err(io::Error::other("the guest is frozen, or is about to be"));
             }
+
             shared.files.remove(List::Kill, guest)?;
             shared.files.remove(List::Freeze, guest)?;
             shared.guests().remove(&guest);
@@ -197,6 +198,7 @@ impl Shared {
         if !self.files.contains(List::Freeze, guest)? || !freezer::is_alive(guest)? {
             return Ok(false);
         }
+
         let is_safe =
             self.files.lease().is_some_and(|lease| lease.holds(since_boot() + FENCE_MARGIN));
         Ok(!is_safe || freezer::is_frozen(guest)?)

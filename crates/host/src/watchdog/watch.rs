@@ -81,12 +81,12 @@ pub async fn watch(
     start: Start<'_>,
 ) -> io::Result<()> {
     let files = Files::new(dir, boot_id());
-    let Some(mut own) = lock_slot(&files, slot).await? else { return Ok(()) };
+    let Some(mut slot_lock) = lock_slot(&files, slot).await? else { return Ok(()) };
 
     // A placeholder until the first complete lease is read.
     let mut lease = Lease::requested_at(0, since_boot(), UNSTATED_LENGTH);
     let mut guests = Guests::default();
-    let mut idle = 0;
+    let mut idle_ticks = 0;
     let mut was_expired = false;
     for tick in 0_u64.. {
         guests = match Guests::read(&files) {
@@ -116,15 +116,16 @@ pub async fn watch(
         }
         was_expired = is_expired;
 
-        idle = if guests.is_empty() { idle + 1 } else { 0 };
-        if idle > IDLE_TICKS {
+        idle_ticks = if guests.is_empty() { idle_ticks + 1 } else { 0 };
+        if idle_ticks > IDLE_TICKS {
             // A daemon that adds a guest now either finds the slot free, or the guest is seen here.
-            drop(own);
+            drop(slot_lock);
             if Guests::read(&files).is_ok_and(|guests| guests.is_empty()) {
                 break;
             }
-            let Some(again) = lock_slot(&files, slot).await? else { break };
-            (own, idle) = (again, 0);
+            let Some(new_lock) = lock_slot(&files, slot).await? else { break };
+            slot_lock = new_lock;
+            idle_ticks = 0;
         }
 
         let left = lease.fence_deadline().saturating_sub(since_boot());
@@ -135,8 +136,8 @@ pub async fn watch(
 
 async fn lock_slot(files: &Files, slot: u8) -> io::Result<Option<fs::File>> {
     for _ in 0..TRIES {
-        if let Some(own) = files.lock_slot(slot)? {
-            return Ok(Some(own));
+        if let Some(slot_lock) = files.lock_slot(slot)? {
+            return Ok(Some(slot_lock));
         }
         sleep(Duration::from_millis(20)).await;
     }
@@ -172,6 +173,7 @@ async fn fence(files: &Files, guests: &Guests, lease: Lease, host_reset: &dyn Ho
     let mut dying = kill_all(&guests.to_kill);
     let mut running = guests.to_freeze.clone();
     freeze_all(files, &mut running);
+
     while !running.is_empty() && since_boot() < deadline {
         sleep(CONFIRM_INTERVAL).await;
         // Under a new lease, the daemon may be thawing them.
@@ -210,6 +212,8 @@ fn kill_all(guests: &[GuestProcess]) -> Vec<GuestProcess> {
         guests.iter().copied().filter(|guest| !has_exited(*guest)).collect();
     let errors: Vec<_> =
         alive.iter().map(|guest| (guest.uid, freezer::kill(*guest).err())).collect();
+
+    // Logging may block, so it follows the last signal.
     for (uid, error) in errors {
         if let Some(error) = error {
             log(&format!("guest {uid} cannot be killed: {error}"));
