@@ -100,13 +100,16 @@ pub struct LinuxNetworks {
 }
 
 impl LinuxNetworks {
+    /// Creates the driver for a data directory. The host's network is not changed yet.
     pub fn new(data_dir: &Path, options: HostOptions) -> Self {
         let dir = namespace::networks_dir(data_dir);
+
         // Distinguishes the tables and files of two daemons on one machine.
         let hash = dir.as_os_str().as_encoded_bytes().iter().fold(0x811c_9dc5_u32, |hash, byte| {
             (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193)
         });
         let tag = format!("{hash:08x}");
+
         let public_dir = Path::new("/run").join(format!("novacron-{tag}"));
         let table_marker = dir.join("host");
         let state = State {
@@ -120,6 +123,7 @@ impl LinuxNetworks {
             dir,
             public_dir,
         };
+
         Self {
             state: Arc::new(Mutex::new(state)),
             guests_are_root: options.guest_user.is_none(),
@@ -132,9 +136,11 @@ impl LinuxNetworks {
     pub fn remove_all(data_dir: &Path) -> Result<()> {
         let driver = Self::new(data_dir, HostOptions::default());
         let mut state = driver.state.lock();
+
         let nothing = NodeNetworks::default();
         let firewalls = state.outbound.apply_firewalls(&nothing, true);
         let failures = state.apply(nothing, true);
+
         let failure = failures.host.or(failures.encryption);
         failure.or(failures.networks.into_values().next()).map_or(firewalls, Err)
     }
@@ -150,6 +156,7 @@ impl LinuxNetworks {
             return Err(Error::unsupported("managed networks need root")
                 .hint("run the server as root, or use a network of kind user"));
         }
+
         let programs = [
             ("ip", "iproute2"),
             ("nft", "nftables"),
@@ -207,6 +214,7 @@ impl NetworkDriver for LinuxNetworks {
     async fn apply(&self, desired: NodeNetworks, repair: bool) -> Failures {
         let state = Arc::clone(&self.state);
         let uids: Vec<Uuid> = desired.networks.iter().map(|network| network.uid).collect();
+
         let work = move || state.lock().apply(desired, repair);
         tokio::task::spawn_blocking(work).await.unwrap_or_else(|error| {
             let error = Error::internal(format!("the network driver failed: {error}"));
@@ -219,6 +227,7 @@ impl NetworkDriver for LinuxNetworks {
         if !Self::can_filter() {
             return Box::pin(futures::stream::pending());
         }
+
         ruleset_events::subscribe().unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot watch nftables; its rules are repaired periodically");
             Box::pin(futures::stream::pending())
@@ -282,8 +291,11 @@ struct Instance {
 }
 
 impl State {
+    /// Makes the host and each network match `desired`. A network that fails does not hold up the
+    /// others.
     fn apply(&mut self, mut desired: NodeNetworks, repair: bool) -> Failures {
         self.refuse_own_addresses(&mut desired);
+
         // A network that exists keeps its rules even if a program has been uninstalled since.
         desired.has_managed_networks = desired.networks.iter().any(|network| {
             network.overlay().is_some() && self.dir.join(network.uid.to_string()).exists()
@@ -292,9 +304,11 @@ impl State {
         self.add_host_addresses(&mut desired, repair);
         let encryption = self.encrypt(&mut desired, repair).err();
         let desired = &desired;
+
         let known = self.resolvers.take().filter(|_| !repair);
         self.resolvers =
             desired.has_managed_networks.then(|| known.unwrap_or_else(Resolvers::read));
+
         let mut failures = Failures { encryption, ..Failures::default() };
         for uid in self.existing() {
             if desired.networks.iter().all(|network| network.uid != uid)
@@ -303,23 +317,29 @@ impl State {
                 failures.networks.insert(uid, error);
             }
         }
+
         // No uplink may exist before the node is protected from it.
         let protected = self.host.apply_rules(desired, repair);
         let outbound = protected
             .clone()
             .and_then(|()| self.outbound.apply(desired, self.resolvers.as_ref(), repair));
+
         for network in &desired.networks {
             let result = Self::require(&protected).and_then(|()| self.ensure(network, repair));
             if let Err(error) = result {
                 failures.networks.insert(network.uid, error);
             }
         }
+
+        // A second pass, because a link needs the rules of both its networks.
         for network in &desired.networks {
-            let cut_off = network.overlay().and(failures.encryption.clone());
-            if let Some(error) = self.link(network).err().or(cut_off) {
+            let encryption_error = network.overlay().and(failures.encryption.clone());
+            if let Some(error) = self.link(network).err().or(encryption_error) {
                 failures.networks.insert(network.uid, error);
             }
         }
+
+        // Without the host's rules, a floating IP would expose the node's services.
         failures.host =
             protected.and_then(|()| self.host.apply_addresses(desired, repair)).and(outbound).err();
         failures
@@ -342,6 +362,7 @@ impl State {
         {
             self.addresses = Some(addresses);
         }
+
         let forwards = desired
             .forwards
             .iter()
@@ -350,6 +371,7 @@ impl State {
             addresses: self.addresses.clone().unwrap_or_default(),
             forwards: forwards.copied().collect(),
         };
+
         for network in desired.networks.iter_mut().filter(|network| network.overlay().is_some()) {
             network.host = host.clone();
         }
@@ -364,9 +386,11 @@ impl State {
             let own = own_addresses().unwrap_or_default();
             refused.retain(|address| own.contains(address));
         }
+
         for address in refused.difference(&self.refused) {
             tracing::warn!(%address, "ignoring a floating IP that is an address of this node");
         }
+
         desired.floating.retain(|translation| !refused.contains(&translation.address));
         desired.held.retain(|address, _| !refused.contains(address));
         self.refused = refused;
@@ -390,13 +414,16 @@ impl State {
     fn ensure(&mut self, network: &NetworkConfig, repair: bool) -> Result<()> {
         let previous = self.instances.remove(&network.uid);
         let (holder, known) = previous.map(|old| (old.holder, (old.applied, old.linked))).unzip();
+
         let files = self.files(network.uid);
         let holder = match holder {
             Some(holder) if holder.is_alive() => holder,
             lost => Holder::adopt_or_start(&files.dir, lost, files.process().pid())?,
         };
+
         let (applied, linked) = known.filter(|_| !repair).unwrap_or_default();
         let result = self.configure(&holder, network, applied.as_ref());
+
         let applied = result.is_ok().then(|| network.clone());
         self.instances.insert(network.uid, Instance { holder, applied, linked });
         result
@@ -412,6 +439,7 @@ impl State {
         if instance.linked.as_ref() == Some(overlay) {
             return Ok(());
         }
+
         router_links::ensure(&instance.holder, overlay, |uid| Some(&in_effect(uid)?.holder))?;
         let is_complete = overlay.linked().iter().all(|routed| in_effect(routed.uid).is_some());
         if let Some(instance) = self.instances.get_mut(&network.uid) {
@@ -424,6 +452,7 @@ impl State {
         let files = self.files(uid);
         let known = self.instances.remove(&uid).map(|instance| instance.holder);
         let holder = known.or_else(|| Holder::adopt(&files.dir));
+
         if let Some(holder) = &holder {
             // A tap can keep the namespace alive, but must not keep its uplinks.
             let links = link_names(&holder.namespace)?;
@@ -434,6 +463,7 @@ impl State {
             let deletions: Vec<_> = present.map(|name| format!("link delete {name}")).collect();
             holder.namespace.batch("ip", &[], &deletions)?;
         }
+
         files.remove();
         if let Some(holder) = holder {
             holder.stop();
@@ -452,6 +482,7 @@ impl State {
         if applied == Some(network) {
             return Ok(());
         }
+
         let namespace = &holder.namespace;
         if network.filtered {
             if applied.is_none() {
@@ -459,6 +490,7 @@ impl State {
             }
             apply_rules(namespace, network, applied)?;
         }
+
         match &network.transport {
             Transport::Bridge { bridge, vlan, .. } => {
                 bridged::ensure(holder, network.uid, bridge, *vlan)
@@ -471,11 +503,14 @@ impl State {
                 if applied.is_none_or(|applied| applied.tunnel_payload != network.tunnel_payload) {
                     wireguard::gro::set_flush_timeout(namespace, network.tunnel_payload.is_some());
                 }
+
                 let entries = overlay::Entries::of(network, config);
-                let before = applied.and_then(|it| Some(overlay::Entries::of(it, it.overlay()?)));
+                let before =
+                    applied.and_then(|old| Some(overlay::Entries::of(old, old.overlay()?)));
                 if before.as_ref() != Some(&entries) {
                     entries.apply(namespace)?;
                 }
+
                 let resolvers = self.resolvers.clone().unwrap_or_else(Resolvers::read);
                 self.files(network.uid).ensure(namespace, network, config, &resolvers)
             }
@@ -497,6 +532,7 @@ fn apply_rules(
             return Ok(());
         }
     }
+
     load(tables.iter().map(Table::replace).collect())
 }
 
@@ -511,6 +547,7 @@ pub(crate) fn update_file(path: &Path, content: &[String]) -> Result<bool> {
     if fs::read_to_string(path).is_ok_and(|current| current == text) {
         return Ok(false);
     }
+
     // The files are derived from the store, and written again after a restart.
     let file = AtomicFile::new(path).public().volatile();
     file.write(text).map_err(|error| io_failed(path, &error))?;

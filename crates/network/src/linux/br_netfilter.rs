@@ -36,8 +36,10 @@ pub(super) fn enable(namespace: &Namespace, marker: &Path) -> Result<()> {
         fs::write(marker, "").map_err(|error| io_failed(marker, &error))?;
         loaded = modprobe("br_netfilter");
     }
+
     restore_host_settings(marker)?;
     loaded?;
+
     if namespace.sysctl(&NETWORK_SETTINGS).is_ok() {
         return Ok(());
     }
@@ -49,6 +51,7 @@ fn restore_host_settings(marker: &Path) -> Result<()> {
     if !marker.exists() {
         return Ok(());
     }
+
     if Path::new(SETTINGS_DIR).exists() {
         Namespace::HOST.sysctl(&HOST_SETTINGS)?;
     }

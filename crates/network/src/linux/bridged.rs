@@ -16,16 +16,22 @@ pub(super) fn uplink(vlan: Option<u16>) -> &'static str {
     if vlan.is_some() { "vlan0" } else { "lan0" }
 }
 
+/// Creates the missing links of a bridge network, and attaches it to the operator's `bridge`.
 pub(super) fn ensure(holder: &Holder, uid: Uuid, bridge: &str, vlan: Option<u16>) -> Result<()> {
-    let (host, namespace, pid) = (&Namespace::HOST, &holder.namespace, holder.pid);
+    let host = &Namespace::HOST;
+    let namespace = &holder.namespace;
+    let pid = holder.pid;
+
     let bridges = host.list("ip", &["-details", "link", "show", "type", "bridge"])?;
     let found = bridges.iter().find(|link| link["ifname"] == bridge);
     let found = found.ok_or_else(|| no_such_bridge(bridge))?;
     let mtu = found["mtu"].as_u64().unwrap_or(1500);
+
     let has_ipv6 = Path::new("/proc/sys/net/ipv6").exists();
     if has_ipv6 {
         namespace.sysctl(&[("ipv6/conf/default/disable_ipv6", "1")])?;
     }
+
     let existing = link_names(namespace)?;
     let is_missing = |name: &str| existing.iter().all(|link| link != name);
     let veth = format!("ncl{:012x}", uid.as_u128() & 0xffff_ffff_ffff);
@@ -39,6 +45,7 @@ pub(super) fn ensure(holder: &Holder, uid: Uuid, bridge: &str, vlan: Option<u16>
     if has_ipv6 {
         host.sysctl(&[(format!("ipv6/conf/{veth}/disable_ipv6").as_str(), "1")])?;
     }
+
     let mut inside = vec![format!("link set lan0 mtu {mtu} up")];
     if let Some(tag) = vlan.filter(|_| is_missing("vlan0")) {
         inside.push(format!("link add vlan0 link lan0 type vlan id {tag}"));
@@ -52,10 +59,13 @@ pub(super) fn ensure(holder: &Holder, uid: Uuid, bridge: &str, vlan: Option<u16>
          link set br0 mtu {mtu} up"
     )));
     namespace.batch("ip", &[], &inside)?;
+
     // Not in a batch, which would interpret quotes and `#` in the bridge's name.
-    let (alias, mtu) = (format!("novacron:{uid}"), mtu.to_string());
+    let alias = format!("novacron:{uid}");
+    let mtu = mtu.to_string();
     let attach = ["link", "set", &veth, "alias", &alias, "mtu", &mtu, "master", bridge, "up"];
     host.run("ip", &attach, "")?;
+
     match vlan.filter(|_| found["linkinfo"]["info_data"]["vlan_filtering"] == 1) {
         Some(tag) => host.batch("bridge", &[], &[format!("vlan add dev {veth} vid {tag}")]),
         None => Ok(()),

@@ -19,6 +19,7 @@ pub(super) fn forget_changed(before: &[Translation], current: &[Translation]) {
             delete_connections(&format!("--orig-src {target} --reply-dst {address}"));
         }
     }
+
     for added in current.iter().filter(|new| !before.contains(new)) {
         match added.port {
             Some((Protocol::Tcp, ..)) => {}
@@ -47,6 +48,7 @@ pub(super) fn forget_untranslated(floating: &[Translation]) {
             selectors.insert(format!("{} --reply-src {destination}", selector(translation)));
         }
     }
+
     selectors.iter().map(String::as_str).for_each(delete_connections);
 }
 

@@ -50,6 +50,7 @@ impl Process<'_> {
     pub fn stop(self) {
         let Some(pid) = self.pid() else { return };
         signal(pid, &self.config_file(), Signal::KILL);
+
         // Its sockets stay open until its last thread has exited.
         let sockets = PathBuf::from(format!("/proc/{pid}/fd"));
         for _ in 0..1000 {
@@ -87,6 +88,7 @@ impl Files {
                 created.and_then(|()| fs::set_permissions(dir, Permissions::from_mode(0o755)));
             opened.map_err(|error| io_failed(dir, &error))?;
         }
+
         let names = network.ports.iter().flat_map(|port| {
             port.spec.addresses().into_iter().map(move |ip| format!("{ip} {}", port.spec.vm))
         });
@@ -96,19 +98,25 @@ impl Files {
             addresses.retain(|address| address.is_ipv4() || overlay.subnet6.is_some());
             addresses.into_iter().map(move |ip| format!("{ip} {name}"))
         }));
+
         // dnsmasq would read a name such as `101` or `ignore` here as a lease time or a keyword. It
         // finds a lease's host name in the hosts file.
         let leases = network.local_ports().filter_map(|port| {
             let tag = if port.is_secondary { ",set:secondary" } else { "" };
             Some(format!("{},{}{tag}", port.spec.mac, port.spec.ipv4?))
         });
-        let (names, leases): (Vec<String>, Vec<String>) = (names.collect(), leases.collect());
+        let names: Vec<String> = names.collect();
+        let leases: Vec<String> = leases.collect();
+
         let config = self.config(network, overlay, resolvers);
         let is_reconfigured = update_file(&self.process().config_file(), &config)?;
         let has_new_names = update_file(&self.public_dir.join("hosts"), &names)?;
         let has_new_leases = update_file(&self.public_dir.join("leases"), &leases)?;
+
         let past = fs::read_to_string(self.dir.join(RESERVED)).unwrap_or_default();
         let mut reserved: BTreeSet<String> = past.lines().map(str::to_owned).collect();
+        // SIGHUP reloads only the host lists. A new configuration needs a restart, and so does
+        // dropping the old lease of a reassigned address.
         match self.process().pid() {
             Some(pid) if !is_reconfigured && !is_reassigned(&reserved, &leases) => {
                 if has_new_names || has_new_leases {
@@ -120,10 +128,12 @@ impl Files {
                 self.process().restart(namespace)?;
             }
         }
+
         reserved.extend(leases);
         update_file(&self.dir.join(RESERVED), &Vec::from_iter(reserved)).map(drop)
     }
 
+    /// The lines of the network's `dnsmasq.conf`.
     fn config(
         &self,
         network: &NetworkConfig,
@@ -133,9 +143,11 @@ impl Files {
         let Overlay { subnet, mtu, .. } = overlay;
         let domain = dns::domain(network.name.as_str());
         let first = subnet.address();
-        let (public, pid_file) = (self.public_dir.display(), self.process().pid_file());
+        let public = self.public_dir.display();
+        let pid_file = self.process().pid_file();
         let netmask = std::net::Ipv4Addr::from_bits(!(subnet.size() - 1));
         let forwarding = resolvers.forwarding_config(&overlay.subnets());
+
         let mut config = lines(&format!(
             "interface=br0
              except-interface=lo
@@ -162,10 +174,12 @@ impl Files {
              pid-file=\"{}\"",
             pid_file.display()
         ));
+
         if let Some(subnet) = overlay.subnet6 {
             config.push(format!("dhcp-range={},ra-stateless,64", subnet.address()));
             config.push(format!("ra-param=br0,mtu:{mtu},600"));
         }
+
         let routed = overlay.routed.iter().map(|routed| dns::domain(routed.name.as_str()));
         config.extend(routed.map(|domain| format!("local=/{domain}/")));
         config.extend(dns_options(overlay));
@@ -192,12 +206,14 @@ fn dns_options(overlay: &Overlay) -> Vec<String> {
             options.push(format!("{key}={}", fields.join(",")));
         }
     };
+
     if !overlay.dns_servers.is_empty() {
         let (v4, v6): (Vec<IpAddr>, Vec<IpAddr>) =
             overlay.dns_servers.iter().copied().partition(IpAddr::is_ipv4);
         add("option", "dns-server", v4.iter().map(IpAddr::to_string).collect());
         add("option6", "dns-server", v6.iter().map(|server| format!("[{server}]")).collect());
     }
+
     if overlay.search.len() > 1 {
         add("option", "domain-search", overlay.search.clone());
         add("option6", "domain-search", overlay.search.clone());
@@ -212,8 +228,9 @@ fn is_reassigned(past: &BTreeSet<String>, leases: &[String]) -> bool {
         let mut fields = lease.split(',');
         (fields.next(), fields.next())
     }
+
     let owners: BTreeMap<_, _> =
-        past.iter().map(|it| parts(it)).map(|(mac, ip)| (ip, mac)).collect();
+        past.iter().map(|lease| parts(lease)).map(|(mac, ip)| (ip, mac)).collect();
     let mut current = leases.iter().map(|lease| parts(lease));
     current.any(|(mac, ip)| owners.get(&ip).is_some_and(|owner| *owner != mac))
 }

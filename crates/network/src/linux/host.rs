@@ -61,6 +61,8 @@ impl Host {
         }
     }
 
+    /// Loads the node's table, or removes it if none is needed, and deletes the floating IPs and
+    /// tracked connections that no longer match it.
     pub fn apply_rules(&mut self, desired: &NodeNetworks, repair: bool) -> Result<()> {
         let users = self.guest_user.filter(|_| self.block_loopback).into_iter();
         let confined = users.flat_map(|user| desired.confined.iter().copied().map(user)).collect();
@@ -70,22 +72,28 @@ impl Host {
             floating: desired.floating.clone(),
             has_managed_networks: desired.has_managed_networks,
         };
+
         let is_current = !repair && self.is_applied && self.wanted == rules;
         if is_current || (rules.chains.is_empty() && !self.marker.exists()) {
             return Ok(());
         }
+
         self.is_applied = false;
+        // The marker precedes the table, so that the next daemon finds it after a crash.
         let created = self.marker.parent().map_or(Ok(()), fs::create_dir_all);
         let marked = created.and_then(|()| fs::write(&self.marker, ""));
         marked.map_err(|error| io_failed(&self.marker, &error))?;
+
         // An address must not outlast the rules that keep it from the node's services.
         self.remove_addresses(&host_rules::floating_addresses(desired))?;
         self.wanted = rules;
         self.load(!self.is_intact())?;
+
         let current = [&desired.floating[..], &desired.forwards[..]].concat();
         if let Some(before) = self.translations.replace(current.clone()) {
             connections::forget_changed(&before, &current);
         }
+
         self.allow_forwarding()?;
         if self.wanted.chains.is_empty() {
             fs::remove_file(&self.marker).map_err(|error| io_failed(&self.marker, &error))?;
@@ -121,6 +129,7 @@ impl Host {
         let name = format!("inet {}", self.table_name());
         let table = Table { name, objects: self.wanted.chains.clone() };
         Namespace::HOST.run("nft", &["-f", "-"], &table.replace())?;
+
         // Another program may have changed it already. Its notification then causes a new attempt.
         self.listing = self.list().filter(|listing| table.is_fully_listed(listing));
         if was_missing && self.wanted.has_managed_networks {
@@ -151,6 +160,7 @@ impl Host {
             Namespace::HOST.batch("ip", &[], &commands)?;
             arp::announce(&wanted.difference(&before).copied().collect::<Vec<_>>())?;
         }
+
         self.addresses = Some(wanted);
         Ok(())
     }
@@ -168,6 +178,7 @@ impl Host {
 
     fn remove_addresses(&self, keep: &BTreeSet<Ipv4Addr>) -> Result<()> {
         let Some(current) = self.current_addresses()? else { return Ok(()) };
+
         let link = self.address_link();
         let commands: Vec<String> = if keep.is_empty() {
             vec![format!("link delete {link}")]
@@ -183,7 +194,7 @@ impl Host {
 pub(crate) fn own_addresses() -> Result<Vec<Ipv4Addr>> {
     let mut links = Namespace::HOST.list("ip", &["address", "show"])?;
     links.retain(|link| {
-        link["ifname"].as_str().is_some_and(|it| !it.starts_with(ADDRESS_LINK_PREFIX))
+        link["ifname"].as_str().is_some_and(|name| !name.starts_with(ADDRESS_LINK_PREFIX))
     });
     Ok(links.iter().flat_map(addresses_of).collect())
 }

@@ -30,16 +30,21 @@ pub(super) fn chains(
     let ids: Vec<u32> = overlays.flat_map(identifiers).collect();
     let (mut input, mut output) = replication(&desired.replication);
     let mut chains = Vec::new();
+
     if desired.encryption.is_some() && LinuxNetworks::can_filter() {
         chains.push(drop_plain_text(&ids, &desired.replication.own, &mut input, &mut output));
     }
+
     if !ids.is_empty() {
+        // Only trusted members may send VXLAN packets for these networks. `@th,96,24` is the VXLAN
+        // identifier.
         let trusted: Vec<_> = desired.members.difference(&desired.excluded).collect();
         if !trusted.is_empty() {
             input.push(format!("udp dport {VXLAN_PORT} ip saddr {} accept", set(trusted)));
         }
         input.push(format!("udp dport {VXLAN_PORT} @th,96,24 {} drop", set(&ids)));
     }
+
     input.extend(floating_input(desired));
     if !confined.is_empty() {
         // QEMU forwards DNS queries to the node's resolver, which may be on a loopback address.
@@ -50,12 +55,14 @@ pub(super) fn chains(
              {new} ip6 daddr ::1 reject"
         )));
     }
+
     if !ids.is_empty() || (desired.has_vxlan_peers && LinuxNetworks::can_filter()) {
         // Packets that the kernel encapsulates have no owner, unlike those of user-mode networks.
         output.push(format!(
             "udp dport {VXLAN_PORT} meta skuid 0-4294967294 @th,96,8 {{ 0x6e, 0x6f }} drop"
         ));
     }
+
     if desired.has_managed_networks || !ids.is_empty() {
         input.extend(guest_input());
         // A user-mode network connects from the node, where it would reach every tenant's ports.
@@ -68,6 +75,7 @@ pub(super) fn chains(
         chains.extend(translation(desired));
         chains.extend(probe::chains());
     }
+
     if !input.is_empty() {
         chains.push(base_chain("incoming", "filter hook input priority -1", &input));
     }
@@ -91,6 +99,7 @@ fn floating_input(desired: &NodeNetworks) -> Vec<String> {
         }
         input.push(format!("ip daddr {address} meta l4proto icmp accept"));
     }
+
     let floating = floating_addresses(desired);
     if !floating.is_empty() {
         input.push(format!(
@@ -107,6 +116,7 @@ fn replication(ports: &ReplicationPorts) -> (Vec<String>, Vec<String>) {
     if ports.inbound.is_empty() {
         return (Vec::new(), Vec::new());
     }
+
     let own = set(ports.inbound.iter().map(|(_, port)| port));
     let input = format!("tcp dport {own} ip saddr . tcp dport != {} drop", pairs(&ports.inbound));
     let output =
@@ -133,10 +143,12 @@ fn drop_plain_text(
         input.push(format!("iifname != {links} {vxlan} drop"));
         output.push(format!("oifname != {links} {vxlan} drop"));
     }
+
     if !own_ports.is_empty() {
         input.push(format!("iifname != {links} tcp dport {} drop", set(own_ports)));
         output.push(format!("oifname != {links} tcp sport {} drop", set(own_ports)));
     }
+
     let (first, last) = (PORTS.start(), PORTS.end());
     output.push(format!("tcp dport {first}-{last} oifname != {links} jump drop_unless_owned"));
     chain("drop_unless_owned", &lines("meta skuid 0-4294967294 return\ndrop"))
@@ -144,7 +156,12 @@ fn drop_plain_text(
 
 /// The floating IPs that this node has.
 pub(super) fn floating_addresses(desired: &NodeNetworks) -> BTreeSet<std::net::Ipv4Addr> {
-    desired.floating.iter().map(|it| it.address).chain(desired.held.keys().copied()).collect()
+    desired
+        .floating
+        .iter()
+        .map(|floating| floating.address)
+        .chain(desired.held.keys().copied())
+        .collect()
 }
 
 fn guest_input() -> Vec<String> {
@@ -160,6 +177,7 @@ fn guest_input() -> Vec<String> {
     ))
 }
 
+/// The rules of the forward chain for packets from and to managed networks.
 fn forward(desired: &NodeNetworks) -> Vec<String> {
     let uplinks = format!("\"{UPLINK_PREFIX}*\"");
     let mut rules = lines(&format!(
@@ -173,26 +191,34 @@ fn forward(desired: &NodeNetworks) -> Vec<String> {
          {FROM_RESOLVER} th dport 53 accept
          ct status dnat drop"
     ));
+
     if !desired.members.is_empty() {
         rules.push(format!("ip daddr {} drop", set(&desired.members)));
     }
     rules
 }
 
+/// The NAT chains: destination NAT for floating IPs and port forwards, and source NAT for the
+/// guests' traffic.
 fn translation(desired: &NodeNetworks) -> Vec<Definition> {
     let uplinks = format!("\"{UPLINK_PREFIX}*\"");
-    let (whole, single): (Vec<&Translation>, Vec<&Translation>) =
-        desired.floating.iter().partition(|it| it.port.is_none());
-    let floating: Vec<String> = single.iter().chain(&whole).map(|it| dnat(it, "")).collect();
+    let (all_ports, single_port): (Vec<&Translation>, Vec<&Translation>) =
+        desired.floating.iter().partition(|entry| entry.port.is_none());
+    // The first match wins, so a single port comes before a whole address.
+    let floating: Vec<String> =
+        single_port.iter().chain(&all_ports).map(|entry| dnat(entry, "")).collect();
+
     // A successful bind does not show that the address is the node's: see `ip_nonlocal_bind`.
     let mark = format!("fib daddr type local ct mark set ct mark | {FORWARDED}");
-    let (mut external, mut local) = (floating.clone(), floating);
-    let others = floating_addresses(desired);
-    if !others.is_empty() {
-        let skip = format!("ip daddr {} accept", set(others));
+    let mut external = floating.clone();
+    let mut local = floating;
+    let floating_ips = floating_addresses(desired);
+    if !floating_ips.is_empty() {
+        let skip = format!("ip daddr {} accept", set(floating_ips));
         external.push(skip.clone());
         local.push(skip);
     }
+
     if !desired.forwards.is_empty() {
         // A forward never takes traffic from a service of the node.
         external.push("socket wildcard { 0, 1 } accept".to_owned());
@@ -203,14 +229,19 @@ fn translation(desired: &NodeNetworks) -> Vec<Definition> {
             external.push(dnat(forward, &mark));
         }
     }
+
     // The reply must return to this node, which need not be the network's gateway.
     let mut source =
         vec![format!("oifname {uplinks} ct mark & {FORWARDED} != 0 snat ip to {HOST_ADDRESS}")];
-    source
-        .extend(whole.iter().map(|it| format!("ip saddr {} snat ip to {}", it.target, it.address)));
+    source.extend(
+        all_ports
+            .iter()
+            .map(|entry| format!("ip saddr {} snat ip to {}", entry.target, entry.address)),
+    );
     // Not the node's address, which security groups trust as that of load balancers.
     source.push(format!("iifname {uplinks} oifname {uplinks} snat ip to ct original ip daddr"));
     source.push(format!("iifname {uplinks} masquerade"));
+
     vec![
         base_chain("external", "nat hook prerouting priority -101", &external),
         base_chain("local", "nat hook output priority -101", &local),
@@ -225,6 +256,7 @@ fn dnat(translation: &Translation, statement: &str) -> String {
     } else {
         format!("ip daddr {address}")
     };
+
     let Some((protocol, port, guest)) = port else {
         return format!("{destination} {statement} dnat ip to {target}");
     };

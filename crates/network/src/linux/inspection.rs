@@ -36,10 +36,13 @@ impl Inspector {
         } else {
             self.dns_problem(is_online)
         };
+
         let underlay_mtu = self.peer.and_then(|peer| link_mtu_towards(peer.into()));
         Inspection { problem, default_route_mtu, underlay_mtu, host_networks: host_networks() }
     }
 
+    /// Why guests cannot resolve names, if they cannot.
+    ///
     /// A host without a default route is not expected to have a resolver.
     fn dns_problem(&self, is_online: bool) -> Option<String> {
         let mut usable = self.resolvers.servers.clone();
@@ -55,9 +58,11 @@ impl Inspector {
                 "guests have no DNS, because no resolver in /etc/resolv.conf is reachable";
             return is_online.then(|| problem.to_owned());
         }
+
         if let Some(error) = &self.relay_error {
             return Some(format!("the guests' DNS relay does not start ({error})"));
         }
+
         let passes = if self.resolvers.need_relay() {
             self.probe.passes(DNS_RELAY)
         } else {

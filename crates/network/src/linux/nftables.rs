@@ -61,7 +61,9 @@ impl Definition {
     fn fill(&self, table: &str) -> Vec<String> {
         let Self { kind, name, items, .. } = self;
         match kind {
-            Kind::Chain => items.iter().map(|it| format!("add rule {table} {name} {it}")).collect(),
+            Kind::Chain => {
+                items.iter().map(|rule| format!("add rule {table} {name} {rule}")).collect()
+            }
             Kind::Set if items.is_empty() => Vec::new(),
             Kind::Set => vec![format!("add element {table} {name} {}", set(items))],
         }
@@ -83,6 +85,7 @@ impl Table {
         if !self.objects.is_empty() {
             commands.push(format!("add table {name}"));
         }
+
         commands.extend(self.objects.iter().map(|object| object.create(name)));
         commands.extend(self.objects.iter().flat_map(|object| object.fill(name)));
         script(&commands)
@@ -99,9 +102,14 @@ impl Table {
     /// is gone, it replaces the table, because some kernels cannot delete a chain together with
     /// the map that refers to it.
     pub fn update(&self, before: &Self) -> String {
-        let mut old: BTreeMap<_, _> =
-            before.objects.iter().map(|it| ((it.kind, &it.name, &it.declaration), it)).collect();
-        let (mut commands, mut contents) = (Vec::new(), Vec::new());
+        let mut old: BTreeMap<_, _> = before
+            .objects
+            .iter()
+            .map(|object| ((object.kind, &object.name, &object.declaration), object))
+            .collect();
+
+        let mut commands = Vec::new();
+        let mut contents = Vec::new();
         for object in &self.objects {
             commands.push(match old.remove(&(object.kind, &object.name, &object.declaration)) {
                 Some(old) if old == object => continue,
@@ -110,6 +118,8 @@ impl Table {
             });
             contents.extend(object.fill(&self.name));
         }
+
+        // All objects are created before any is filled, because rules refer to other objects.
         if old.is_empty() { script(&commands) + &script(&contents) } else { self.replace() }
     }
 }

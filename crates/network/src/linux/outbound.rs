@@ -26,6 +26,8 @@ impl Outbound {
         Self { relay_dir: dir.join("dns-relay"), manage_firewall, firewalls, inspector: None }
     }
 
+    /// Sets up or removes the firewall openings, the probe and the DNS relay.
+    ///
     /// Call it only while the node's table is in effect. `resolvers` is `None` without managed
     /// networks.
     pub fn apply(
@@ -38,6 +40,7 @@ impl Outbound {
         if let Err(error) = self.apply_firewalls(desired, repair) {
             tracing::warn!(%error, "cannot change the host's firewall for managed networks");
         }
+
         let Some(resolvers) = resolvers else {
             if self.inspector.take().is_some() {
                 probe::disconnect();
@@ -45,12 +48,14 @@ impl Outbound {
             resolvers::remove_relay(&self.relay_dir);
             return Ok(());
         };
+
         let known = self.inspector.take().map(|inspector| inspector.probe);
         let is_connected = known.is_some() && !repair;
         let probe = known.map_or_else(|| Probe::create().map(Arc::new), Ok)?;
         if !is_connected {
             probe.connect()?;
         }
+
         let mut overlays = desired.networks.iter().filter_map(NetworkConfig::overlay);
         let mut relay_error = None;
         if resolvers.need_relay()
@@ -60,6 +65,7 @@ impl Outbound {
         } else {
             resolvers::remove_relay(&self.relay_dir);
         }
+
         let peer = desired.peers.first().copied();
         self.inspector = Some(Inspector { probe, resolvers: resolvers.clone(), peer, relay_error });
         Ok(())
@@ -69,6 +75,7 @@ impl Outbound {
         let is_needed = self.manage_firewall && desired.has_managed_networks;
         let is_encrypted = desired.encryption.is_some();
         let openings = is_needed.then(|| Openings { peers: desired.peers.clone(), is_encrypted });
+
         let results = self.firewalls.iter_mut().map(|rules| rules.apply(openings.as_ref(), repair));
         results.fold(Ok(()), Result::and)
     }

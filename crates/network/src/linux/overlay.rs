@@ -45,8 +45,11 @@ fn node_link_local(node: Ipv4Addr) -> Ipv6Addr {
 
 /// Creates the missing links, and sets their addresses and routes.
 pub(super) fn ensure_links(holder: &Holder, uid: Uuid, overlay: &Overlay) -> Result<()> {
-    let (namespace, pid, mtu) = (&holder.namespace, holder.pid, overlay.mtu);
+    let namespace = &holder.namespace;
+    let pid = holder.pid;
+    let mtu = overlay.mtu;
     let uplink = format!("{UPLINK_PREFIX}{}", overlay.number);
+
     namespace.sysctl(&[
         ("ipv4/ip_forward", "1"),
         // Replies of guests on other nodes return through the router link.
@@ -61,6 +64,7 @@ pub(super) fn ensure_links(holder: &Holder, uid: Uuid, overlay: &Overlay) -> Res
     } else if Path::new("/proc/sys/net/ipv6").exists() {
         namespace.sysctl(&[("ipv6/conf/default/disable_ipv6", "1")])?;
     }
+
     let existing = namespace.list("ip", &["link", "show"])?;
     let is_missing = |name: &str| existing.iter().all(|link| link["ifname"] != name);
     let mut on_host = Vec::new();
@@ -72,6 +76,7 @@ pub(super) fn ensure_links(holder: &Holder, uid: Uuid, overlay: &Overlay) -> Res
     }
     let create = format!("link add {uplink} mtu {mtu} type veth peer name up0 netns {pid}");
     on_host.extend(is_missing("up0").then_some(create));
+
     let block = addressing::host_block(overlay.number, overlay.subnet);
     let router = block.nth_v4(1);
     on_host.extend(lines(&format!(
@@ -82,10 +87,12 @@ pub(super) fn ensure_links(holder: &Holder, uid: Uuid, overlay: &Overlay) -> Res
     Namespace::HOST.batch("ip", &[], &on_host)?;
     // Lets port forwards on loopback addresses leave through the uplink.
     Namespace::HOST.sysctl(&[(format!("ipv4/conf/{uplink}/route_localnet").as_str(), "1")])?;
+
     namespace.batch("ip", &[], &router_commands(overlay, &existing))?;
     remove_outgrown_address(namespace, overlay)?;
     ensure_guest_routes(namespace, "-4")?;
     ensure_ipv6(namespace, &uplink, overlay)?;
+
     // A connection keeps the translation of its first packet, which was for the other way out.
     let stale = if overlay.gateway.is_some() { VIA_UPLINK } else { VIA_GATEWAY };
     for family in ["ipv4"].into_iter().chain(overlay.subnet6.map(|_| "ipv6")) {
@@ -95,14 +102,19 @@ pub(super) fn ensure_links(holder: &Holder, uid: Uuid, overlay: &Overlay) -> Res
     Ok(())
 }
 
+/// The `ip` commands that set up the router's links, IPv4 addresses and routes. `existing` lists
+/// the links of its namespace.
 fn router_commands(overlay: &Overlay, existing: &[Value]) -> Vec<String> {
     let Overlay { subnet, mtu, node, .. } = overlay;
-    let (router, prefix, mac) = (subnet.nth_v4(1), subnet.prefix(), node_mac(*node));
+    let router = subnet.nth_v4(1);
+    let prefix = subnet.prefix();
+    let mac = node_mac(*node);
     let uplink_address = addressing::host_block(overlay.number, *subnet).nth_v4(1);
     let default = overlay.gateway.map_or_else(
         || "throw 0.0.0.0/0".to_owned(),
         |gateway| format!("default via {gateway} dev rt0"),
     );
+
     let find = |name: &str| existing.iter().find(|link| link["ifname"] == name);
     let create =
         if find("br0").is_none() { "link add br0 type bridge mcast_snooping 0" } else { "" };
@@ -111,9 +123,11 @@ fn router_commands(overlay: &Overlay, existing: &[Value]) -> Vec<String> {
         let is_set = find(name).is_some_and(|link| link["address"] == mac);
         if is_set { String::new() } else { format!("address {mac}") }
     });
+
     // Running guests may have an earlier MTU of the network, so the bridge's ports set no limit.
     let is_small_port = |link: &&Value| link["master"] == "br0" && link["mtu"] != MTU_MAX;
     let ports = existing.iter().filter(is_small_port).filter_map(|link| link["ifname"].as_str());
+
     let mut commands = lines(&format!(
         "{create}
          link set lo up
@@ -130,6 +144,7 @@ fn router_commands(overlay: &Overlay, existing: &[Value]) -> Vec<String> {
          route replace throw {subnet} table 100
          route replace {default} table 100"
     ));
+
     commands.extend(ports.map(|name| format!("link set {name} mtu {MTU_MAX}")));
     // Last, because a bridge follows its ports until it is given another MTU than it has.
     commands.push(format!("link set br0 mtu {mtu}"));
@@ -157,14 +172,17 @@ fn ensure_guest_routes(namespace: &Namespace, family: &str) -> Result<()> {
     if rules.iter().any(|rule| rule["priority"] == 100) {
         return Ok(());
     }
+
     namespace.batch("ip", &[family], &lines("rule add pref 100 iif br0 lookup 100"))
 }
 
 fn ensure_ipv6(namespace: &Namespace, uplink: &str, overlay: &Overlay) -> Result<()> {
     let Some(subnet) = overlay.subnet6 else { return Ok(()) };
-    let (router, transit) = (subnet.nth_v6(1), format!("fd6e:6f76:6163:{:x}", overlay.number));
+    let router = subnet.nth_v6(1);
+    let transit = format!("fd6e:6f76:6163:{:x}", overlay.number);
     let on_host = format!("address replace {transit}::1/64 dev {uplink} nodad");
     Namespace::HOST.batch("ip", &["-6"], &[on_host])?;
+
     let default = overlay.gateway.map_or_else(
         || "throw ::/0".to_owned(),
         |gateway| format!("default via {} dev rt0", node_link_local(gateway)),
@@ -192,10 +210,12 @@ pub(super) struct Entries {
 }
 
 impl Entries {
+    /// The entries for the other nodes' routers and for every port.
     pub fn of(network: &NetworkConfig, overlay: &Overlay) -> Self {
         fn entry(link: &str, mac: &str, address: &dyn std::fmt::Display) -> Entry {
             (link.to_owned(), mac.to_owned(), address.to_string())
         }
+
         let mut entries = Self::default();
         for (node, underlay) in &overlay.peers {
             let mac = node_mac(*node);
@@ -207,8 +227,10 @@ impl Entries {
                 entries.neighbours.extend(next_hop.map(|address| entry("rt0", &mac, &address)));
             }
         }
+
         for port in &network.ports {
-            let (mac, addresses) = (&port.spec.mac, port.spec.addresses());
+            let mac = &port.spec.mac;
+            let addresses = port.spec.addresses();
             entries.neighbours.extend(addresses.iter().map(|address| entry("br0", mac, address)));
             entries.forwarding.extend(port.remote.iter().map(|node| entry("vx0", FLOOD, node)));
             // Frames for a migrating guest are flooded, so no node has to follow its switchover.
@@ -216,6 +238,7 @@ impl Entries {
                 entries.forwarding.insert(entry("vx0", mac, underlay));
             }
         }
+
         // Their routers must hear when a virtual address moves.
         let routers = network.routed_ports.iter().flat_map(|port| &port.remote);
         entries.forwarding.extend(routers.map(|node| entry("vx0", FLOOD, node)));
@@ -231,11 +254,15 @@ impl Entries {
             commands.push(format!("fdb {verb} {mac} dev {link} dst {underlay} self permanent"));
         }
         for (link, mac, underlay) in current.difference(&self.forwarding) {
-            if mac == FLOOD || !self.forwarding.iter().any(|it| it.0 == *link && it.1 == *mac) {
+            // `replace` has already overwritten the entry of a MAC address that has moved.
+            if mac == FLOOD
+                || !self.forwarding.iter().any(|entry| entry.0 == *link && entry.1 == *mac)
+            {
                 commands.push(format!("fdb delete {mac} dev {link} dst {underlay} self"));
             }
         }
         namespace.batch("bridge", &[], &commands)?;
+
         let listed = namespace.list("ip", &["neigh", "show", "nud", "permanent"])?;
         let current = read(&listed, ["dev", "lladdr", "dst"]);
         let deletions = current

@@ -59,15 +59,18 @@ pub(super) fn tables(network: &NetworkConfig) -> [Table; 2] {
     } else {
         inet.push(base_chain("bridged", "filter hook forward priority 0", &lines(MARK_FORWARDED)));
     }
+
     bridge.extend([
         chain("essential", &lines(ESSENTIAL)),
         chain("rogue", &lines(ROGUE_SERVERS)),
         chain("unspecified", &lines(UNSPECIFIED_SOURCE)),
         chain("services", &services(network)),
     ]);
+
     let mut restricted = Vec::new();
     for port in network.local_ports() {
-        let (tap, egress) = (tap_name(&port.spec), egress(network, port));
+        let tap = tap_name(&port.spec);
+        let egress = egress(network, port);
         bridge.push(chain(&format!("spoof_{tap}"), &spoofing(network, &port.spec)));
         bridge.push(chain(&format!("to_{tap}"), &ingress(network, port)));
         if !egress.is_empty() {
@@ -75,12 +78,15 @@ pub(super) fn tables(network: &NetworkConfig) -> [Table; 2] {
             restricted.push(format!("\"{tap}\" : goto from_{tap}"));
         }
     }
+
+    // These base chains slow down every packet, so they exist only while a port needs them.
     if !restricted.is_empty() {
         let track = lines("ct state established,related meta mark set 1 accept\nmeta mark set 0");
         inet.push(base_chain("track", "filter hook prerouting priority -150", &track));
         let by_port = format!("iifname vmap {}", set(restricted));
         bridge.push(base_chain("egress", "filter hook prerouting priority 100", &[by_port]));
     }
+
     bridge.extend(dispatch(network));
     [("inet", inet), ("bridge", bridge)]
         .map(|(family, objects)| Table { name: format!("{family} novacron"), objects })
@@ -122,11 +128,13 @@ fn dispatch(network: &NetworkConfig) -> [Definition; 3] {
         rules.push("drop".to_owned());
         rules
     };
+
     let incoming = by_port("iifname", from_uplink, "spoof");
     // Clear the mark, or VXLAN would look up a route per packet, using the node's rules for it.
     let outgoing = by_port("oifname", "meta mark set 0 accept", "to");
     let mut bridged = vec![format!("meta l4proto != tcp iifname != \"{uplink}\" jump rogue")];
     bridged.extend(outgoing.clone());
+
     [
         // Before the bridge learns the source, and before connection tracking at priority 0.
         base_chain("spoof", "filter hook prerouting priority -300", &incoming),
@@ -143,9 +151,11 @@ fn macs(network: &NetworkConfig, port: &PortSpec) -> String {
     if may_use_vrrp { set([own.as_str(), VRRP_MACS]) } else { own }
 }
 
+/// The rules that drop a port's frames unless they come from its own MAC and IP addresses.
 fn spoofing(network: &NetworkConfig, port: &PortSpec) -> Vec<String> {
     let macs = macs(network, port);
     let mut rules = vec![format!("ether saddr != {macs} drop")];
+
     let own =
         port.addresses().into_iter().chain([IpAddr::V6(addressing::link_local(mac_of(port)))]);
     let mut blocks: Vec<Cidr> = own.map(Cidr::host).chain(port.allowed_addresses.clone()).collect();
@@ -157,7 +167,8 @@ fn spoofing(network: &NetworkConfig, port: &PortSpec) -> Vec<String> {
         blocks.extend(guest_addresses.iter().copied().filter(is_open));
     }
     let (v4, v6): (Vec<Cidr>, Vec<Cidr>) =
-        disjoint(&blocks).into_iter().partition(|it| it.is_ipv4());
+        disjoint(&blocks).into_iter().partition(|block| block.is_ipv4());
+
     let v4 = set(v4);
     rules.extend(lines(&format!(
         "ether type ip ip saddr {v4} accept
@@ -167,9 +178,11 @@ fn spoofing(network: &NetworkConfig, port: &PortSpec) -> Vec<String> {
          ether type 0x8035 accept
          ether type != ip6 drop"
     )));
+
     for block in &v6 {
         // The target address of a neighbour advertisement.
-        let (mask, value) = (!block.host_mask(), block.bits());
+        let mask = !block.host_mask();
+        let value = block.bits();
         let target =
             if mask == 0 { String::new() } else { format!("@th,64,128 & {mask:#x} == {value:#x}") };
         rules.push(format!("icmpv6 type nd-neighbor-advert {target} accept"));
@@ -220,6 +233,7 @@ fn ingress(network: &NetworkConfig, port: &PortConfig) -> Vec<String> {
     let unicast = "ether daddr & 01:00:00:00:00:00 == 00:00:00:00:00:00";
     let mut rules = vec![format!("ether daddr != {} {unicast} drop", macs(network, &port.spec))];
     rules.extend(limit(&port.spec));
+
     if !port.spec.security_groups.is_empty() {
         rules.push("jump essential".to_owned());
         if network.overlay().is_none() {
@@ -267,6 +281,7 @@ fn group_rules(network: &NetworkConfig) -> Vec<Definition> {
             parts.push(named_set(&identifier(prefix, group), kind, &elements));
         }
     }
+
     for (name, rules) in &network.groups {
         for direction in [TrafficDirection::Ingress, TrafficDirection::Egress] {
             let selected = rules.iter().filter(|rule| rule.direction == direction);
@@ -277,6 +292,7 @@ fn group_rules(network: &NetworkConfig) -> Vec<Definition> {
     parts
 }
 
+/// The nftables rules that accept what a security rule allows.
 fn render(rule: &SecurityRule) -> Vec<String> {
     let protocol = match (rule.protocol, rule.ports()) {
         (IpProtocol::Any, _) => String::new(),
@@ -290,6 +306,7 @@ fn render(rule: &SecurityRule) -> Vec<String> {
         }
         (protocol, Some((first, last))) => format!("{} dport {first}-{last}", protocol.as_str()),
     };
+
     let side = if rule.direction == TrafficDirection::Ingress { "saddr" } else { "daddr" };
     let peers = match (&rule.group, rule.cidr) {
         (Some(group), _) => ["ip", "ip6"]
@@ -301,6 +318,7 @@ fn render(rule: &SecurityRule) -> Vec<String> {
         (None, Some(cidr)) => vec![format!("ip6 {side} {cidr}")],
         (None, None) => vec![String::new()],
     };
+
     peers.iter().map(|peer| format!("{peer} {protocol} accept")).collect()
 }
 

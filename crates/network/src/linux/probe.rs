@@ -53,12 +53,14 @@ impl Probe {
             let create = format!("link add up0 type veth peer name {LINK} netns {pid}");
             self.namespace.batch("ip", &[], &[create])?;
         }
+
         let on_host = format!(
             "link set {LINK} alias novacron:probe up
              address replace {HOST_ADDRESS}/32 dev {LINK} scope link
              route replace {ADDRESS}/32 dev {LINK} src {HOST_ADDRESS}"
         );
         Namespace::HOST.batch("ip", &[], &lines(&on_host))?;
+
         let inside = format!(
             "link set up0 up
              address replace {ADDRESS}/32 dev up0
@@ -75,6 +77,7 @@ impl Probe {
             socket.set_ttl(2)?;
             Ok(send(&socket, destination.into(), ATTEMPT_TIMEOUT))
         };
+
         (0..ATTEMPTS).any(|_| {
             let error = self.namespace.enter(attempt).ok().and_then(Result::err);
             error.is_some_and(|error| error.raw_os_error() == Some(libc::ENOPROTOOPT))

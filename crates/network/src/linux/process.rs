@@ -41,6 +41,7 @@ impl Holder {
         if let Some(holder) = Self::adopt(dir) {
             return Ok(holder);
         }
+
         let surviving = match lost {
             Some(Self { namespace, child, .. }) => {
                 reap(child);
@@ -48,17 +49,21 @@ impl Holder {
             }
             None => resident.and_then(|pid| Namespace::open(&namespace_of(pid)).ok()),
         };
+
         fs::create_dir_all(dir).map_err(|error| io_failed(dir, &error))?;
         Self::start(dir, surviving.as_ref()).map_err(|error| {
             Error::unavailable(format!("cannot create a network namespace: {error}"))
         })
     }
 
+    /// Starts a holder in the `surviving` namespace or in a new one, and points the link `ns` in
+    /// `dir` at that namespace.
     fn start(dir: &Path, surviving: Option<&Namespace>) -> io::Result<Self> {
         let fifo = dir.join(FIFO);
         if !fifo.exists() {
             mknodat(CWD, &fifo, FileType::Fifo, Mode::RUSR, 0)?;
         }
+
         let mut command = surviving.unwrap_or(&Namespace::HOST).command("cat");
         command.arg(&fifo).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         let is_new = surviving.is_none();
@@ -66,7 +71,9 @@ impl Holder {
         unsafe { command.pre_exec(move || detach(is_new)) };
         let child = command.spawn()?;
         let pid = child.id();
-        let (target, staged) = (namespace_of(pid), dir.join("ns.new"));
+
+        let target = namespace_of(pid);
+        let staged = dir.join("ns.new");
         // The staged link is left over only after a crash.
         let _ = fs::remove_file(&staged);
         let published =

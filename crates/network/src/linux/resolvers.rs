@@ -45,6 +45,7 @@ impl Resolvers {
     pub fn read() -> Self {
         let read = |file| fs::read_to_string(file).unwrap_or_default();
         let mut resolvers = Self::choose(&read(SYSTEM_FILE), &read(RESOLVED_FILE));
+
         let own = own_addresses().unwrap_or_default();
         for server in &mut resolvers.servers {
             server.is_local |= own.iter().any(|address| server.address == *address);
@@ -60,6 +61,7 @@ impl Resolvers {
         if system.iter().any(is_stub) && !upstream.is_empty() {
             return Self { file: RESOLVED_FILE, servers: upstream };
         }
+
         // The C library's default.
         let servers = if system.is_empty() { parse("nameserver 127.0.0.1") } else { system };
         Self { file: SYSTEM_FILE, servers }
@@ -92,6 +94,7 @@ impl Resolvers {
     pub fn ensure_relay(&self, dir: &Path) -> Result<()> {
         fs::create_dir_all(dir).map_err(|error| io_failed(dir, &error))?;
         let process = Process { dir };
+
         let mut config = lines(&format!(
             "listen-address={}
              port={}
@@ -106,6 +109,7 @@ impl Resolvers {
             process.pid_file().display()
         ));
         config.extend(self.servers.iter().map(|server| format!("server={}", server.text)));
+
         if update_file(&process.config_file(), &config)? || process.pid().is_none() {
             process.restart(&Namespace::HOST)?;
         }

@@ -27,10 +27,12 @@ pub(super) fn ensure<'a>(
     let namespace = &holder.namespace;
     let mut existing = namespace.list("ip", &["link", "show"])?;
     existing.retain(|link| name_of(link).starts_with(LINK_PREFIX));
+
     let is_stale =
         |name: &&str| overlay.linked().iter().all(|other| link_name(other.number) != *name);
     let stale = existing.iter().map(name_of).filter(is_stale);
     let mut commands: Vec<String> = stale.map(|name| format!("link delete {name}")).collect();
+
     let mut added = Vec::new();
     for routed in overlay.linked() {
         let name = link_name(routed.number);
@@ -39,6 +41,7 @@ pub(super) fn ensure<'a>(
             let Some(other) = holder_of(routed.uid) else { continue };
             commands.push(creation(&name, &link_name(overlay.number), other)?);
         }
+
         let flags = link.and_then(|link| link["flags"].as_array());
         if !flags.is_some_and(|flags| flags.contains(&"UP".into())) {
             added.extend(routed.subnets(overlay));
@@ -47,6 +50,7 @@ pub(super) fn ensure<'a>(
         commands.extend(routes(overlay, routed));
     }
     namespace.batch("ip", &[], &commands)?;
+
     // Connections to these addresses have left the network so far, and would stay translated.
     for subnet in added {
         let family = if subnet.is_ipv4() { "ipv4" } else { "ipv6" };
@@ -63,6 +67,7 @@ fn creation(name: &str, other_name: &str, other: &Holder) -> Result<String> {
     if link_names(&other.namespace)?.iter().any(|link| link == other_name) {
         other.namespace.batch("ip", &[], &[format!("link delete {other_name}")])?;
     }
+
     // Without ARP, a link sends to its own MAC address, so both ends have the same.
     let options = format!("address {ROUTER_MAC} mtu {MTU_MAX}");
     let pid = other.pid;
@@ -86,6 +91,7 @@ fn routes(overlay: &Overlay, routed: &RoutedNetwork) -> Vec<String> {
              route replace {subnet} dev {name} table 100"
         ))
     };
+
     let mut commands = both_tables(routed.subnet, &overlay.subnet.nth_v4(1));
     if let Some((own, other)) = overlay.subnet6.zip(routed.subnet6) {
         commands.extend(both_tables(other, &own.nth_v6(1)));

@@ -20,13 +20,15 @@ pub(super) fn routing(network: &NetworkConfig, overlay: &Overlay) -> Vec<Definit
     let Overlay { subnet, node, .. } = overlay;
     let block = addressing::host_block(overlay.number, *subnet);
     let offset = std::net::Ipv4Addr::from_bits(subnet.size() - 1);
-    let (inner, outer) = (subnet.address(), block.address());
+    let inner = subnet.address();
+    let outer = block.address();
     let inbound = format!("iifname up0 ip daddr {block} dnat ip to ip daddr & {offset} | {inner}");
     let outbound = format!(
         "oifname up0 ip saddr {subnet} snat ip to ip saddr & {offset} | {outer}
          oifname up0 masquerade
          ip saddr {HOST_ADDRESS} snat ip to {node}"
     );
+
     // Other sources would leave with the router's address, which the node trusts for DNS queries.
     let (first, last) = addressing::guest_range(*subnet).into_inner();
     // Invalid packets are not translated, nor are connections that began on another interface.
@@ -42,6 +44,7 @@ pub(super) fn routing(network: &NetworkConfig, overlay: &Overlay) -> Vec<Definit
          oifname up0 ct mark set {VIA_UPLINK}
          oifname up0 udp dport {VXLAN_PORT} drop"
     ));
+
     // The node's table blocks these too, but a reload of the host's firewall may flush that table.
     let mut chains = Vec::new();
     let nodes: BTreeSet<_> = overlay.peers.values().chain(&overlay.underlay).collect();
@@ -52,8 +55,10 @@ pub(super) fn routing(network: &NetworkConfig, overlay: &Overlay) -> Vec<Definit
     if !network.host.addresses.is_empty() {
         forward.push(format!("oifname up0 ip daddr {} jump to_host", set(&network.host.addresses)));
     }
+
     forward.extend(between_networks(overlay));
     forward.extend(routed_ingress(network, overlay, &mut chains));
+
     chains.extend([
         base_chain("inbound", "nat hook prerouting priority -100", &[inbound]),
         base_chain("outbound", "nat hook postrouting priority 100", &lines(&outbound)),
@@ -68,6 +73,7 @@ fn between_networks(overlay: &Overlay) -> Vec<String> {
     if overlay.routed.is_empty() {
         return Vec::new();
     }
+
     let links = format!("\"{LINK_PREFIX}*\"");
     let mut rules = lines(&format!(
         "iifname {links} oifname != br0 drop
@@ -76,6 +82,7 @@ fn between_networks(overlay: &Overlay) -> Vec<String> {
         overlay.subnet
     ));
     rules.extend(overlay.subnet6.map(|own| format!("oifname {links} ip6 saddr != {own} drop")));
+
     for subnet in overlay.routed.iter().flat_map(|routed| routed.subnets(overlay)) {
         let family = if subnet.is_ipv4() { "ip" } else { "ip6" };
         rules.push(format!("iifname up0 {family} saddr {subnet} drop"));
@@ -94,6 +101,7 @@ fn routed_ingress(
     chains: &mut Vec<Definition>,
 ) -> Vec<String> {
     let jumps = |port: &PortConfig| group_jumps(network, port, TrafficDirection::Ingress);
+
     // An address, its chain, and whether it is certain to be on this node.
     let mut targets: Vec<(IpAddr, String, bool)> = Vec::new();
     let is_settled = |port: &PortConfig| port.is_local && port.remote.is_empty();
@@ -103,11 +111,13 @@ fn routed_ingress(
         let addresses = port.spec.addresses().into_iter();
         targets.extend(addresses.map(|address| (address, name.clone(), is_settled(port))));
     }
+
     for address in virtual_addresses(network, overlay) {
         let holders = || network.ports.iter().filter(|port| port.spec.allows(address));
         if holders().any(|port| port.spec.security_groups.is_empty()) {
             continue;
         }
+
         // Any of them may have the address, so what one of them accepts passes here.
         let mut rules: Vec<String> = holders().flat_map(jumps).collect();
         rules.retain(|rule| rule != "drop");
@@ -116,6 +126,7 @@ fn routed_ingress(
         chains.push(chain(&name, &rules));
         targets.push((address, name, holders().all(is_settled)));
     }
+
     // From a routed network, replies to a guest on another node look like new connections.
     let mut rules = Vec::new();
     for (link, family) in [("up0", "ip"), (LINK_PREFIX, "ip"), (LINK_PREFIX, "ip6")] {
@@ -162,8 +173,10 @@ fn to_host(host: &HostAddresses) -> Vec<String> {
 /// Chains of the `bridge` table. Every node has the router's addresses, so each serves only its
 /// own guests, and uses addresses of its own on the overlay.
 pub(super) fn anycast(overlay: &Overlay) -> Vec<Definition> {
-    let (node, mac) = (overlay.node, node_mac(overlay.node));
+    let node = overlay.node;
+    let mac = node_mac(overlay.node);
     let receive = format!("ether daddr {mac} meta pkttype set host ether daddr set {ROUTER_MAC}");
+
     // A gratuitous ARP request announces that a virtual address has moved.
     let guests = addressing::guest_range(overlay.subnet);
     let input = format!(
@@ -174,6 +187,7 @@ pub(super) fn anycast(overlay: &Overlay) -> Vec<Definition> {
         guests.start(),
         guests.end()
     );
+
     let unicast = "ether daddr & 01:00:00:00:00:00 == 00:00:00:00:00:00";
     let sender = format!("arp saddr ether set {mac} arp saddr ip set {node}");
     let send = format!(
@@ -182,6 +196,7 @@ pub(super) fn anycast(overlay: &Overlay) -> Vec<Definition> {
          arp operation request {sender} ether saddr set {mac} accept
          drop"
     );
+
     vec![
         chain("router_receive", &[receive]),
         base_chain("router_input", "filter hook input priority -200", &lines(&input)),

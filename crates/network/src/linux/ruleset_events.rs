@@ -21,6 +21,7 @@ pub(super) fn subscribe() -> io::Result<BoxStream<'static, ()>> {
     let socket =
         rustix::net::socket_with(AddressFamily::NETLINK, SocketType::RAW, flags, Some(NETFILTER))?;
     rustix::net::bind(&socket, &SocketAddrNetlink::new(0, GROUP))?;
+
     // SAFETY: an `OwnedFd` keeps its one descriptor open for as long as it lives.
     let socket = unsafe { AsyncFd::register(socket) }?;
     let changes = futures::stream::unfold(socket, |socket| async {

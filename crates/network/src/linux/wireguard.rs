@@ -47,12 +47,14 @@ pub fn check_requirements() -> Result<()> {
     if !is_privileged() {
         return Err(Error::unsupported("an encrypted overlay needs root"));
     }
+
     for (program, package) in [("ip", "iproute2"), ("nft", "nftables"), ("wg", "wireguard-tools")] {
         if find_program(program).is_none() {
             let message = format!("an encrypted overlay needs the program {program}");
             return Err(Error::unsupported(message).hint(format!("sudo apt install {package}")));
         }
     }
+
     if is_module_loaded()
         || find_program(link::USER_SPACE).is_some()
         || Namespace::HOST.run("modprobe", &["--dry-run", "wireguard"], "").is_ok()
@@ -81,27 +83,35 @@ pub(super) struct WireGuard {
 
 impl WireGuard {
     pub fn new(dir: &Path, tag: String) -> Self {
-        let (key_file, added) = (dir.join("wireguard.key"), BTreeMap::new());
+        let key_file = dir.join("wireguard.key");
+        let added = BTreeMap::new();
         Self { key_file, tag, applied: None, added, tunnels: Tunnels::default(), payload: None }
     }
 
+    /// Makes the tunnels and their routes match `peers`, or with `None` removes them.
     pub fn apply(&mut self, peers: Option<&[TunnelPeer]>, repair: bool) -> Result<()> {
         let Some(peers) = peers else { return self.remove() };
         if !repair && self.applied.as_deref() == Some(peers) {
             return Ok(());
         }
+
         self.applied = None;
+        // First, so that a failure below cannot let plain text through.
         self.block(peers)?;
         check_requirements()?;
+
         let private_key = self.private_key()?;
         let public_key = Namespace::HOST.run("wg", &["pubkey"], &private_key)?;
         let public_key = PublicKey::try_from(public_key.trim().to_owned())?;
         self.tunnels.public_key = Some(public_key.clone());
+
         let [cluster, data] = self.links(&unambiguous(peers, &public_key));
         self.payload = Some(payload(cluster.mtu));
         let mut without_session = cluster.apply(&private_key)?;
         without_session.extend(data.apply(&private_key)?);
         self.check_handshakes([&cluster, &data], &without_session);
+
+        // While a peer has no route, the next call tries again.
         if routes::apply(&wanted_routes(peers, [&cluster, &data]))? {
             self.applied = Some(peers.to_vec());
         }
@@ -113,11 +123,13 @@ impl WireGuard {
         if !is_privileged() {
             return Ok(());
         }
+
         if !self.key_file.exists() {
             let created = self.key_file.parent().map_or(Ok(()), fs::create_dir_all);
             let written = created.and_then(|()| AtomicFile::new(&self.key_file).write(""));
             written.map_err(|error| io_failed(&self.key_file, &error))?;
         }
+
         routes::block(peers.iter().flat_map(addresses))
     }
 
@@ -143,6 +155,7 @@ impl WireGuard {
             let mtu = first.and_then(|peer| link_mtu_towards(peer.into())).unwrap_or(ETHERNET_MTU);
             Link { name: format!("{LINK_PREFIX}{}{suffix}", self.tag), port, mtu, peers }
         };
+
         [
             link("", CLUSTER_PORT, |peer| Some(peer.address)),
             link("d", DATA_PORT, |peer| peer.data_address),
@@ -156,6 +169,7 @@ impl WireGuard {
             let added = before.get(&entry).copied().unwrap_or_else(Instant::now);
             self.added.insert(entry, added);
         }
+
         let overdue = self.added.iter().filter(|(_, added)| added.elapsed() > HANDSHAKE_TIME);
         self.tunnels.without_handshake = overdue
             .map(|((endpoint, _), _)| *endpoint)
@@ -167,14 +181,18 @@ impl WireGuard {
         if self.tunnels.public_key.is_none() && !self.key_file.exists() {
             return Ok(());
         }
+
         self.applied = None;
         routes::remove()?;
         self.links(&[]).iter().try_for_each(Link::remove)?;
+        // The key file goes last, because it tells the next daemon that links or rules may remain.
         if self.key_file.exists() {
             fs::remove_file(&self.key_file).map_err(|error| io_failed(&self.key_file, &error))?;
         }
+
         self.added.clear();
-        (self.tunnels, self.payload) = (Tunnels::default(), None);
+        self.tunnels = Tunnels::default();
+        self.payload = None;
         Ok(())
     }
 }
@@ -198,6 +216,7 @@ fn unambiguous<'a>(peers: &'a [TunnelPeer], own_key: &PublicKey) -> Vec<&'a Tunn
     for claim in peers.iter().flat_map(claimed) {
         *claims.entry(claim).or_default() += 1;
     }
+
     let is_unique = |claim: &String| claims.get(claim) == Some(&1);
     peers.iter().filter(|peer| claimed(peer).iter().all(is_unique)).collect()
 }

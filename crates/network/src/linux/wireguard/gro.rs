@@ -18,6 +18,7 @@ pub(in crate::linux) fn set_flush_timeout(namespace: &Namespace, is_encrypted: b
     if super::is_module_loaded() {
         return;
     }
+
     let value = if is_encrypted { FLUSH_TIMEOUT_NANOSECONDS } else { "0" };
     if let Err(error) = namespace.enter(|| write_flush_timeout(value)) {
         tracing::debug!(%error, "cannot set the GRO flush timeout");
@@ -29,6 +30,7 @@ fn write_flush_timeout(value: &str) -> io::Result<()> {
     let context = fsopen("sysfs", FsOpenFlags::FSOPEN_CLOEXEC)?;
     fsconfig_create(&context)?;
     let sysfs = fsmount(&context, FsMountFlags::FSMOUNT_CLOEXEC, MountAttrFlags::empty())?;
+
     for link in ["vx0", "rt0"] {
         let path = format!("class/net/{link}/gro_flush_timeout");
         let file = openat(&sysfs, path, OFlags::WRONLY | OFlags::CLOEXEC, Mode::empty())?;

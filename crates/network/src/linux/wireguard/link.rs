@@ -46,15 +46,18 @@ struct Dump {
 }
 
 impl Link {
-    /// Returns the endpoints that have no session. A link without peers is removed.
+    /// Creates and configures the link, and returns the endpoints that have no session. A link
+    /// without peers is removed.
     pub fn apply(&self, private_key: &str) -> Result<BTreeSet<SocketAddrV4>> {
         if self.peers.is_empty() {
             return self.remove().map(|()| BTreeSet::new());
         }
+
         let Self { name, mtu, .. } = self;
         if !self.exists()? {
             self.create()?;
         }
+
         let dump = Namespace::HOST.run("wg", &["show", name, "dump"], "")?;
         let current = Dump::parse(&dump, SystemTime::now()).unwrap_or_default();
         // Setting the port reopens the socket of wireguard-go, which loses packets.
@@ -64,6 +67,7 @@ impl Link {
             let configuration = self.configuration(private_key);
             Namespace::HOST.run("wg", &["syncconf", name, "/dev/stdin"], &configuration)?;
         }
+
         // The main table routes a peer's address through another link.
         Namespace::HOST.sysctl(&[(format!("ipv4/conf/{name}/rp_filter").as_str(), "2")])?;
         let commands = format!(
@@ -71,6 +75,7 @@ impl Link {
              address replace {ADDRESS}/32 dev {name} scope link"
         );
         Namespace::HOST.batch("ip", &[], &lines(&commands))?;
+
         let endpoints = self.peers.values().map(|peer| peer.endpoint);
         Ok(endpoints.filter(|endpoint| !current.with_session.contains(endpoint)).collect())
     }
@@ -92,10 +97,12 @@ impl Link {
         if created.is_ok() || find_program(USER_SPACE).is_none() {
             return created.map(drop);
         }
+
         // It returns once the link exists, and leaves a process that outlives the daemon.
         let mut command = Namespace::HOST.command(USER_SPACE);
         command.arg(&self.name).process_group(0);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+
         let failed = |reason: String| Error::unavailable(format!("{USER_SPACE} failed: {reason}"));
         let status = command.status().map_err(|error| failed(error.to_string()))?;
         if status.success() { Ok(()) } else { Err(failed(status.to_string())) }
@@ -127,11 +134,13 @@ impl Dump {
             port: port.parse().ok()?,
             ..Self::default()
         };
+
         for row in rows {
             let [key, _, endpoint, allowed, handshake, ..] = row[..] else { return None };
             let address = |block: &str| block.strip_suffix("/32")?.parse().ok();
             let allowed = allowed.split(',').map(address).collect::<Option<_>>()?;
             let endpoint = endpoint.parse().ok()?;
+
             let handshake = SystemTime::UNIX_EPOCH + Duration::from_secs(handshake.parse().ok()?);
             if handshake + SESSION_LIFETIME > now {
                 dump.with_session.insert(endpoint);

@@ -28,13 +28,16 @@ pub(super) fn block(peers: impl Iterator<Item = Ipv4Addr>) -> Result<()> {
     let route =
         |peer| format!("route replace unreachable {peer} metric {FALLBACK_METRIC} table {TABLE}");
     let mut commands: Vec<String> = peers.map(route).collect();
-    let (selectors, existing) = (selectors(), rule_count()?);
+
+    let selectors = selectors();
+    let existing = rule_count()?;
     if existing != selectors.len() {
         commands.extend(rule_deletions(existing));
         commands.extend(
             selectors.map(|selector| format!("rule add pref {PRIORITY} {selector} lookup {TABLE}")),
         );
     }
+
     Namespace::HOST.batch("ip", &[], &commands)
 }
 
@@ -50,6 +53,7 @@ pub(super) fn apply(wanted: &BTreeMap<Ipv4Addr, Option<Route>>) -> Result<bool> 
             routed.push(*peer);
         }
     }
+
     // The table does not exist before its first route.
     for route in Namespace::HOST.list("ip", &["route", "show", "table", TABLE]).unwrap_or_default()
     {
@@ -61,6 +65,7 @@ pub(super) fn apply(wanted: &BTreeMap<Ipv4Addr, Option<Route>>) -> Result<bool> 
             commands.push(format!("route delete unicast {peer}"));
         }
     }
+
     let commands: Vec<_> = commands.iter().map(|line| format!("{line} table {TABLE}")).collect();
     Namespace::HOST.batch("ip", &[], &commands)?;
     Ok(routed.len() == wanted.values().flatten().count())
