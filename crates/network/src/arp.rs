@@ -56,8 +56,10 @@ fn send(link: i32, frame: &[u8]) -> io::Result<()> {
         sll_halen: 6,
         sll_addr: [0xff; 8],
     };
+
     let length = libc::socklen_t::try_from(size_of_val(&destination)).unwrap_or_default();
-    let (data, to) = (frame.as_ptr().cast(), (&raw const destination).cast());
+    let data = frame.as_ptr().cast();
+    let to = (&raw const destination).cast();
     // SAFETY: the socket is open, and both pointers are valid for the given lengths.
     let sent = unsafe { libc::sendto(socket.as_raw_fd(), data, frame.len(), 0, to, length) };
     if sent < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }

@@ -205,11 +205,13 @@ impl Translation {
             Protocol::Udp if port == VXLAN_PORT => Err(ErrorKind::AddrInUse.into()),
             Protocol::Udp => UdpSocket::bind((address, port)).map(drop),
         };
+
         let mut bound = bind(self.address);
         // A load balancer may have the port on a floating IP, which forwards leave alone.
         if bound.is_err() && self.address.is_unspecified() {
             bound = own_addresses()?.into_iter().chain([Ipv4Addr::LOCALHOST]).try_for_each(bind);
         }
+
         bound.map_err(|error| {
             Error::conflict(format!("port {port} on {} cannot be forwarded: {error}", self.address))
                 .hint("forward another port")

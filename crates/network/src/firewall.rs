@@ -142,17 +142,21 @@ impl ManagedRules {
         if same.is_some_and(|last| !repair || last.modified == Some(self.firewall.modified())) {
             return Ok(());
         }
+
         self.last = Some(Attempt { openings: openings.cloned(), modified: None });
         if !self.marker.exists() {
             if openings.is_none() || !self.firewall.is_active() {
                 return Ok(());
             }
+            // The marker precedes the rules, so that they are removed even after a crash.
             fs::write(&self.marker, "").map_err(|error| io_failed(&self.marker, &error))?;
         }
+
         self.firewall.apply(openings)?;
         if openings.is_none() {
             fs::remove_file(&self.marker).map_err(|error| io_failed(&self.marker, &error))?;
         }
+
         let modified = Some(self.firewall.modified());
         self.last = Some(Attempt { openings: openings.cloned(), modified });
         Ok(())

@@ -56,6 +56,7 @@ impl Links {
             new_multicast_connection(&[MulticastGroup::Link])?;
         let (sender, bridges) = watch::channel(BTreeMap::new());
         let watcher = watch_bridges(handle.clone(), notifications.map(drop), sender);
+
         // One task for both, so that the watcher never queries a closed connection.
         let stop = spawn_until_dropped(futures::future::join(connection, watcher).map(drop));
         Ok(Self { namespace: Namespace::HOST, handle, bridges, _stop: stop })
@@ -68,6 +69,7 @@ impl Links {
             let _context = runtime.enter();
             new_connection()
         })?;
+
         let (_, bridges) = watch::channel(BTreeMap::new());
         Ok(Self { namespace, handle, bridges, _stop: spawn_until_dropped(connection) })
     }
@@ -103,21 +105,24 @@ impl Links {
             let opened = tokio::task::spawn_blocking(open).await;
             return opened.map_err(|error| Error::internal(error.to_string()))?;
         }
+
         let bridge = self.bridge(port.bridge).await?;
         let name = port.link_name();
-        let made = self.namespace.enter(|| tap::make(&name, queues));
-        let (fd, more_queues) = made.map_err(|error| create_error(&name, &error))?;
+        let created = self.namespace.enter(|| tap::make(&name, queues));
+        let (fd, more_queues) = created.map_err(|error| create_error(&name, &error))?;
         let Some(link) = self.find(&name).await? else {
             return Err(Error::unavailable(format!(
                 "tap {name} disappeared right after it was created"
             )));
         };
-        let own = LinkUnspec::new_with_index(link.index)
+
+        let identity = LinkUnspec::new_with_index(link.index)
             .alias(port.alias())
             .address(port.host_mac().to_vec())
             .build();
-        self.set(own, &name).await?;
+        self.set(identity, &name).await?;
         self.disable_ipv6(link.index).await;
+
         self.attach_to(link.index, &name, &bridge).await?;
         Ok(Tap { fd, mtu: bridge.mtu, more_queues, vhost: Vec::new() })
     }
@@ -127,12 +132,14 @@ impl Links {
     pub async fn adopt(&self, host: &Self, name: &str, port: &Port<'_>) -> Result<()> {
         let missing = || Error::unavailable(format!("link \"{name}\" does not exist"));
         let index = host.find(name).await?.ok_or_else(missing)?.index;
-        let own = LinkUnspec::new_with_index(index).name(port.link_name()).alias(port.alias());
-        host.set(own.build(), name).await?;
+        let identity = LinkUnspec::new_with_index(index).name(port.link_name()).alias(port.alias());
+        host.set(identity.build(), name).await?;
+
         if let Some(namespace) = self.namespace.descriptor() {
             let moved = LinkUnspec::new_with_index(index).setns_by_fd(namespace).build();
             host.set(moved, name).await?;
         }
+
         let link = self.find_own_tap(port).await?.ok_or_else(missing)?;
         self.disable_ipv6(link.index).await;
         self.attach(port).await
@@ -149,6 +156,7 @@ impl Links {
                 return Ok(NicLink::Unavailable(text.to_owned()));
             }
         }
+
         let Some(link) = tap else {
             let text = format!("the tap of NIC {} was deleted: restart the VM", port.index);
             return Ok(NicLink::Unavailable(text));
@@ -167,6 +175,7 @@ impl Links {
         if link.master == Some(bridge.index) {
             return Ok(());
         }
+
         self.attach_to(link.index, &link.name, &bridge).await
     }
 
@@ -186,15 +195,16 @@ impl Links {
         // A guest that migrates may have an earlier, larger MTU of its network.
         let is_own_bridge = self.namespace.descriptor().is_some();
         let mtu = if is_own_bridge { bridge.mtu.max(MTU_MAX) } else { bridge.mtu };
-        let sized = LinkUnspec::new_with_index(index).mtu(mtu).build();
-        self.set(sized, name).await?;
-        let plugged = LinkUnspec::new_with_index(index).controller(bridge.index).up().build();
-        self.set(plugged, name).await
+        let set_mtu = LinkUnspec::new_with_index(index).mtu(mtu).build();
+        self.set(set_mtu, name).await?;
+
+        let set_master = LinkUnspec::new_with_index(index).controller(bridge.index).up().build();
+        self.set(set_master, name).await
     }
 
     async fn set(&self, message: LinkMessage, name: &str) -> Result<()> {
-        let done = self.handle.link().set(message).execute().await;
-        done.map_err(|error| {
+        let result = self.handle.link().set(message).execute().await;
+        result.map_err(|error| {
             Error::unavailable(format!("tap {name} cannot be attached: {}", describe(&error)))
         })
     }
@@ -253,15 +263,16 @@ async fn watch_bridges(
     let mut batches = notifications.ready_chunks(1024);
     loop {
         match list_bridges(&handle).await {
-            Ok(now) => {
+            Ok(current) => {
                 bridges.send_if_modified(|before| {
-                    let changed = *before != now;
-                    *before = now;
+                    let changed = *before != current;
+                    *before = current;
                     changed
                 });
             }
             Err(error) => tracing::warn!(%error, "cannot list bridges"),
         }
+
         if batches.next().await.is_none() {
             return;
         }
@@ -292,6 +303,7 @@ async fn list_bridges(handle: &Handle) -> Result<BTreeMap<String, u32>, rtnetlin
     // Ask the kernel to list only bridges. It is harmless if the kernel ignores the filter.
     let kind = LinkAttribute::LinkInfo(vec![LinkInfo::Kind(InfoKind::Bridge)]);
     request.message_mut().attributes.push(kind);
+
     let mut all = Box::pin(request.execute());
     let mut bridges = BTreeMap::new();
     while let Some(message) = all.try_next().await? {

@@ -30,6 +30,7 @@ pub(crate) fn open(parent: &str, mac: [u8; 6], mtu: u32, queues: u32) -> Result<
     if Path::new("/proc/sys/net/ipv6").exists() {
         namespace.sysctl(&[("ipv6/conf/default/disable_ipv6", "1")])?;
     }
+
     let target =
         format!("/proc/{}/fd/{}", std::process::id(), namespace.descriptor().unwrap_or(-1));
     let mac = mac.map(|byte| format!("{byte:02x}")).join(":");
@@ -38,6 +39,7 @@ pub(crate) fn open(parent: &str, mac: [u8; 6], mtu: u32, queues: u32) -> Result<
          netns {target} type macvtap mode bridge"
     );
     Namespace::HOST.run("ip", &create.split(' ').collect::<Vec<_>>(), "")?;
+
     let mut descriptors = namespace.enter(|| open_queues(queues.max(1))).map_err(failed)?;
     bring_up(&namespace)?;
     let fd = descriptors.remove(0);
@@ -64,10 +66,12 @@ fn open_queues(queues: u32) -> io::Result<Vec<OwnedFd>> {
     let file = rustix::fs::openat(private_mount("sysfs")?, path, flags, Mode::empty())?;
     let mut number = String::new();
     std::fs::File::from(file).read_to_string(&mut number)?;
+
     let parse = |(major, minor): (&str, &str)| {
         Some(rustix::fs::makedev(major.parse().ok()?, minor.parse().ok()?))
     };
     let device = number.trim().split_once(':').and_then(parse).ok_or(io::ErrorKind::InvalidData)?;
+
     let nodes = private_mount("tmpfs")?;
     rustix::fs::mknodat(&nodes, NAME, FileType::CharacterDevice, Mode::RUSR | Mode::WUSR, device)?;
     let open_queue = |_| {

@@ -84,6 +84,7 @@ impl Namespace {
         let output = tool::run_blocking(command, input.as_bytes(), tool::QUICK);
         let output = output
             .map_err(|error| program_error(program, &error.to_string()).with_source(error))?;
+
         if output.status.success() {
             return Ok(output.stdout_text());
         }
@@ -96,6 +97,7 @@ impl Namespace {
         if commands.is_empty() {
             return Ok(());
         }
+
         let arguments = [options, &["-batch", "-"][..]].concat();
         self.run(program, &arguments, &(commands.join("\n") + "\n")).map(drop)
     }
@@ -130,8 +132,8 @@ fn thread_panicked() -> io::Error {
 /// Moves the calling thread into a network namespace.
 fn join(fd: RawFd) -> io::Result<()> {
     // SAFETY: the arguments are plain integers; a wrong descriptor makes the call fail.
-    let done = unsafe { libc::setns(fd, libc::CLONE_NEWNET) };
-    if done == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+    let result = unsafe { libc::setns(fd, libc::CLONE_NEWNET) };
+    if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
 /// The error for a program that failed. `ip` reports the kernel's errno only as text.

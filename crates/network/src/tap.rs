@@ -68,16 +68,18 @@ pub(super) fn configure(fd: &OwnedFd, name: &str, more_flags: libc::c_int) -> io
             ifru_flags: flags(libc::IFF_TAP | libc::IFF_NO_PI | libc::IFF_VNET_HDR | more_flags),
         },
     };
+
     if name.len() >= libc::IFNAMSIZ {
         return Err(io::ErrorKind::InvalidInput.into());
     }
     for (slot, byte) in request.ifr_name.iter_mut().zip(name.bytes()) {
         *slot = byte.cast_signed();
     }
+
     // SAFETY: TUNSETIFF reads and writes one `ifreq`, which is fully initialized, has a
     // NUL-terminated name and outlives the call; the descriptor is open.
-    let done = unsafe { libc::ioctl(fd.as_raw_fd(), libc::TUNSETIFF, &raw mut request) };
-    if done == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+    let result = unsafe { libc::ioctl(fd.as_raw_fd(), libc::TUNSETIFF, &raw mut request) };
+    if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
 /// The kernel's field has 16 bits, of which the topmost is one of the flags.

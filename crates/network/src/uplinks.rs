@@ -108,9 +108,11 @@ impl Records {
         if self.all.get(name) == record {
             return Ok(());
         }
+
         let mut all = self.all.clone();
         all.remove(name);
         all.extend(record.map(|record| (name.to_owned(), record.clone())));
+
         let json = serde_json::to_vec(&all).map_err(|error| Error::internal(error.to_string()))?;
         AtomicFile::new(&self.path).write(json).map_err(|error| io_failed(&self.path, &error))?;
         self.all = all;
@@ -128,9 +130,13 @@ impl Records {
                 record.taken.entry(nic.name.clone()).or_insert(original);
             }
         }
+
+        // Stored before any link changes, so that the NICs can be given back after a crash.
         self.put(name, Some(&record))?;
         let mut taken = record.taken.clone();
         let built = build::converge(name, layout, &record.vlans, &mut taken);
+
+        // A build that has failed may still have released NICs.
         record.taken = taken;
         self.put(name, Some(&record)).and(built)
     }
@@ -141,16 +147,21 @@ impl Records {
         self.put(name, None)
     }
 
+    /// Repairs the layout that is in effect, which undoes a trial, and reports the uplink's state.
+    /// It does not apply changed settings.
     fn reconcile(&mut self, desired: &DesiredUplink) -> Result<ObservedUplink> {
         let name = desired.name.as_str();
+        // An uplink that was created again under the same name must not inherit the old layout.
         if self.all.get(name).is_some_and(|record| record.uid != desired.uid) {
             self.remove(name)?;
         }
+
         let record = self.all.get(name).cloned();
         let record =
             record.map(|record| Record { trial: None, vlans: desired.vlans.clone(), ..record });
         let failure = record.clone().and_then(|record| self.build(name, record).err());
         let applied = record.and_then(|record| record.applied);
+
         let inventory = Inventory::read()?;
         let is_current = match &applied {
             Some(layout) => layout.settings == desired.settings,
@@ -162,6 +173,7 @@ impl Records {
             None if is_current => (UplinkLink::Unused, None),
             None => (UplinkLink::Down, None),
         };
+
         let in_use = applied.filter(|layout| !layout.settings.nics.is_empty());
         Ok(ObservedUplink {
             is_current,
@@ -183,6 +195,7 @@ impl Records {
     fn begin_trial(&mut self, desired: &DesiredUplink) -> Result<()> {
         let inventory = Inventory::read()?;
         let layout = self.plan(desired, &inventory)?;
+
         let record = self.all.get(&desired.name).cloned().unwrap_or_default();
         let vlans = desired.vlans.clone();
         self.build(&desired.name, Record { uid: desired.uid, trial: Some(layout), vlans, ..record })
@@ -206,11 +219,11 @@ impl HostUplinks {
         work: impl FnOnce(&mut Records) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let Self { path, lock } = self.clone();
-        let done = tokio::task::spawn_blocking(move || {
+        let task = tokio::task::spawn_blocking(move || {
             let _exclusive = lock.lock();
             work(&mut Records::read(path)?)
         });
-        done.await.map_err(|error| Error::internal(format!("the uplink driver failed: {error}")))?
+        task.await.map_err(|error| Error::internal(format!("the uplink driver failed: {error}")))?
     }
 
     /// Builds the layouts that are in effect, and so undoes a trial. It needs no cluster.
@@ -246,6 +259,7 @@ impl HostUplinks {
                     tracing::warn!(%error, uplink = name, "cannot remove a deleted uplink");
                 }
             }
+
             Ok(desired.iter().map(|uplink| records.reconcile(uplink)).collect())
         })
         .await

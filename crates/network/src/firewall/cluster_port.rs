@@ -13,7 +13,9 @@ use crate::namespace::{Namespace, find_program, networks_dir};
 pub fn open(data_dir: &Path, port: u16) -> Result<Vec<Firewall>> {
     let mut closed = Firewall::active();
     closed.retain(|firewall| !firewall.names_port(port));
+
     for firewall in &closed {
+        // The marker precedes the rule, so that `close` finds it even after a crash.
         let marker = marker(data_dir, *firewall);
         fs::create_dir_all(networks_dir(data_dir))
             .and_then(|()| fs::write(&marker, port.to_string()))
@@ -46,6 +48,7 @@ fn change(firewall: Firewall, port: u16, is_open: bool) -> Result<()> {
         Some(_) => Namespace::HOST.run(program, arguments, "").map(drop),
         None => Ok(()),
     };
+
     match firewall {
         Firewall::Ufw if is_open => run("ufw", &["allow", &rule, "comment", "novacron cluster"]),
         Firewall::Ufw => run("ufw", &["delete", "allow", &rule]),

@@ -10,8 +10,10 @@ pub(crate) fn apply(comment: &str, is_needed: bool) -> Result<()> {
     if find_program("iptables").is_none() {
         return Ok(());
     }
+
     let iptables = |arguments: &[&str]| Namespace::HOST.run("iptables", arguments, "");
     let Ok(listed) = iptables(&["-w", "-S", "DOCKER-USER"]) else { return Ok(()) };
+
     let links = format!("{UPLINK_PREFIX}+");
     for direction in ["-i", "-o"] {
         let option = format!("{direction} {links}");

@@ -35,12 +35,15 @@ pub(super) fn names_port(port: u16) -> bool {
     firewall_cmd(&[&format!("--query-port={port}/tcp")]).is_ok()
 }
 
+/// Makes NovaCron's zone and policies match `openings`, or with `None` removes them.
 pub(super) fn apply(openings: Option<&Openings>) -> Result<()> {
     let Some(openings) = openings else { return remove() };
+
     // It reads the files when it starts.
     if !is_active() {
         return update_file(Path::new(VXLAN_FILE), &vxlan_policy(openings)).map(drop);
     }
+
     // The operator may edit these two, or have the uplinks in a zone of their own. A second zone
     // for the same interfaces would keep firewalld from starting.
     let query = format!("--get-zone-of-interface={UPLINK_PREFIX}+");
@@ -50,8 +53,10 @@ pub(super) fn apply(openings: Option<&Openings>) -> Result<()> {
         create(ZONE_FILE, &zone_definition())?;
         create(OUTBOUND_FILE, &outbound_policy())?;
     }
+
     create(VXLAN_FILE, &vxlan_policy(openings))?;
     update_file(Path::new(VXLAN_FILE), &vxlan_policy(openings))?;
+
     // firewalld logs an error for each query about a policy that it has not loaded.
     let policies = firewall_cmd(&["--get-policies"])?;
     let is_loaded = |policy: &str| policies.split_whitespace().any(|name| name == policy);
@@ -70,6 +75,7 @@ fn remove() -> Result<()> {
     {
         fs::remove_file(&file).map_err(|error| io_failed(Path::new(&file), &error))?;
     }
+
     if is_active() { firewall_cmd(&["--reload"]).map(drop) } else { Ok(()) }
 }
 
@@ -78,6 +84,7 @@ fn create(file: &str, content: &[String]) -> Result<()> {
     if path.exists() {
         return Ok(());
     }
+
     path.parent().map_or(Ok(()), fs::create_dir_all).map_err(|error| io_failed(path, &error))?;
     update_file(path, content).map(drop)
 }
@@ -93,6 +100,7 @@ fn update_peers(listed: &str, openings: &Openings) -> Result<()> {
     let wanted: BTreeSet<String> = openings.ports().map(rule).collect();
     let current: BTreeSet<String> =
         listed.lines().filter(|line| !line.is_empty()).map(str::to_owned).collect();
+
     for (verb, rules) in [("remove", &current - &wanted), ("add", &wanted - &current)] {
         let options: Vec<String> =
             rules.iter().map(|rule| format!("--{verb}-rich-rule={rule}")).collect();

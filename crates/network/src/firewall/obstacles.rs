@@ -22,6 +22,7 @@ pub fn find(is_managed: bool) -> Vec<Obstacle> {
     let listed: Value = serde_json::from_str(&listed).unwrap_or_default();
     let items = listed["nftables"].as_array().into_iter().flatten();
     let chains: Vec<&Value> = items.map(|item| &item["chain"]).collect();
+
     let mut found = dropping_chains(&chains);
     if !is_managed {
         found.extend(Firewall::active().into_iter().map(unmanaged));
@@ -43,6 +44,7 @@ fn unmanaged(firewall: Firewall) -> Obstacle {
             "sudo firewall-cmd --reload".to_owned(),
         ],
     };
+
     let name = firewall.name();
     let problem = format!(
         "{name} needs rules for managed networks, which the daemon adds only with \
@@ -54,6 +56,7 @@ fn unmanaged(firewall: Firewall) -> Obstacle {
 /// The chains that drop by default and that no supported firewall owns.
 fn dropping_chains(chains: &[&Value]) -> Vec<Obstacle> {
     let has_chain = |name: &str| chains.iter().any(|chain| chain["name"] == name);
+
     let mut found = Vec::new();
     for chain in chains.iter().filter(|chain| chain["policy"] == "drop") {
         let field = |name: &str| chain[name].as_str().unwrap_or_default();
@@ -63,12 +66,15 @@ fn dropping_chains(chains: &[&Value]) -> Vec<Obstacle> {
         if !["ip", "inet"].contains(&family) || (is_iptables && has_chain("ufw-user-forward")) {
             continue;
         }
+
         let (traffic, matches) = match field("hook") {
+            // The daemon adds its own rules to Docker's chain.
             "forward" if is_iptables && has_chain("DOCKER-USER") => continue,
             "forward" => ("the guests' routed traffic", forward_matches(is_iptables)),
             "input" => ("VXLAN and the guests' DNS queries", input_matches(is_iptables)),
             _ => continue,
         };
+
         let commands = matches.iter().map(|matcher| {
             if is_iptables {
                 format!("sudo iptables -I {name} {matcher} -j ACCEPT")

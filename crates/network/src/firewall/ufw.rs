@@ -26,6 +26,7 @@ pub(super) fn apply(openings: Option<&Openings>) -> Result<()> {
     if find_program("ufw").is_none() {
         return Ok(());
     }
+
     for change in changes(&list()?, openings) {
         let arguments: Vec<&str> = change.split(' ').chain(["comment", COMMENT]).collect();
         Namespace::HOST.run("ufw", &arguments, "")?;
@@ -57,6 +58,7 @@ fn changes(listed: &str, openings: Option<&Openings>) -> Vec<String> {
             None => foreign.extend(line.split(" comment '").next()),
         }
     }
+
     let mut wanted = Vec::new();
     if let Some(openings) = openings {
         // An operator who has allowed some of the guests' traffic has decided against the rest.
@@ -68,13 +70,16 @@ fn changes(listed: &str, openings: Option<&Openings>) -> Vec<String> {
         wanted.extend(
             rules.filter(|rule| !is_restricted || !rule.starts_with("route") || is_own(rule)),
         );
+
         let peers = openings.ports();
         wanted.extend(
             peers.map(|(peer, port)| format!("allow from {peer} to any port {port} proto udp")),
         );
     }
+
     let stale = own.iter().filter(|rule| !wanted.iter().any(|wanted| wanted == *rule));
     let deletions = stale.map(|rule| rule.replacen("allow", "delete allow", 1));
+
     // ufw replaces a rule that differs only in its action or comment, which would take over the
     // operator's.
     let exists =

@@ -24,10 +24,12 @@ pub(super) fn converge(
 ) -> Result<()> {
     let layout = layout.filter(|layout| !layout.settings.nics.is_empty());
     let mut builder = Builder { names: LinkNames::new(uplink), links: Inventory::read()? };
+
     let removed = builder.remove_unwanted(layout, vlans);
     let Some(layout) = layout else {
         return removed.and_then(|()| builder.release_nics(&[], taken));
     };
+
     builder.release_nics(layout.owned_nics(), taken)?;
     builder.build_trunk(layout)?;
     // A VLAN that fails must not hold up the others.
@@ -46,6 +48,7 @@ impl Builder {
         let arguments: Vec<&str> = ["link"].into_iter().chain(words.split_whitespace()).collect();
         let result = Namespace::HOST.run("ip", &arguments, "");
         self.links = Inventory::read()?;
+
         let explain = |error: Error| Error::unavailable(format!("{error} (ip link {words})"));
         result.map(drop).map_err(explain)
     }
@@ -58,6 +61,7 @@ impl Builder {
         if let Some(used) = unwanted.iter().find(|link| link.has_address()) {
             return Err(Error::conflict(format!("link {} has an address of the host", used.name)));
         }
+
         for HostLink { name, .. } in unwanted {
             // The kernel deletes a link together with the one that it sits on.
             if self.links.get(&name).is_some() {
@@ -105,23 +109,27 @@ impl Builder {
         Ok(())
     }
 
+    /// Builds the untagged segment: a bridge with its NIC or bond, or the parent of macvtaps.
     fn build_trunk(&mut self, layout: &Layout) -> Result<()> {
         let segment = self.names.segment(None);
         if layout.mode == UplinkMode::Macvtap {
             return self.ensure_macvtap_parent(&segment, &layout.settings.nics[0], layout.mtu);
         }
+
         self.ensure_bridge(&segment, layout.mtu)?;
         let master = layout.master(&self.names);
         if let Some(mode) = layout.bond() {
             self.ensure_bond(&master, mode)?;
             self.configure(&master, layout.mtu, None)?;
         }
+
         for name in layout.owned_nics() {
             let nic = self.links.get(name);
             // The assessment of the uplink reports a NIC that is missing or in use.
             let Some(nic) = nic.filter(|nic| self.links.is_still_own(nic, &self.names)) else {
                 continue;
             };
+
             if nic.master.as_ref() != Some(&master) {
                 // A bond accepts only a NIC that is down.
                 self.ip_link(&format!("set dev {name} down"))?;
@@ -129,6 +137,7 @@ impl Builder {
             }
             self.configure(name, layout.mtu, Some(&master))?;
         }
+
         if layout.bond().is_some() {
             self.configure(&master, layout.mtu, Some(&segment))?;
         }
@@ -138,17 +147,20 @@ impl Builder {
     fn build_vlan(&mut self, layout: &Layout, tag: u16) -> Result<()> {
         let Some(trunk) = layout.trunk(&self.names) else { return Ok(()) };
         let own = self.names.vlan(tag);
+
         // The host may be on the same VLAN, and a NIC can have only one link for it.
         let existing = self.links.vlan_on(&trunk, tag).map(|link| link.name.clone());
         if existing.is_none() {
             self.ip_link(&format!("add link {trunk} name {own} type vlan id {tag}"))?;
         }
+
         let vlan = existing.unwrap_or_else(|| own.clone());
         let segment = self.names.segment(Some(tag));
         if vlan == own {
             isolate_host(&own)?;
             self.configure(&own, layout.mtu, None)?;
         }
+
         match layout.mode {
             UplinkMode::Macvtap => self.ensure_macvtap_parent(&segment, &vlan, layout.mtu),
             UplinkMode::Bridge if vlan == own => {
@@ -165,11 +177,13 @@ impl Builder {
         if self.links.get(name).is_none() {
             self.ip_link(&format!("add name {name} type bridge mcast_snooping 0"))?;
         }
+
         let details = self.links.get(name).map(HostLink::details);
         let can_filter = details.is_some_and(|details| !details["vlan_default_pvid"].is_null());
         if can_filter && details.is_some_and(|details| details["vlan_filtering"] != 1) {
             self.ip_link(&format!("set dev {name} type bridge vlan_filtering 1"))?;
         }
+
         isolate_host(name)?;
         self.configure(name, mtu, None)
     }
@@ -179,6 +193,7 @@ impl Builder {
             // With its defaults, the module would create a link named bond0. If this fails, the
             // kernel loads the module itself.
             let _ = Namespace::HOST.run("modprobe", &["bonding", "max_bonds=0"], "");
+
             let options = match mode {
                 BondMode::ActiveBackup => "",
                 BondMode::Lacp => "lacp_rate fast xmit_hash_policy layer3+4",
@@ -192,6 +207,7 @@ impl Builder {
                 "add name {name} address 02:{address} type bond mode {mode} miimon 100 {options}"
             ))?;
         }
+
         isolate_host(name)
     }
 
@@ -217,6 +233,7 @@ impl Builder {
         if is_configured {
             return Ok(());
         }
+
         let master = master.map(|master| format!("master {master}")).unwrap_or_default();
         self.ip_link(&format!("set dev {name} mtu {mtu} {master} up"))
     }
@@ -237,6 +254,7 @@ fn isolate_host(link: &str) -> Result<()> {
     if Path::new("/proc/sys/net/ipv6").exists() {
         settings.push(format!("ipv6/conf/{link}/disable_ipv6"));
     }
+
     let enabled: Vec<(&str, &str)> = settings.iter().map(|name| (name.as_str(), "1")).collect();
     Namespace::HOST.sysctl(&enabled)
 }

@@ -19,6 +19,7 @@ pub(super) fn assess(
 ) -> (UplinkLink, Option<String>) {
     let names = LinkNames::new(uplink);
     let Some(trunk) = layout.trunk(&names) else { return (UplinkLink::Unused, None) };
+
     let master = (layout.mode == UplinkMode::Bridge).then(|| layout.master(&names));
     let nic_problem = |name: &String| match inventory.get(name) {
         None => Some(format!("NIC {name} does not exist")),
@@ -28,12 +29,14 @@ pub(super) fn assess(
     };
     let mut problems: Vec<String> = layout.settings.nics.iter().filter_map(nic_problem).collect();
     let working = layout.settings.nics.len() - problems.len();
+
     let trunk = inventory.get(&trunk).filter(|trunk| trunk.has_carrier());
     let is_up = working > 0 && trunk.is_some() && inventory.get(&names.segment(None)).is_some();
     if is_up && layout.bond() == Some(BondMode::Lacp) {
         problems.extend(trunk.and_then(|bond| lacp_problem(bond, working)));
     }
     problems.extend(failure.map(|error| error.message));
+
     match (is_up, problems.is_empty()) {
         (true, true) => (UplinkLink::Up, None),
         (true, false) => (UplinkLink::Degraded, Some(problems.join("; "))),
@@ -47,6 +50,7 @@ fn lacp_problem(bond: &HostLink, working: usize) -> Option<String> {
     if aggregator["partner_mac"].as_str().is_none_or(|partner| partner == NO_PARTNER) {
         return Some(LACP_UNANSWERED.to_owned());
     }
+
     let ports = aggregator["num_ports"].as_u64()?;
     (ports < working as u64)
         .then(|| format!("only {ports} of {working} NICs are in the switch's LACP group"))

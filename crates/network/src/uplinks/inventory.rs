@@ -144,9 +144,11 @@ impl Inventory {
             Some(master) => return Some(Claim::Interface(master.clone())),
             None => {}
         }
+
         if self.carries_addresses(nic) {
             return Some(Claim::Host);
         }
+
         let upper = self.uppers(&nic.name).find(|upper| !own.contains(&upper.name));
         let upper = upper.map(|upper| Claim::Interface(upper.name.clone()));
         upper.or_else(|| nic.manager().map(Claim::Manager))
@@ -171,11 +173,13 @@ impl Inventory {
                 (None, Some(Claim::Interface(name))) => (HostNicUsage::Other, Some(name)),
                 (None, Some(Claim::Manager(name))) => (HostNicUsage::Other, Some(name.to_owned())),
             };
+
             let link = match (nic.is_enabled(), nic.has_carrier()) {
                 (false, _) => HostNicLink::Disabled,
                 (true, false) => HostNicLink::Down,
                 (true, true) => HostNicLink::Up,
             };
+
             let mac = nic.permaddr.as_ref().unwrap_or(&nic.address).clone();
             HostNic {
                 name: nic.name.clone(),
@@ -186,6 +190,7 @@ impl Inventory {
                 used_by,
             }
         };
+
         let mut nics: Vec<HostNic> =
             self.0.iter().filter(|link| link.is_nic()).map(describe).collect();
         nics.sort_by(|first, second| first.name.cmp(&second.name));

@@ -61,7 +61,8 @@ pub(super) struct Layout {
 }
 
 impl Layout {
-    /// Fails if a NIC is missing or in use.
+    /// Chooses the mode and the MTU. A single NIC that the host uses is shared through macvtap.
+    /// Fails if a NIC is missing or otherwise in use.
     pub fn plan(
         desired: &DesiredUplink,
         record: Option<&Record>,
@@ -73,6 +74,7 @@ impl Layout {
         let was_shared = applied.is_some_and(|layout| {
             layout.mode == UplinkMode::Macvtap && layout.settings.nics == settings.nics
         });
+
         let mut mode = UplinkMode::Bridge;
         let mut first_mtu = None;
         for name in &settings.nics {
@@ -82,10 +84,13 @@ impl Layout {
                 Some(Claim::Interface(other)) if nic.master.is_some() => {
                     Some(Claim::Interface(other))
                 }
+                // A shared NIC stays the host's, even while it has no address.
                 _ if was_shared || has_routes(name)? => Some(Claim::Host),
+                // A manager may list a NIC that the uplink has taken without configuring it.
                 Some(Claim::Manager(_)) if original.is_some() => None,
                 claim => claim,
             };
+
             match claim {
                 None => {}
                 Some(Claim::Host) if settings.nics.len() == 1 => mode = UplinkMode::Macvtap,
@@ -93,6 +98,7 @@ impl Layout {
             }
             first_mtu.get_or_insert(original.map_or(nic.mtu, |original| original.mtu));
         }
+
         let nic_mtu = first_mtu.unwrap_or_default();
         let mtu = settings.mtu.unwrap_or(nic_mtu);
         if mode == UplinkMode::Macvtap && mtu > nic_mtu {
@@ -134,6 +140,7 @@ fn find_nic<'a>(inventory: &'a Inventory, name: &str) -> Result<&'a HostLink> {
     };
     let nic = inventory.get(name).ok_or_else(missing)?;
     let is_wireless = Path::new("/sys/class/net").join(name).join("wireless").exists();
+
     match nic.kind() {
         Some("bridge") => Err(Error::conflict(format!("{name} is a bridge"))
             .hint("create the network with --bridge instead")),
