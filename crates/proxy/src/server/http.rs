@@ -109,12 +109,15 @@ fn register_waker(connection: &Connection, context: &Context<'_>) {
 pub(super) async fn serve_http1(mut client: Client, is_new: bool) -> Option<Client> {
     client.inner.is_http1 = true;
     let service = Service::new(&client)?;
-    let (session, connection) = (service.0.clone(), client.inner.connection.clone());
+    let session = service.0.clone();
+    let connection = client.inner.connection.clone();
     // TLS may hold the next request, while its socket has nothing to read.
     let parks_at_once = is_new && !session.is_secure;
+
     let mut builder = conn::http1::Builder::new();
     builder.max_buf_size(HEAD_MAX as usize).writev(false).half_close(true);
     let mut served = builder.serve_connection(TokioIo::new(Batched::new(client)), service);
+
     let should_park = || {
         (connection.should_park() || parks_at_once && connection.is_between_requests())
             && !session.is_mid_body.get()
@@ -128,6 +131,7 @@ pub(super) async fn serve_http1(mut client: Client, is_new: bool) -> Option<Clie
         }
     })
     .await;
+
     let error = ended.as_ref().and_then(|result| result.as_ref().err());
     let is_too_large = error.is_some_and(hyper::Error::is_parse_too_large);
     if is_too_large {
@@ -135,11 +139,14 @@ pub(super) async fn serve_http1(mut client: Client, is_new: bool) -> Option<Clie
     } else if error.is_some_and(hyper::Error::is_parse) {
         connection.strike(Violation::Malformed, 400);
     }
+
     let conn::http1::Parts { io, read_buf, .. } = served.into_parts();
     let mut client = io.into_inner().into_inner().await?;
+    // The next parser, or the tunnel, needs the bytes that `hyper` has read ahead.
     if !read_buf.is_empty() {
         client.unread = [read_buf, client.unread].concat().into();
     }
+
     match (ended, session.upgraded.take()) {
         (None, _) => {
             if !client.unread.is_empty() {
@@ -154,6 +161,7 @@ pub(super) async fn serve_http1(mut client: Client, is_new: bool) -> Option<Clie
         }
         _ => {}
     }
+
     linger(client, is_too_large || session.is_mid_body.get()).await;
     None
 }
@@ -172,6 +180,7 @@ fn record_oversized_head(connection: &Connection, status: u16) {
 /// because closing with unread bytes resets the connection and can destroy the response.
 async fn linger(mut client: Client, is_sending: bool) {
     const LINGER: std::time::Duration = std::time::Duration::from_secs(2);
+
     client.inner.is_http1 = false;
     if client.shutdown().await.is_ok() && is_sending {
         let mut sink = tokio::io::sink();
@@ -180,16 +189,19 @@ async fn linger(mut client: Client, is_sending: bool) {
     }
 }
 
+/// Serves an HTTP/2 connection until it ends, and counts a protocol error against its client.
 pub(super) async fn serve_http2(client: Client) {
     let Some(service) = Service::new(&client) else { return };
     let connection = client.inner.connection.clone();
     connection.enter(Phase::New);
+
     let mut builder = conn::http2::Builder::new(LocalExecutor);
     builder.max_concurrent_streams(HTTP2_STREAMS_MAX).max_header_list_size(HEAD_MAX);
     builder.initial_stream_window_size(HTTP2_STREAM_WINDOW);
     builder.initial_connection_window_size(HTTP2_CONNECTION_WINDOW);
     builder.max_send_buf_size(HEAD_MAX as usize);
     let mut served = pin!(builder.serve_connection(TokioIo::new(Batched::new(client)), service));
+
     let mut is_closing = false;
     let result = poll_fn(|context| {
         if connection.server.retired.get() && !std::mem::replace(&mut is_closing, true) {
@@ -199,6 +211,7 @@ pub(super) async fn serve_http2(client: Client) {
         served.as_mut().poll(context)
     })
     .await;
+
     // `h2` itself ends floods of resets and of CONTINUATION frames.
     let cause = result.as_ref().err().and_then(std::error::Error::source);
     let cause = cause.and_then(|cause| cause.downcast_ref::<h2::Error>());

@@ -67,7 +67,7 @@ struct ResponseTimeout {
 }
 
 impl Attempt<'_> {
-    /// Leaves the request intact if it can be retried.
+    /// Sends the request on an idle or a new connection. Leaves it intact if it can be retried.
     pub async fn send(
         &self,
         request: &mut Request<RequestBody>,
@@ -79,6 +79,7 @@ impl Attempt<'_> {
             Some(upstream) => upstream,
             None => Box::pin(self.connect()).await.map_err(unconnected)?,
         };
+
         let limit = Duration::from_secs(self.config.response_timeout);
         let timeout = ResponseTimeout { limit, upload: request.body().state() };
         let is_repeatable = timeout.upload.is_none() && request.method().is_idempotent();
@@ -86,6 +87,7 @@ impl Attempt<'_> {
             Upstream::Http1(connection) => send_http1(connection, request, &timeout).await,
             Upstream::Http2(sender) => Box::pin(send_http2(sender, request, &timeout)).await,
         };
+
         result.map_err(|error| {
             let is_client_fault = timeout.upload.is_some_and(|state| state.get() == Upload::Failed);
             let (failure, can_retry) = match error {
@@ -106,11 +108,13 @@ impl Attempt<'_> {
         pool.http2.borrow().clone().filter(|sender| !sender.is_closed()).map(Upstream::Http2)
     }
 
+    /// Opens a connection to the target. An HTTP/2 connection is pooled at once for other requests.
     async fn connect(&self) -> Result<Upstream, Failure> {
         let Self { exchange, backend, config, target, .. } = self;
         let session = &exchange.session;
         let client = SocketAddr::new(exchange.client(), session.connection.client.get().port());
         let preamble = proxy_protocol::header(config.proxy_protocol, client, session.local);
+
         let connected = timeout(Duration::from_secs(config.connect_timeout), async {
             let stream = target.connect(None, &preamble, backend.tls().as_deref()).await?;
             if config.protocol == BackendProtocol::Http2 {
@@ -118,10 +122,13 @@ impl Attempt<'_> {
                 target.pool().http2.replace(Some(sender.clone()));
                 return io::Result::Ok(Upstream::Http2(sender));
             }
+
             let mut connection = Http1::new(stream);
+            // A PROXY header names one client, so no other may reuse the connection.
             connection.is_private = !preamble.is_empty();
             Ok(Upstream::Http1(connection))
         });
+
         match connected.await {
             Ok(Ok(Upstream::Http1(mut connection))) => {
                 // A port forward accepts every connection, and closes it if its guest refuses.
@@ -144,6 +151,7 @@ async fn send_http1(
 ) -> Result<Response<Content>, SendError> {
     connection.begin(request);
     connection.timer.as_mut().reset(Instant::now() + timeout.limit);
+
     let head = poll_fn(|context| match connection.poll_head(context, request) {
         Poll::Ready(head) => Poll::Ready(head.map_err(|_| SendError::Broken)),
         Poll::Pending => timeout.poll_expired(connection.timer.as_mut(), context).map(Err),
@@ -151,11 +159,13 @@ async fn send_http1(
     Ok(head.await?.map(|()| Content::Http1(connection)))
 }
 
+/// Sends a request over HTTP/2, and waits for the head of its response.
 async fn send_http2(
     mut sender: Http2,
     request: &mut Request<RequestBody>,
     timeout: &ResponseTimeout,
 ) -> Result<Response<Content>, SendError> {
+    // `hyper` consumes the request, so one without a body is copied for a retry.
     let mut copy = Request::new(RequestBody::empty());
     if timeout.upload.is_none() {
         *copy.method_mut() = request.method().clone();
@@ -163,6 +173,7 @@ async fn send_http2(
         *copy.version_mut() = request.version();
         *copy.headers_mut() = request.headers().clone();
     }
+
     let sent = sender.try_send_request(std::mem::replace(request, copy));
     let mut timer = pin!(sleep(timeout.limit));
     let result = tokio::select! {
@@ -170,6 +181,7 @@ async fn send_http2(
         result = sent => result,
         error = poll_fn(|context| timeout.poll_expired(timer.as_mut(), context)) => return Err(error),
     };
+
     result.map(|response| response.map(Content::Http2)).map_err(|mut error| {
         let Some(unsent) = error.take_message() else { return SendError::Broken };
         *request = unsent;

@@ -49,6 +49,7 @@ impl<S: AsyncWrite + Unpin> State<S> {
         if let Some(error) = self.error.take() {
             return Poll::Ready(Err(error));
         }
+
         while !self.unsent.is_empty() {
             match ready!(Pin::new(&mut self.stream).poll_write(context, &self.unsent))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
@@ -70,6 +71,7 @@ impl<S: AsyncWrite + Unpin> Queued for RefCell<State<S>> {
         if !state.is_queued {
             return;
         }
+
         let writer = std::mem::replace(&mut state.writer, Waker::noop().clone());
         if let Poll::Ready(Err(error)) = state.poll_flush(&mut Context::from_waker(&writer)) {
             state.error = Some(error);
@@ -93,6 +95,7 @@ fn join_batch(stream: Weak<dyn Queued>) {
         batch.push(stream);
         batch.len()
     });
+
     if length >= STREAMS_MAX {
         send_batch();
     } else if length == 1 {
@@ -103,7 +106,8 @@ fn join_batch(stream: Weak<dyn Queued>) {
 
 impl<S: AsyncWrite + Unpin + 'static> Batched<S> {
     pub fn new(stream: S) -> Self {
-        let (unsent, writer) = (Vec::new(), Waker::noop().clone());
+        let unsent = Vec::new();
+        let writer = Waker::noop().clone();
         Self(Rc::new(RefCell::new(State { stream, unsent, is_queued: false, writer, error: None })))
     }
 
@@ -122,17 +126,21 @@ impl<S: AsyncWrite + Unpin + 'static> Batched<S> {
     ) -> Poll<io::Result<usize>> {
         let mut state = self.0.borrow_mut();
         let length: usize = slices.iter().map(|slice| slice.len()).sum();
+        // Bytes that were accepted earlier must reach the stream first.
         if !state.is_queued || state.unsent.len() + length > STREAM_BYTES_MAX {
             ready!(state.poll_send(context))?;
         }
         if length > STREAM_BYTES_MAX {
             return write(Pin::new(&mut state.stream), context);
         }
+
         for slice in slices {
             state.unsent.extend_from_slice(slice);
         }
         state.writer.clone_from(context.waker());
+
         if !std::mem::replace(&mut state.is_queued, true) {
+            // Joining may send the batch, which borrows the state again.
             drop(state);
             let stream = Rc::downgrade(&self.0);
             join_batch(stream);
@@ -166,7 +174,9 @@ impl<S: AsyncWrite + Unpin + 'static> AsyncWrite for Batched<S> {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.poll_write_with(context, slices, |it, context| it.poll_write_vectored(context, slices))
+        self.poll_write_with(context, slices, |stream, context| {
+            stream.poll_write_vectored(context, slices)
+        })
     }
 
     fn is_write_vectored(&self) -> bool {

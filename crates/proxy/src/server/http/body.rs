@@ -58,7 +58,8 @@ impl RequestBody {
     pub(super) fn new(body: Incoming, session: &Rc<Session>, is_unpaced: bool) -> Self {
         Self((!body.is_end_stream()).then(|| {
             session.open_bodies.set(session.open_bodies.get() + 1);
-            let (session, state) = (session.clone(), Rc::new(Cell::new(Upload::Quiet)));
+            let session = session.clone();
+            let state = Rc::new(Cell::new(Upload::Quiet));
             Box::new(Streamed {
                 body,
                 session,
@@ -97,11 +98,13 @@ impl Body for RequestBody {
             }
             frame => frame.map_err(Into::into),
         };
+
         let transfer = &this.session.connection.transfer;
         let is_waiting = frame.is_pending() && !this.is_unpaced;
         set_counted(&mut this.is_waiting, &transfer.waiting_bodies, is_waiting);
         let bytes = u32::try_from(data_length(&frame).unwrap_or(0)).unwrap_or(u32::MAX);
         transfer.received.set(transfer.received.get().saturating_add(bytes));
+
         this.has_ended = matches!(frame, Poll::Ready(None)) || this.body.is_end_stream();
         let has_failed = matches!(frame, Poll::Ready(Some(Err(_))));
         this.state.set(if has_failed { Upload::Failed } else { Upload::Active });
@@ -167,6 +170,7 @@ impl Body for ResponseBody {
     fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> NextFrame {
         let Self { content, exchange, is_stalled } = &mut *self;
         let frame = content.poll_frame(context);
+
         let length = data_length(&frame);
         exchange.sent_bytes += length.unwrap_or(0) as u64;
         let stalled = &exchange.session.connection.transfer.stalled_responses;
@@ -199,6 +203,7 @@ impl Drop for ResponseBody {
     fn drop(&mut self) {
         let client = &self.exchange.session.connection;
         set_counted(&mut self.is_stalled, &client.transfer.stalled_responses, false);
+
         if let Content::Http1(connection) =
             std::mem::replace(&mut self.content, Content::Local(None))
             && let Some(lease) = &self.exchange.lease

@@ -35,6 +35,7 @@ impl Exchange {
         connection.requests.set(connection.requests.get() + 1);
         connection.bytes_since_request.set(0);
         connection.enter(Phase::Http);
+
         Self {
             session,
             started: Instant::now(),
@@ -59,27 +60,32 @@ impl Exchange {
 
     /// Copies what the access log needs, so that it does not keep the request's buffer alive.
     pub fn describe(&mut self, method: &str, host: &str, path: &str) {
-        let parts = [method, host, path].map(|it| &it[..it.floor_char_boundary(LOGGED_MAX)]);
+        let parts = [method, host, path].map(|part| &part[..part.floor_char_boundary(LOGGED_MAX)]);
         self.request = parts.join(" ");
     }
 }
 
 impl Drop for Exchange {
+    /// Counts and logs the request, whether it was answered or abandoned.
     fn drop(&mut self) {
-        let (connection, duration) = (&self.session.connection, self.started.elapsed());
+        let connection = &self.session.connection;
+        let duration = self.started.elapsed();
         connection.requests.set(connection.requests.get() - 1);
         if connection.phase() == Phase::Http {
+            // The idle timeout counts from the end of the request.
             connection.enter(Phase::Http);
         }
         if self.status.is_none() {
             connection.count_cancellation();
         }
-        let (statistics, status) =
-            (&connection.server.statistics, self.status.unwrap_or(CLIENT_CLOSED));
+
+        let statistics = &connection.server.statistics;
+        let status = self.status.unwrap_or(CLIENT_CLOSED);
         statistics.count_response(status, duration);
         if let Some(violation) = self.violation {
             statistics.count_rejection(violation);
         }
+
         if !self.request.is_empty() {
             let record = Record {
                 client: self.client(),

@@ -82,7 +82,8 @@ fn finish(
     mut response: Response<Content>,
     version: Version,
 ) -> Response<ResponseBody> {
-    let (status, session) = (response.status(), &exchange.session);
+    let status = response.status();
+    let session = &exchange.session;
     let is_rejected = status == StatusCode::BAD_REQUEST && exchange.lease.is_none();
     if version != Version::HTTP_2
         && status != StatusCode::SWITCHING_PROTOCOLS
@@ -90,6 +91,7 @@ fn finish(
     {
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
+
     // An HTTP/1.0 target must not end the client's keep-alive.
     *response.version_mut() = version;
     exchange.status = Some(status.as_u16());
@@ -99,16 +101,19 @@ fn finish(
 fn admit(exchange: &mut Exchange, head: &mut Parts) -> Action {
     let session = exchange.session.clone();
     let settings = session.connection.server.settings.borrow();
+
     let checked = headers::normalize(head);
     if settings.access_log {
         let host = if checked.is_ok() { headers::host(&head.headers) } else { "" };
         exchange.describe(head.method.as_str(), host, head.uri.path());
     }
+
     let peer = session.connection.client.get().ip();
     exchange.forwarded = Forwarded::read(&head.headers, peer, &settings.xff_trusted_cidrs);
     let Err(violation) = check_limits(exchange, checked.is_err()) else {
         return routing::route(&settings, exchange, head);
     };
+
     exchange.violation = Some(violation);
     let (status, reason) = match (violation, checked) {
         (Violation::Blocked, _) => (StatusCode::FORBIDDEN, "the client's address is blocked"),
@@ -124,15 +129,18 @@ fn check_limits(exchange: &Exchange, is_malformed: bool) -> Result<(), Violation
     let limiter = &connection.server.limiter;
     let client = exchange.client();
     let now = connection.server.millis_at(exchange.started);
+
     let forwarded_permit = exchange.forwarded.map(|_| limiter.track(client)).transpose()?;
     let own_permit = connection.permit.borrow();
     let permit = forwarded_permit.as_ref().or(own_permit.as_ref());
+
     if is_malformed {
         if let Some(permit) = permit {
             limiter.strike(client, permit, Violation::Malformed, now);
         }
         return Err(Violation::Malformed);
     }
+
     let is_admitted = permit.is_none_or(|permit| limiter.admit_request(Some(client), permit, now));
     if is_admitted { Ok(()) } else { Err(Violation::RequestRate) }
 }
@@ -143,7 +151,7 @@ fn respond(action: Action) -> Response<Content> {
         Action::Respond(status, reason) => error_response(status, reason.trim_end()),
         Action::Redirect(status, location) => {
             let mut response = text_response(status, format!("{status}\n"));
-            response.headers_mut().extend(location.try_into().ok().map(|it| (LOCATION, it)));
+            response.headers_mut().extend(location.try_into().ok().map(|value| (LOCATION, value)));
             response
         }
         Action::Forward(_) => Failure::Response.response(),
@@ -167,28 +175,35 @@ fn prepare(exchange: &Exchange, backend: Rc<Backend>, mut head: Parts, body: Inc
         && head
             .headers
             .get(CONTENT_TYPE)
-            .is_some_and(|it| it.as_bytes().starts_with(b"application/grpc"));
+            .is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"));
+
     let cookie = config.sticky_cookie.as_deref();
     let sticky = cookie.and_then(|cookie| headers::sticky_target(&head.headers, cookie));
+
     let is_upgrade = headers::prepare_request(&mut head, exchange, &config);
     let body = RequestBody::new(body, &exchange.session, is_grpc);
     let request = Box::new(Request::from_parts(head, body));
     Prepared { request, backend, config, sticky, is_upgrade }
 }
 
+/// Gets a target's response, and prepares it for the client. After a switch of protocols, it leaves
+/// the target's connection in the session.
 async fn forward(
     exchange: &mut Exchange,
     prepared: Prepared,
 ) -> Result<Response<Content>, Failure> {
     let Prepared { request, backend, config, sticky, is_upgrade } = prepared;
     let mut response = send_with_retries(exchange, &backend, &config, request, sticky).await?;
-    let (session, cookie) = (&exchange.session, config.sticky_cookie.as_deref());
+    let session = &exchange.session;
+    let cookie = config.sticky_cookie.as_deref();
     let Some(Lease(target)) = &exchange.lease else { return Err(Failure::Response) };
+
     if matches!(response.status().as_u16(), 502..=504) {
         backend.record_failure(target, session.connection.server.now());
     } else {
         target.state.record_success();
     }
+
     if let Some(cookie) = cookie.filter(|_| sticky != Some(target.hash)) {
         headers::set_sticky_target(
             response.headers_mut(),
@@ -197,15 +212,18 @@ async fn forward(
             exchange.is_secure(),
         );
     }
+
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
         headers::prepare_response(response.headers_mut());
         return Ok(response);
     }
+
     let content = std::mem::replace(response.body_mut(), Content::Local(None));
     let (Content::Http1(connection), true) = (content, is_upgrade) else {
         return Err(Failure::Response);
     };
     let socket = Box::pin(connection.into_upgraded()).await.ok_or(Failure::Response)?;
+
     // The rest of a body would reach the target as bytes of the new protocol.
     if session.is_mid_body.get() || session.open_bodies.get() > 0 {
         return Err(Failure::Response);
@@ -214,6 +232,8 @@ async fn forward(
     Ok(response)
 }
 
+/// Tries targets until one responds, a retry is unsafe, or the retries are used up.
+///
 /// Leaves the lease of the last target in `exchange`.
 async fn send_with_retries(
     exchange: &mut Exchange,
@@ -225,7 +245,10 @@ async fn send_with_retries(
     let session = exchange.session.clone();
     let server = &session.connection.server;
     let client = exchange.client();
-    let (mut tried, mut stale, mut now) = (Vec::new(), 0, server.millis_at(exchange.started));
+
+    let mut tried = Vec::new();
+    let mut stale_retries = 0;
+    let mut now = server.millis_at(exchange.started);
     loop {
         exchange.lease = None;
         let choice =
@@ -237,14 +260,17 @@ async fn send_with_retries(
                 .map_err(Failure::Unavailable)?,
         };
         let target = exchange.lease.insert(lease).0.clone();
+
         let attempt = Attempt { exchange, backend, config, target: &target, now };
         let Failed { failure, can_retry, is_stale } = match attempt.send(&mut request).await {
             Ok(response) => return Ok(response),
             Err(failed) => failed,
         };
+
         now = server.now();
-        if is_stale && stale < STALE_RETRIES {
-            stale += 1;
+        // A target may close an idle connection at any time, which is not a failure.
+        if is_stale && stale_retries < STALE_RETRIES {
+            stale_retries += 1;
             target.pool().sweep(now);
         } else {
             if !matches!(failure, Failure::Client | Failure::Unavailable(_)) {
@@ -252,6 +278,7 @@ async fn send_with_retries(
             }
             tried.push(target.hash);
         }
+
         if !can_retry || tried.len() > config.retries as usize {
             return Err(failure);
         }

@@ -23,6 +23,7 @@ impl Forwarded {
         if !is_trusted(peer) {
             return None;
         }
+
         let values = headers.get_all(&FORWARDED_FOR).into_iter().rev();
         let entries = values.flat_map(|value| value.as_bytes().rsplit(|byte| *byte == b','));
         let mut client = peer;
@@ -32,6 +33,7 @@ impl Forwarded {
                 break;
             }
         }
+
         let scheme = headers.get_all(&FORWARDED_PROTO).into_iter().next_back();
         let is_secure = scheme.and_then(|scheme| match scheme.as_bytes() {
             b"https" | b"wss" => Some(true),

@@ -20,7 +20,8 @@ pub(super) static FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwa
 /// `hyper` has already rejected conflicting lengths. Of a request with both a length and chunked
 /// encoding it has removed the length, and it closes that connection after the response.
 pub(super) fn normalize(head: &mut Parts) -> Result<(), &'static str> {
-    let (mut hosts, mut encodings) = (0, 0);
+    let mut hosts = 0;
+    let mut encodings = 0;
     for (name, value) in &head.headers {
         if name == HOST {
             hosts += 1;
@@ -37,6 +38,7 @@ pub(super) fn normalize(head: &mut Parts) -> Result<(), &'static str> {
     if hosts > 1 {
         return Err("the request has several Host headers");
     }
+
     match head.uri.authority().map(http::uri::Authority::as_str) {
         Some(host) if is_host(host.as_bytes()) => {
             let host = HeaderValue::from_str(host).map_err(|_| "the host is invalid")?;
@@ -83,9 +85,10 @@ fn remove_hop_by_hop(headers: &mut HeaderMap, also: impl Fn(&HeaderName) -> bool
     let mut names: Vec<HeaderName> = headers.keys().filter(is_removed).cloned().collect();
     if names.contains(&CONNECTION) {
         let listed =
-            tokens(headers, &CONNECTION).filter(|it| !matches!(*it, "keep-alive" | "close"));
+            tokens(headers, &CONNECTION).filter(|token| !matches!(*token, "keep-alive" | "close"));
         names.extend(listed.filter_map(|name| name.parse().ok()).filter(|name| name != HOST));
     }
+
     for name in names {
         headers.remove(name);
     }
@@ -98,6 +101,7 @@ pub(super) fn is_forwarding_header(name: &HeaderName) -> bool {
     if !text.starts_with('x') {
         return matches!(*name, FORWARDED | PROXY_AUTHORIZATION);
     }
+
     let text = text.replace('_', "-");
     text.starts_with("x-forwarded-") || text == "x-real-ip"
 }
@@ -121,6 +125,7 @@ pub(super) fn prepare_request(head: &mut Parts, exchange: &Exchange, backend: &B
     let session = &exchange.session;
     let is_http2 = backend.protocol == BackendProtocol::Http2;
     let headers = &mut head.headers;
+
     let mut upgrade = None;
     let mut wants_trailers = false;
     for (name, value) in &*headers {
@@ -133,6 +138,8 @@ pub(super) fn prepare_request(head: &mut Parts, exchange: &Exchange, backend: &B
     let can_upgrade = head.version == Version::HTTP_11 && !is_http2;
     let upgrade = upgrade.filter(|protocols| can_upgrade && is_allowed_upgrade(protocols));
     let is_upgrade = upgrade.is_some();
+
+    // Before the proxy adds its own headers, so that a client can neither forge nor remove them.
     remove_hop_by_hop(headers, is_forwarding_header);
     if let Some(protocols) = upgrade {
         headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
@@ -141,16 +148,19 @@ pub(super) fn prepare_request(head: &mut Parts, exchange: &Exchange, backend: &B
     if wants_trailers {
         headers.insert(TE, HeaderValue::from_static("trailers"));
     }
+
     let scheme = if exchange.is_secure() { "https" } else { "http" };
     let client = exchange.forwarded.and_then(|named| named.client.to_string().try_into().ok());
     headers.insert(&FORWARDED_FOR, client.unwrap_or_else(|| session.forwarded_for.clone()));
     headers.insert(&FORWARDED_PROTO, HeaderValue::from_static(scheme));
+
     if head.version == Version::HTTP_10
         && !headers.contains_key(HOST)
         && let Ok(host) = HeaderValue::try_from(session.local.to_string())
     {
         headers.insert(HOST, host);
     }
+
     if is_http2 {
         address_for_http2(head, if backend.tls.is_some() { Scheme::HTTPS } else { Scheme::HTTP });
     } else {
@@ -164,6 +174,7 @@ fn address_for_http1(head: &mut Parts) {
     if head.uri.authority().is_some() {
         head.uri = head.uri.path_and_query().cloned().map_or_else(Uri::default, Uri::from);
     }
+
     // HTTP/2 may split the cookies into several fields, and HTTP/1 allows only one.
     if head.version == Version::HTTP_2 && head.headers.get_all(COOKIE).iter().nth(1).is_some() {
         let cookies: Vec<_> =

@@ -88,6 +88,7 @@ impl Http1 {
     ) -> Poll<io::Result<Response<()>>> {
         // A target may respond before it has read the whole request.
         let _ = self.poll_upload(context)?;
+
         let is_head_request = request.method() == Method::HEAD;
         loop {
             let parsed =
@@ -99,6 +100,7 @@ impl Http1 {
                 self.spare_headers.clear();
                 return Poll::Ready(Ok(head.response));
             }
+
             if ready!(self.poll_read(context))? == 0 {
                 return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()));
             }
@@ -155,6 +157,7 @@ impl Http1 {
         self.upload.iter_mut().for_each(|(body, _)| body.stop_waiting());
         while !self.has_write_failed {
             self.has_write_failed = ready!(self.poll_write(context)).is_err();
+
             let upload = self.upload.as_mut().filter(|_| !self.has_write_failed);
             let Some((body, encoder)) = upload else { break };
             let frame = ready!(Pin::new(body).poll_frame(context));
@@ -185,11 +188,13 @@ impl Http1 {
         if buffer.len() >= HEAD_MAX as usize {
             return Poll::Ready(Err(invalid("a head, chunk size or trailer is too large")));
         }
+
         // Chunks that wait for a slow client share the buffer, which is then used up first.
         let space = buffer.capacity() - buffer.len();
         if !buffer.try_reclaim(self.read_buffer_size) && space < READ_MIN {
             buffer.reserve(self.read_buffer_size);
         }
+
         let length = ready!(pin!(self.stream.read_buf(buffer)).poll(context))?;
         let is_full = buffer.len() == buffer.capacity();
         self.read_buffer_size = if is_full { LARGE_BUFFER } else { SMALL_BUFFER };

@@ -19,6 +19,8 @@ pub(super) enum Action {
     Respond(StatusCode, String),
 }
 
+/// Chooses the first that applies: an ACME challenge, the redirect to HTTPS, a matching route, or
+/// the listener's backend. `CONNECT` is refused.
 pub(super) fn route(settings: &Settings, exchange: &Exchange, head: &Parts) -> Action {
     if head.method == Method::CONNECT {
         return Action::Respond(
@@ -26,10 +28,12 @@ pub(super) fn route(settings: &Settings, exchange: &Exchange, head: &Parts) -> A
             "CONNECT is not supported\n".into(),
         );
     }
+
     let token = head.uri.path().strip_prefix(ACME_PATH);
     if let Some(response) = token.and_then(|token| settings.challenges.get(token)) {
         return Action::Respond(StatusCode::OK, response.clone());
     }
+
     let listener = &exchange.session.connection.listener;
     let is_redirected = listener.config.borrow().redirect_https && !exchange.is_secure();
     if let Some(port) = settings.https_port.filter(|_| is_redirected) {
@@ -38,6 +42,7 @@ pub(super) fn route(settings: &Settings, exchange: &Exchange, head: &Parts) -> A
             format!("https://{}{port}{}", host(&head.headers), path_and_query(&head.uri));
         return Action::Redirect(StatusCode::PERMANENT_REDIRECT, location);
     }
+
     for (route, backend) in settings.routes.iter().filter(|(route, _)| matches(route, head)) {
         match (backend, &route.redirect) {
             // Such a route is for TLS listeners.
@@ -53,6 +58,7 @@ pub(super) fn route(settings: &Settings, exchange: &Exchange, head: &Parts) -> A
             (None, None) => {}
         }
     }
+
     Action::Forward(listener.backend.borrow().clone())
 }
 

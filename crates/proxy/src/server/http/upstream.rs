@@ -24,6 +24,7 @@ pub(in crate::server) async fn http2_handshake(stream: TargetStream) -> io::Resu
     // All clients share the connection, so stalled streams must not use up its window.
     builder.initial_stream_window_size(super::HTTP2_STREAM_WINDOW);
     builder.initial_connection_window_size(1 << 30).max_header_list_size(HEAD_MAX);
+
     let handshake = builder.handshake(TokioIo::new(stream));
     let (sender, connection) = handshake.await.map_err(io::Error::other)?;
     tokio::task::spawn_local(connection);

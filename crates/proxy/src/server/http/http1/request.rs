@@ -20,6 +20,7 @@ pub(super) enum BodyEncoder {
     Chunked(Vec<HeaderName>),
 }
 
+/// Appends a request's head to `output`, and returns the encoder for its body.
 pub(super) fn encode_head(request: &Request<impl Body>, output: &mut BytesMut) -> BodyEncoder {
     let headers = request.headers();
     put(output, [request.method().as_str(), " ", request.uri().path()]);
@@ -27,6 +28,7 @@ pub(super) fn encode_head(request: &Request<impl Body>, output: &mut BytesMut) -
         put(output, ["?", query]);
     }
     put(output, [" HTTP/1.1\r\n"]);
+
     let mut has_framing = false;
     for (name, value) in headers {
         if matches!(*name, CONTENT_LENGTH | TRANSFER_ENCODING) {
@@ -35,11 +37,13 @@ pub(super) fn encode_head(request: &Request<impl Body>, output: &mut BytesMut) -
             put_field(output, name, value);
         }
     }
+
     let Some(length) = request.body().size_hint().exact() else {
         put(output, ["transfer-encoding: chunked\r\n\r\n"]);
         let announced = tokens(headers, &TRAILER).filter_map(|name| name.parse().ok());
         return BodyEncoder::Chunked(announced.filter(is_allowed_trailer).collect());
     };
+
     if length > 0 || has_framing {
         put_field(output, &CONTENT_LENGTH, &length.into());
     }

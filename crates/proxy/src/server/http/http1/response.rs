@@ -60,10 +60,12 @@ pub(super) fn parse_head(
         let parser = ParserConfig::default();
         let status = parser.parse_response_with_uninit_headers(&mut parsed, input, &mut fields);
         let Status::Complete(length) = status.map_err(invalid)? else { break };
+
         if matches!(parsed.code, Some(100 | 102..=199)) {
             input.advance(length);
             continue;
         }
+
         let head = build_head(&parsed, input, is_head_request, std::mem::take(headers))?;
         input.advance(length);
         return Ok(Some(head));
@@ -71,6 +73,7 @@ pub(super) fn parse_head(
     Ok(None)
 }
 
+/// Converts a parsed head, and decides how its body ends and whether the connection is reusable.
 fn build_head(
     parsed: &httparse::Response<'_, '_>,
     input: &Bytes,
@@ -86,6 +89,7 @@ fn build_head(
             headers.append(name, field_value(field, input)?);
         }
     }
+
     let status = StatusCode::from_u16(parsed.code.unwrap_or(0)).map_err(invalid)?;
     let is_http11 = parsed.version == Some(1);
     let body = match framing.is_chunked {
@@ -98,11 +102,14 @@ fn build_head(
         None if framing.has_invalid_length => return Err(invalid("the length is invalid")),
         None => framing.length.map_or(BodyDecoder::UntilClose, BodyDecoder::Length),
     };
+
+    // If the body's end is in doubt, its rest could be taken for the next client's response.
     let is_ambiguous =
         framing.has_invalid_length || framing.is_chunked.and(framing.length).is_some();
     let is_last = body == BodyDecoder::UntilClose || status == StatusCode::SWITCHING_PROTOCOLS;
     let keeps_alive =
         (is_http11 || framing.has_keep_alive) && !(framing.has_close || is_ambiguous || is_last);
+
     let mut response = Response::new(());
     *response.status_mut() = status;
     *response.headers_mut() = headers;
@@ -158,7 +165,8 @@ impl BodyDecoder {
         if let Self::Length(bytes) = self { Some(*bytes) } else { None }
     }
 
-    /// Returns `None` if more input is needed, or if the body has ended.
+    /// Takes the next frame from `input`. Returns `None` if more input is needed, or if the body
+    /// has ended.
     pub fn decode(&mut self, input: &mut Bytes) -> io::Result<Option<Frame<Bytes>>> {
         while let Some(first) = input.first() {
             match self {
@@ -203,9 +211,11 @@ impl BodyDecoder {
         let mut fields = [httparse::EMPTY_HEADER; FIELDS_MAX];
         let parsed = httparse::parse_headers(input, &mut fields).map_err(invalid)?;
         let Status::Complete((length, fields)) = parsed else { return Ok(None) };
+
         let fields =
             fields.iter().map(|field| Ok((field_name(field)?, field_value(field, input)?)));
         let trailers: HeaderMap = fields.collect::<io::Result<_>>()?;
+
         input.advance(length);
         *self = Self::Length(0);
         Ok((!trailers.is_empty()).then(|| Frame::trailers(trailers)))
