@@ -95,6 +95,7 @@ pub fn serve(control: UnixListener, trim: fn()) -> io::Result<()> {
             }
         }
     })?;
+
     let shared = Shared {
         started: Instant::now(),
         sources: Arc::default(),
@@ -120,11 +121,13 @@ fn ticks() -> Interval {
 
 fn relay_command(stream: &UnixStream, commands: &mpsc::Sender<Command>) -> io::Result<()> {
     let (request, descriptors) = control::receive(stream)?;
+
     let (sender, responses) = std::sync::mpsc::channel();
     commands
         .blocking_send((request, descriptors, sender))
         .map_err(|_| io::ErrorKind::BrokenPipe)?;
     let (response, descriptors) = responses.recv().map_err(io::Error::other)?;
+
     control::send(stream, &response, &descriptors.iter().map(AsFd::as_fd).collect::<Vec<_>>())
 }
 
@@ -207,14 +210,17 @@ impl Server {
     /// Runs at every tick; all but the connections are swept once a second.
     async fn sweep(&self) {
         self.connections.sweep(self);
+
         self.sweeps.update(|count| count + 1);
         if !self.sweeps.get().is_multiple_of(1000 / TICK) {
             return;
         }
+
         let now = self.now();
         for backend in &self.settings().backends {
             backend.targets().iter().for_each(|target| target.pool().sweep(now));
         }
+
         if self.is_main {
             self.limiter.sweep(now);
             self.retire_if_orphaned().await;
@@ -229,6 +235,7 @@ impl Server {
         }
     }
 
+    /// Handles a request from the control socket. Returns the response and its descriptors.
     async fn execute(
         self: &Rc<Self>,
         request: Request,
@@ -244,8 +251,10 @@ impl Server {
             Request::Status(log) => Response::Status(Box::new(self.status(log).await)),
             Request::Sockets => {
                 let settings = self.settings();
-                let sockets =
-                    settings.listeners.iter().filter_map(|it| Some((it.id, it.socket()?)));
+                let sockets = settings
+                    .listeners
+                    .iter()
+                    .filter_map(|listener| Some((listener.id, listener.socket()?)));
                 let (ids, descriptors) = sockets.unzip();
                 return (Response::Sockets(ids), descriptors);
             }
@@ -262,6 +271,7 @@ impl Server {
         if let Some(timeout) = timeout {
             self.exit_at.set(Some(self.now().saturating_add(timeout)));
         }
+
         for listener in &self.settings().listeners {
             listener.close().await;
         }
@@ -276,7 +286,9 @@ impl Server {
             counters.merge(thread.call(Message::Counters).await);
         }
         counters.merge(self.statistics.counters());
-        let (settings, now) = (self.settings(), self.now());
+
+        let settings = self.settings();
+        let now = self.now();
         let targets = settings.backends.iter().flat_map(|backend| backend.targets().to_vec());
         Status {
             pid: std::process::id(),

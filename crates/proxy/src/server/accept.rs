@@ -54,13 +54,13 @@ impl Listener {
     }
 
     pub fn accept_from(self: &Rc<Self>, server: Rc<Server>, socket: OwnedFd) {
-        let own = self.clone();
+        let listener = self.clone();
         let copy = socket.try_clone();
         let task = tokio::task::spawn_local(async move {
-            if own.id.udp {
-                udp::run(server, own, copy?).await
+            if listener.id.udp {
+                udp::run(server, listener, copy?).await
             } else {
-                run(server, own, copy?).await
+                run(server, listener, copy?).await
             }
         });
         self.accepting.replace(Some((socket, task)));
@@ -104,18 +104,24 @@ pub(super) fn canonical(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())
 }
 
+/// Accepts TCP connections until the listener is closed, and resets those that exceed a limit.
 async fn run(server: Rc<Server>, listener: Rc<Listener>, socket: OwnedFd) -> io::Result<()> {
-    let (socket, descriptors) = (TcpListener::from_std(socket.into())?, descriptor_limit());
+    let socket = TcpListener::from_std(socket.into())?;
+    let descriptors = descriptor_limit();
     let mut full_since = None;
+
     loop {
         let Ok((stream, peer)) = socket.accept().await else {
             make_space(&server, server.open_connections());
             tokio::time::sleep(ACCEPT_PAUSE).await;
             continue;
         };
-        let (peer, now) = (canonical(peer), server.now());
+
+        let peer = canonical(peer);
+        let now = server.now();
         let is_proxy =
-            listener.config.borrow().trusted_proxies.iter().any(|it| it.contains(peer.ip()));
+            listener.config.borrow().trusted_proxies.iter().any(|proxy| proxy.contains(peer.ip()));
+        // Behind a trusted proxy, the client is admitted once the PROXY header has named it.
         let permit = (!is_proxy).then(|| server.limiter.admit(peer.ip(), true, now)).transpose();
         let permit = match permit {
             Ok(_) if !find_space(&server, descriptors, &mut full_since).await => {
@@ -123,6 +129,7 @@ async fn run(server: Rc<Server>, listener: Rc<Listener>, socket: OwnedFd) -> io:
             }
             permit => permit,
         };
+
         match permit {
             Ok(permit) => dispatch(&server, &listener, stream, peer, permit),
             Err(violation) => {
@@ -171,11 +178,13 @@ pub(super) fn make_space(server: &Server, limit: usize) -> bool {
     if server.open_connections() < limit {
         return true;
     }
+
     let now = server.now();
     if now < server.next_eviction.get() {
         return false;
     }
     server.next_eviction.set(now + EVICTION_INTERVAL);
+
     let per_thread = limit.div_ceil(20 * (1 + server.threads().len()));
     server.threads().iter().for_each(|thread| thread.send(Message::Evict(per_thread)));
     server.connections.evict(per_thread)
@@ -193,6 +202,7 @@ async fn find_space(server: &Server, descriptors: usize, full_since: &mut Option
         }
         tokio::time::sleep(Duration::from_millis(EVICTION_INTERVAL)).await;
     }
+
     *full_since = None;
     true
 }
@@ -204,6 +214,7 @@ fn serve(registration: Registration, socket: TcpStream) -> impl Future<Output = 
     let mut active: Option<Pin<Box<dyn Future<Output = Option<Client>>>>> =
         Some(Box::pin(async move { start(&connection, socket).await.ok().flatten() }));
     let mut parked: Option<Client> = None;
+
     poll_fn(move |context| {
         // The connection stays listed for as long as this closure exists.
         let _ = &registration;
@@ -212,12 +223,14 @@ fn serve(registration: Registration, socket: TcpStream) -> impl Future<Output = 
                 parked = ready!(future.as_mut().poll(context));
                 active = None;
             }
+
             let Some(client) = &parked else { return Poll::Ready(()) };
             if client.unread.is_empty()
                 && ready!(client.inner.socket().poll_read_ready(context)).is_err()
             {
                 return Poll::Ready(());
             }
+
             if let Some(client) = parked.take() {
                 active = Some(Box::pin(http::serve_http1(client, false)));
             }
@@ -233,10 +246,14 @@ async fn start(connection: &Rc<Connection>, mut socket: TcpStream) -> io::Result
         let connection = connection.clone();
         Rewind { unread, inner: ClientStream { transport, connection, is_http1: false } }
     };
+
+    // A connection that never sends anything must not count as one with slow headers. On a TCP
+    // listener, the target may speak first.
     if protocol != ListenerProtocol::Tcp && unread.is_empty() {
         socket.peek(&mut [0]).await?;
     }
     connection.begin_headers();
+
     let (mut client, server_name) = match protocol {
         ListenerProtocol::Https | ListenerProtocol::Tls => {
             let tls = connection.server.settings().tls.clone().ok_or(io::ErrorKind::NotFound)?;
@@ -252,6 +269,7 @@ async fn start(connection: &Rc<Connection>, mut socket: TcpStream) -> io::Result
         }
         _ => (wrap(Transport::Plain(socket), unread), None),
     };
+
     if !matches!(protocol, ListenerProtocol::Http | ListenerProtocol::Https) {
         Box::pin(tunnel::serve(client, server_name)).await;
         return Ok(None);
@@ -269,13 +287,16 @@ async fn identify_client(connection: &Connection, socket: &mut TcpStream) -> io:
     if connection.permit.borrow().is_some() {
         return Ok(Bytes::new());
     }
+
     let (client, unread) = Box::pin(proxy_protocol::read(socket)).await?;
     let Some(client) = client.map(canonical) else { return Ok(unread) };
+
     let server = &connection.server;
     let permit = server.limiter.admit(client.ip(), true, server.now()).map_err(|violation| {
         server.record_rejection(client.ip(), violation, 0);
         io::ErrorKind::PermissionDenied
     })?;
+
     connection.client.set(client);
     connection.permit.replace(Some(permit));
     Ok(unread)
@@ -286,6 +307,7 @@ async fn is_http2(client: &mut Client) -> io::Result<bool> {
     if let Transport::Tls(stream) = &client.inner.transport {
         return Ok(stream.get_ref().1.alpn_protocol() == Some(b"h2"));
     }
+
     let mut buffer = BytesMut::with_capacity(1024);
     buffer.extend_from_slice(&std::mem::take(&mut client.unread));
     while buffer.len() < HTTP2_PREFACE.len() && HTTP2_PREFACE.starts_with(&buffer) {
@@ -293,6 +315,7 @@ async fn is_http2(client: &mut Client) -> io::Result<bool> {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
     }
+
     client.unread = buffer.freeze();
     Ok(client.unread.starts_with(HTTP2_PREFACE))
 }
@@ -302,13 +325,16 @@ async fn read_client_hello(
     socket: &mut TcpStream,
     unread: Bytes,
 ) -> io::Result<(Option<String>, Bytes)> {
-    let (mut buffer, mut parsed) = (BytesMut::from(unread), 0);
+    let mut buffer = BytesMut::from(unread);
+    let mut parsed = 0;
     let mut acceptor = rustls::server::Acceptor::default();
+
     while buffer.len() <= CLIENT_HELLO_MAX {
         buffer.reserve(2048);
         if parsed == buffer.len() && socket.read_buf(&mut buffer).await? == 0 {
             break;
         }
+
         parsed += acceptor.read_tls(&mut &buffer[parsed..])?;
         match acceptor.accept() {
             Ok(None) => {}

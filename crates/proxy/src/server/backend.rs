@@ -103,6 +103,8 @@ impl Backend {
         }
     }
 
+    /// Applies a configuration. Targets that keep their state also keep their health check.
+    ///
     /// `states` has the state of each of the configuration's targets.
     pub fn update(
         self: &Rc<Self>,
@@ -110,15 +112,19 @@ impl Backend {
         config: &config::Backend,
         states: &[Arc<TargetState>],
     ) {
-        let (before, old) = (self.config.replace(Rc::new(config.clone())), self.targets());
-        let is_transport_changed = before.protocol != config.protocol
-            || before.proxy_protocol != config.proxy_protocol
-            || before.tls != config.tls;
+        let old_config = self.config.replace(Rc::new(config.clone()));
+        let old_targets = self.targets();
+        let is_transport_changed = old_config.protocol != config.protocol
+            || old_config.proxy_protocol != config.proxy_protocol
+            || old_config.tls != config.tls;
         if is_transport_changed {
             self.tls.replace(target_tls(config));
         }
+
         let update = |(wanted, state): (&config::Target, &Arc<TargetState>)| {
-            if let Some(target) = old.iter().find(|target| Arc::ptr_eq(&target.state, state)) {
+            if let Some(target) =
+                old_targets.iter().find(|target| Arc::ptr_eq(&target.state, state))
+            {
                 target.update(wanted);
                 if is_transport_changed {
                     target.pool().clear();
@@ -126,12 +132,14 @@ impl Backend {
                 }
                 return target.clone();
             }
+
             let target = Rc::new(Target::new(wanted, state.clone(), server.is_main));
             if server.is_main {
                 tokio::task::spawn_local(health::run(server.clone(), self.clone(), target.clone()));
             }
             target
         };
+
         self.replace_targets(config.targets.iter().zip(states).map(update).collect());
     }
 
@@ -148,7 +156,7 @@ impl Backend {
     }
 
     pub fn contains(&self, target: &Rc<Target>) -> bool {
-        self.targets.borrow().iter().any(|it| Rc::ptr_eq(it, target))
+        self.targets.borrow().iter().any(|listed| Rc::ptr_eq(listed, target))
     }
 
     /// Waits for a target after [`Backend::choose`] has found none, if one is expected.
@@ -176,12 +184,14 @@ impl Backend {
         let targets = self.targets.borrow();
         let mut candidates = self.candidates.borrow_mut();
         find_candidates(&targets, choice.tried, config.max_active, now, &mut candidates)?;
+
         loop {
             let usable = candidates.iter().map(|index| &targets[*index]);
             let sticky =
                 choice.sticky.and_then(|hash| usable.clone().find(|target| target.hash == hash));
             let chosen = sticky.or_else(|| self.apply_algorithm(&config, usable, choice, now));
             let chosen = chosen.ok_or(Unavailable::Overloaded)?;
+
             if let Some(lease) = Lease::acquire(chosen, config.max_active) {
                 return Ok(lease);
             }
@@ -190,6 +200,7 @@ impl Backend {
         }
     }
 
+    /// Picks one of the candidates by the backend's algorithm; `None` if there are none.
     fn apply_algorithm<'a>(
         &self,
         config: &config::Backend,
@@ -201,18 +212,19 @@ impl Backend {
         let ramped = |target: &Target| ramped_weight(target, config.slow_start * 1000, now);
         // Slow start does not apply to hashes, whose clients would move at every step.
         let fixed = |target: &Target| u64::from(target.weight.get());
+
         match config.algorithm {
             Algorithm::RoundRobin => round_robin(candidates, ramped),
-            Algorithm::LeastConnections => candidates.min_by_key(|it| {
-                let load = (u64::from(it.state.active_requests()) + 1) << 24;
-                (load / ramped(it), mix(it.hash ^ number))
+            Algorithm::LeastConnections => candidates.min_by_key(|target| {
+                let load = (u64::from(target.state.active_requests()) + 1) << 24;
+                (load / ramped(target), mix(target.hash ^ number))
             }),
             Algorithm::Random => by_position(candidates, mix(number ^ (now << 32)), ramped),
             Algorithm::SourceHash => by_position(candidates, hash_address(choice.client), fixed),
             Algorithm::UrlHash => by_position(candidates, hash(choice.url.as_bytes()), fixed),
             Algorithm::ConsistentHash => {
                 let key = hash_address(choice.client);
-                candidates.max_by(|a, b| score(a, key).total_cmp(&score(b, key)))
+                candidates.max_by(|left, right| score(left, key).total_cmp(&score(right, key)))
             }
         }
     }
@@ -242,6 +254,7 @@ fn find_candidates(
         if !target.state.passes_checks() || !target.is_enabled() {
             continue;
         }
+
         let is_standby = target.mode.get() == TargetMode::Standby;
         let rank = (tried.contains(&target.hash), !target.state.is_healthy(now), is_standby);
         if best.is_none_or(|best| rank < best) {
@@ -273,6 +286,7 @@ fn round_robin<'a>(
         target.credit.set(target.credit.get() + weight);
         total += weight;
     });
+
     let chosen = credited.min_by_key(|target| -target.credit.get())?;
     chosen.credit.set(chosen.credit.get() - total);
     Some(chosen)
@@ -285,6 +299,7 @@ fn by_position<'a>(
     weight: impl Fn(&Target) -> u64,
 ) -> Option<&'a Rc<Target>> {
     let position = position.checked_rem(candidates.clone().map(|target| weight(target)).sum())?;
+
     let mut end = 0;
     let found = candidates.clone().find(|target| {
         end += weight(target);

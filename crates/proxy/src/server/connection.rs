@@ -160,13 +160,17 @@ impl Connection {
         self.task.take().inspect(AbortHandle::abort).is_some()
     }
 
+    /// Advances the connection's timeouts by one tick. Closes it if it has expired, is too slow or
+    /// is banned, and wakes it if it should release its buffers or shut down.
     fn tick(&self, limits: &Protection) {
         self.quiet.set(self.quiet.get().saturating_add(1));
         self.cancelled.set(self.cancelled.get().saturating_sub(CANCELS_PER_TICK));
+
         let exceeds = |seconds: u64| u64::from(self.quiet.get()) * TICK > seconds * 1000;
         if self.phase.get() == Phase::Http && self.transfer.sent.get() > 0 && !self.is_idle() {
             self.quiet.set(0);
         }
+
         let is_expired = match self.phase.get() {
             // Browsers open connections that they may never use.
             Phase::New => exceeds(limits.header_timeout),
@@ -182,6 +186,7 @@ impl Connection {
             Phase::Tunnel => exceeds(limits.tunnel_timeout),
             Phase::Udp => exceeds(limits.idle_timeout),
         };
+
         if is_expired || self.permit.borrow().as_ref().is_some_and(Permit::is_banned) {
             self.close();
         } else if (self.should_park() || self.server.retired.get())
@@ -203,16 +208,20 @@ impl Connection {
     }
 
     fn check_transfer_rates(&self, limits: &Protection) -> Option<Violation> {
-        let (transfer, rate) = (&self.transfer, limits.min_transfer_rate);
-        let (received, sent) = (transfer.received.take(), transfer.sent.take());
+        let transfer = &self.transfer;
+        let rate = limits.min_transfer_rate;
+        let received = transfer.received.take();
+        let sent = transfer.sent.take();
         if rate == 0 {
             return None;
         }
+
         let is_waiting = transfer.waiting_bodies.get() > 0;
         transfer.body_lag.update(is_waiting, received, rate, limits.idle_timeout * 1000);
         if transfer.body_lag.millis_behind() > limits.header_timeout * 1000 {
             return Some(Violation::SlowBody);
         }
+
         // The kernel accepts more data only in large steps, so progress is read from its queue.
         let is_blocked = transfer.write_blocked.get();
         let queued = if is_blocked { unacknowledged_bytes(self.descriptor) } else { 0 };
@@ -253,6 +262,7 @@ impl Drop for Registration {
     fn drop(&mut self) {
         // Requests that end with their connection have not been cancelled one by one.
         self.0.task.take();
+
         let connections = &self.0.server.connections;
         connections.published_count.fetch_sub(1, Ordering::Relaxed);
         let mut open = connections.open.borrow_mut();
@@ -296,9 +306,11 @@ impl Connections {
             task: RefCell::default(),
             index: Cell::new(server.connections.count()),
         });
+
         server.connections.published_count.fetch_add(1, Ordering::Relaxed);
         server.connections.open.borrow_mut().push(connection.clone());
         server.statistics.update(|counters| counters.connections += 1);
+
         let task = tokio::task::spawn_local(serve(Registration(connection.clone())));
         connection.task.replace(Some(task.abort_handle()));
     }
@@ -325,14 +337,20 @@ impl Connections {
     /// whether it has closed any.
     pub fn evict(&self, count: usize) -> bool {
         let open = self.open.borrow();
-        let waited = |it: &Connection| match it.phase.get() {
+        let waited = |connection: &Connection| match connection.phase.get() {
             Phase::Tunnel => 0,
-            _ if it.is_idle() => u64::from(it.quiet.get()) * TICK,
-            _ => it.transfer.body_lag.millis_behind().max(it.transfer.read_lag.millis_behind()),
+            _ if connection.is_idle() => u64::from(connection.quiet.get()) * TICK,
+            _ => connection
+                .transfer
+                .body_lag
+                .millis_behind()
+                .max(connection.transfer.read_lag.millis_behind()),
         };
+
         // One tick may have passed at any moment.
-        let mut waiting: Vec<_> = open.iter().filter(|it| waited(it) > TICK).collect();
-        waiting.sort_unstable_by_key(|it| std::cmp::Reverse(waited(it)));
-        waiting.iter().take(count).filter(|it| it.close()).count() > 0
+        let mut waiting: Vec<_> =
+            open.iter().filter(|connection| waited(connection) > TICK).collect();
+        waiting.sort_unstable_by_key(|connection| std::cmp::Reverse(waited(connection)));
+        waiting.iter().take(count).filter(|connection| connection.close()).count() > 0
     }
 }

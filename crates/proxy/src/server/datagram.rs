@@ -25,6 +25,7 @@ pub(crate) fn report_local_addresses(socket: &impl AsRawFd, is_ipv4: bool) -> io
     } else {
         (libc::IPPROTO_IPV6, libc::IPV6_RECVPKTINFO)
     };
+
     let enabled: libc::c_int = 1;
     let value = (&raw const enabled).cast();
     // SAFETY: the value is an integer of four bytes.
@@ -48,6 +49,7 @@ pub(super) fn receive(
     let mut message = message.with_control(as_uninit(&mut local.bytes));
     let length = SockRef::from(socket).recvmsg(&mut message, 0)?;
     local.length = message.control_len();
+
     let peer = peer.as_socket().ok_or(io::ErrorKind::InvalidData)?;
     // Without the interface's index, the response follows the routing table.
     let index = if peer.is_ipv4() { HEADER } else { HEADER + size_of::<libc::in6_addr>() };
@@ -61,7 +63,8 @@ pub(super) fn send(
     peer: SocketAddr,
     local: &LocalAddress,
 ) -> io::Result<usize> {
-    let (peer, buffers) = (SockAddr::from(peer), [IoSlice::new(bytes)]);
+    let peer = SockAddr::from(peer);
+    let buffers = [IoSlice::new(bytes)];
     let message = MsgHdr::new().with_addr(&peer).with_buffers(&buffers);
     SockRef::from(socket).sendmsg(&message.with_control(&local.bytes[..local.length]), 0)
 }

@@ -31,6 +31,7 @@ const CLOSE_WAIT: Duration = Duration::from_millis(100);
 /// A plain HTTP server may wait for the end of a line in a TLS handshake.
 const TLS_PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// Checks a target periodically until it is removed from its backend.
 pub(super) async fn run(server: Rc<Server>, backend: Rc<Backend>, target: Rc<Target>) {
     // Consecutive results that differ from the target's health.
     let mut streak = 0;
@@ -42,6 +43,7 @@ pub(super) async fn run(server: Rc<Server>, backend: Rc<Backend>, target: Rc<Tar
             let limit = Duration::from_secs(config.health.timeout);
             let result = timeout(limit, Box::pin(check(&backend, &target, &mut is_plain))).await;
             let result = result.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+            // The proxy's own lack of resources says nothing about the target.
             if target.is_enabled() && !result.as_ref().is_err_and(is_local_error) {
                 let result = result.map_err(|error| format!("health check failed: {error}"));
                 record(&server, &config.health, &target, result, &mut streak);
@@ -50,6 +52,7 @@ pub(super) async fn run(server: Rc<Server>, backend: Rc<Backend>, target: Rc<Tar
                 interval = FIRST_INTERVAL;
             }
         }
+
         // Either outcome starts the next check.
         let _ = timeout(interval, target.check_now.notified()).await;
     }
@@ -70,15 +73,19 @@ fn record(
         (Health::Healthy, false) => (check.fall, Health::Unhealthy),
         (health, _) => (0, health),
     };
+
     *streak += 1;
     if *streak >= needed {
         *streak = 0;
         health = next;
     }
+
     target.state.record_check(result, health, server.now());
     server.shared.targets_changed.notify_waiters();
 }
 
+/// Runs one health check.
+///
 /// `is_plain` remembers that the target, which answers with 400, has failed a TLS handshake.
 async fn check(backend: &Backend, target: &Target, is_plain: &mut bool) -> io::Result<()> {
     let config = backend.config();
@@ -87,11 +94,13 @@ async fn check(backend: &Backend, target: &Target, is_plain: &mut bool) -> io::R
     if config.health.kind == CheckKind::None || port.is_none() {
         return Ok(());
     }
+
     let was_plain = std::mem::take(is_plain);
     let is_traffic_port = port == endpoint.map(|endpoint| endpoint.address.port());
     let tls = backend.tls().filter(|_| is_traffic_port);
     let preamble = proxy_protocol::local(config.proxy_protocol);
     let stream = target.connect(port, &preamble, tls.as_deref()).await?;
+
     let is_http = matches!(config.protocol, BackendProtocol::Http | BackendProtocol::Http2);
     let accepted = match config.health.kind {
         CheckKind::Http => 200..400,
@@ -99,6 +108,7 @@ async fn check(backend: &Backend, target: &Target, is_plain: &mut bool) -> io::R
         _ => return stays_open(stream.socket()).await,
     };
     let status = request(&config, stream).await;
+
     // A TLS server answers plain HTTP with 400, as does one that rejects the host, or not at all.
     let is_suspect = !status.as_ref().is_ok_and(|status| *status != StatusCode::BAD_REQUEST);
     if is_suspect && is_traffic_port && tls.is_none() {
@@ -107,6 +117,7 @@ async fn check(backend: &Backend, target: &Target, is_plain: &mut bool) -> io::R
         }
         *is_plain = status.is_ok();
     }
+
     match status?.as_u16() {
         status if accepted.contains(&status) => Ok(()),
         status => Err(io::Error::other(format!("status {status}"))),
@@ -143,6 +154,7 @@ async fn request(config: &config::Backend, stream: TargetStream) -> io::Result<S
     let path = &config.health.path;
     let builder = Request::builder().header(USER_AGENT, "novacron-health-check");
     let no_response = || io::Error::other("no valid response");
+
     if config.protocol == BackendProtocol::Http2 {
         let scheme = if matches!(stream, TargetStream::Tls(_)) { "https" } else { "http" };
         let request = builder.uri(format!("{scheme}://{host}{path}")).body(RequestBody::empty());
@@ -150,6 +162,7 @@ async fn request(config: &config::Backend, stream: TargetStream) -> io::Result<S
         let response = sender.send_request(request.map_err(io::Error::other)?).await;
         return Ok(response.map_err(|_| no_response())?.status());
     }
+
     let builder = builder.uri(path).header(HOST, host).header(CONNECTION, "close");
     let mut request = builder.body(RequestBody::empty()).map_err(io::Error::other)?;
     let mut connection = Http1::new(stream);

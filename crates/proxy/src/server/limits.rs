@@ -66,6 +66,7 @@ impl Bucket {
         if rate == 0 {
             return true;
         }
+
         let now = now * 1_000_000;
         let take = |full_at: u64| {
             let next = full_at.max(now) + 1_000_000_000 / u64::from(rate);
@@ -161,10 +162,12 @@ impl Limiter {
         self.limits.set(config.protection);
         self.deny.replace(config.deny.clone());
         self.allow.replace([&config.allow[..], &config.xff_trusted_cidrs].concat());
+
         let mut bans = self.sources.bans.lock();
         for ban in inherited {
             bans.entry(ban.source.0).or_insert_with(|| ban.clone());
         }
+
         let overlaps = |banned: &IpNet, Source(allowed): &Source| {
             allowed.contains(banned) || banned.contains(allowed)
         };
@@ -190,11 +193,13 @@ impl Limiter {
         if self.is_blocked(client) {
             return Err(Violation::Blocked);
         }
+
         let [address, prefix] = networks(client).map(|network| self.usage(network));
         // Its ban has ended, unless another thread has just imposed it.
         if address.banned.swap(false, Relaxed) && self.is_blocked(client) {
             address.banned.store(true, Relaxed);
         }
+
         for usage in [&address, &prefix] {
             usage.open.fetch_add(1, Relaxed);
         }
@@ -212,8 +217,10 @@ impl Limiter {
             _ if !usage.connections.take(rate, now) => Err(Violation::ConnectionRate),
             _ => Ok(()),
         };
+
         if !permit.exempt.get() {
-            let (open, rate) = (limits.connections_per_address, limits.connection_rate_per_address);
+            let open = limits.connections_per_address;
+            let rate = limits.connection_rate_per_address;
             check(&permit.address, open, rate).inspect_err(|violation| {
                 if verified {
                     self.strike(client, &permit, *violation, now);
@@ -225,6 +232,7 @@ impl Limiter {
                 limits.connection_rate_per_prefix,
             )?;
         }
+
         check(&self.sources.total, 0, limits.connection_rate).map(|()| permit)
     }
 
@@ -242,12 +250,14 @@ impl Limiter {
                 return false;
             }
         }
+
         self.sources.total.requests.take(limits.request_rate, now)
     }
 
     /// Counts a violation against an address, and bans it after too many.
     pub fn strike(&self, client: IpAddr, permit: &Permit, violation: Violation, now: u64) {
-        let (limits, usage) = (self.limits.get(), &permit.address);
+        let limits = self.limits.get();
+        let usage = &permit.address;
         let (weight, interval) = match violation {
             Violation::Connections | Violation::ConnectionRate | Violation::RequestRate => {
                 (1, LIMIT_STRIKE_INTERVAL)
@@ -256,16 +266,19 @@ impl Limiter {
             Violation::Http2Flood => (10, 0),
             _ => (1, 0),
         };
+
         let mut strikes = usage.strikes.lock();
         let is_repeat = strikes.count > 0 && now.saturating_sub(strikes.last_at) < interval;
         if permit.exempt.get() || limits.ban_after == 0 || is_repeat || usage.banned.load(Relaxed) {
             return;
         }
+
         if !strikes.are_current(now) {
             *strikes = Strikes { first_at: now, ..Strikes::default() };
         }
         strikes.count = strikes.count.saturating_add(weight);
         strikes.last_at = now;
+
         let mut bans = self.sources.bans.lock();
         if strikes.count >= limits.ban_after && bans.len() < BANS_MAX {
             let [network, _] = networks(client);
@@ -293,6 +306,7 @@ impl Limiter {
         let wanted = tracked.len() * 2;
         tracked.shrink_to(wanted);
         self.sources.purge_at.fetch_min(tracked.len() + TRACKED_MAX, Relaxed);
+
         let time = unix_millis();
         self.sources.bans.lock().retain(|_, ban| ban.applies_at(time));
     }

@@ -22,6 +22,7 @@ pub(super) fn header(version: ProxyProtocol, client: SocketAddr, local: SocketAd
     };
     let is_mixed = client.is_ipv4() != local.is_ipv4();
     let addresses = if is_mixed { (to_ipv6(client), to_ipv6(local)) } else { (client, local) };
+
     match version {
         ProxyProtocol::None => Vec::new(),
         ProxyProtocol::V1 => v1::Addresses::from(addresses).to_string().into_bytes(),
@@ -58,12 +59,14 @@ pub(super) async fn read(
                 break;
             }
         }
+
         let (client, length) = match HeaderResult::parse(&buffer) {
             HeaderResult::V1(Ok(header)) => (v1_client(header.addresses), header.header.len()),
             HeaderResult::V2(Ok(header)) => (v2_client(&header), header.len()),
             result if result.is_incomplete() => continue,
             _ => break,
         };
+
         buffer.advance(length);
         return Ok((client, buffer.freeze()));
     }
@@ -72,8 +75,8 @@ pub(super) async fn read(
 
 fn v1_client(addresses: v1::Addresses) -> Option<SocketAddr> {
     match addresses {
-        v1::Addresses::Tcp4(it) => Some((it.source_address, it.source_port).into()),
-        v1::Addresses::Tcp6(it) => Some((it.source_address, it.source_port).into()),
+        v1::Addresses::Tcp4(ends) => Some((ends.source_address, ends.source_port).into()),
+        v1::Addresses::Tcp6(ends) => Some((ends.source_address, ends.source_port).into()),
         v1::Addresses::Unknown => None,
     }
 }
@@ -81,8 +84,8 @@ fn v1_client(addresses: v1::Addresses) -> Option<SocketAddr> {
 fn v2_client(header: &v2::Header<'_>) -> Option<SocketAddr> {
     match header.addresses {
         _ if header.command == v2::Command::Local => None,
-        v2::Addresses::IPv4(it) => Some((it.source_address, it.source_port).into()),
-        v2::Addresses::IPv6(it) => Some((it.source_address, it.source_port).into()),
+        v2::Addresses::IPv4(ends) => Some((ends.source_address, ends.source_port).into()),
+        v2::Addresses::IPv6(ends) => Some((ends.source_address, ends.source_port).into()),
         _ => None,
     }
 }

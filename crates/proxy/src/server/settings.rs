@@ -45,13 +45,17 @@ impl Tls {
         if let Some(old) = old.filter(|old| old.certificates == config.certificates) {
             return Ok(old.clone());
         }
+
         let resolver = Arc::new(certificate::load_all(&config.certificates)?);
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let builder = ServerConfig::builder_with_provider(provider);
-        let builder = builder.with_safe_default_protocol_versions().map_err(|it| it.to_string())?;
+        let builder =
+            builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
         let tcp = builder.with_no_client_auth().with_cert_resolver(resolver);
+
         let mut http = tcp.clone();
         http.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+
         let certificates = config.certificates.clone();
         Ok(Self { certificates, http: Arc::new(http).into(), tcp: Arc::new(tcp).into() })
     }
@@ -82,6 +86,7 @@ pub(super) async fn configure(
     descriptors: Vec<OwnedFd>,
     inherited_bans: Vec<Blocked>,
 ) -> Result<(), String> {
+    // Every step that can fail comes first, so that a refusal leaves the old settings in effect.
     let old = server.settings();
     let tls = Tls::new(&config, old.tls.as_ref())?;
     let names = config.listeners.iter().map(|listener| listener.backend.as_ref());
@@ -90,14 +95,17 @@ pub(super) async fn configure(
     if !server.retired.get() && descriptors.len() != config.listeners.len() {
         return Err("the proxy has received too few sockets".to_owned());
     }
+
     let states = |wanted: &crate::config::Backend| {
         let backend = old.backend(&wanted.name);
         let state = |target| backend.map_or_else(Arc::default, |backend| backend.state_for(target));
         wanted.targets.iter().map(state).collect()
     };
     let target_states = config.backends.iter().map(states).collect();
+
     let started = server.start_threads(config.threads);
     started.map_err(|error| format!("the proxy cannot start its threads: {error}"))?;
+
     let update = Arc::new(Update { config, inherited_bans, tls, default_backends, target_states });
     // The main thread is last, because it accepts for new listeners and resets removed targets.
     for thread in server.threads() {
@@ -112,6 +120,7 @@ pub(super) async fn apply(server: &Rc<Server>, update: &Update, descriptors: Vec
     let old = server.settings();
     let config = &update.config;
     let backends = update_backends(server, &old, update);
+
     let mut listeners = Vec::new();
     let mut descriptors = descriptors.into_iter();
     for (wanted, default) in config.listeners.iter().zip(&update.default_backends) {
@@ -123,17 +132,20 @@ pub(super) async fn apply(server: &Rc<Server>, update: &Update, descriptors: Vec
             listeners.push(listener.clone());
             continue;
         }
+
         let listener = Listener::new(id, wanted.clone(), backend);
         if let Some(descriptor) = descriptor {
             listener.accept_from(server.clone(), descriptor);
         }
         listeners.push(listener);
     }
+
     let with_backend = |route: &Route| {
         let index = route.backend.as_ref().and_then(|name| backend_index(config, Some(name)).ok());
         (route.clone(), index.map(|index| backends[index].clone()))
     };
-    let https = config.listeners.iter().find(|it| it.protocol == ListenerProtocol::Https);
+    let https =
+        config.listeners.iter().find(|listener| listener.protocol == ListenerProtocol::Https);
     let new = Rc::new(Settings {
         listeners,
         routes: config.routes.iter().map(with_backend).collect(),
@@ -145,6 +157,7 @@ pub(super) async fn apply(server: &Rc<Server>, update: &Update, descriptors: Vec
         https_port: https.map(|listener| listener.port),
         tls: Some(update.tls.clone()),
     });
+
     server.settings.replace(new.clone());
     server.limiter.configure(config, &update.inherited_bans);
     server.connections.close_blocked(server);
@@ -152,7 +165,9 @@ pub(super) async fn apply(server: &Rc<Server>, update: &Update, descriptors: Vec
     if !server.retired.get() {
         server.exit_at.set(None);
     }
-    for removed in old.listeners.iter().filter(|old| new.listeners.iter().all(|it| it.id != old.id))
+
+    for removed in
+        old.listeners.iter().filter(|old| new.listeners.iter().all(|kept| kept.id != old.id))
     {
         removed.close().await;
     }
@@ -165,6 +180,7 @@ fn update_backends(server: &Rc<Server>, old: &Settings, update: &Update) -> Vec<
             backend.clear();
         }
     }
+
     let mut backends = Vec::new();
     for (wanted, states) in config.backends.iter().zip(&update.target_states) {
         let existing = old.backend(&wanted.name).cloned();
@@ -182,8 +198,10 @@ impl Settings {
 
     /// The backend for a TLS connection with this server name, if a route names one.
     pub fn backend_for_server_name(&self, name: &str) -> Option<Rc<Backend>> {
-        let by_host =
-            self.routes.iter().filter(|(it, _)| it.path.is_none() && it.headers.is_empty());
+        let by_host = self
+            .routes
+            .iter()
+            .filter(|(route, _)| route.path.is_none() && route.headers.is_empty());
         by_host
             .filter(|(route, _)| route.host.as_ref().is_some_and(|host| host_matches(host, name)))
             .find_map(|(_, backend)| backend.clone())
@@ -194,7 +212,9 @@ impl Settings {
 pub(super) fn host_matches(pattern: &str, host: &str) -> bool {
     let host = host.strip_suffix('.').unwrap_or(host);
     match pattern.strip_prefix("*.") {
-        Some(domain) => host.split_once('.').is_some_and(|(_, it)| it.eq_ignore_ascii_case(domain)),
+        Some(domain) => {
+            host.split_once('.').is_some_and(|(_, parent)| parent.eq_ignore_ascii_case(domain))
+        }
         None => host.eq_ignore_ascii_case(pattern),
     }
 }

@@ -76,7 +76,8 @@ impl Statistics {
     }
 
     pub fn count_response(&self, status: u16, duration: Duration) {
-        let (counters, micros) = (&mut *self.counters.borrow_mut(), micros(duration));
+        let counters = &mut *self.counters.borrow_mut();
+        let micros = micros(duration);
         counters.responses[usize::from(status / 100).clamp(1, 5) - 1] += 1;
         counters.duration_micros = counters.duration_micros.saturating_add(micros);
         if let Some(bucket) = DURATION_BUCKETS.iter().position(|bound| micros <= *bound) {
@@ -90,6 +91,7 @@ impl AccessLog {
         if record.violation.is_some() && !self.logged_rejections.take(LOGGED_REJECTION_RATE, now) {
             return;
         }
+
         let (log, logged) = &mut *self.entries.lock();
         if log.len() == LOG_ENTRIES {
             log.pop_front();
@@ -98,12 +100,14 @@ impl AccessLog {
         *logged += 1;
     }
 
+    /// The newest entries that `query` selects, oldest first.
     pub fn read(&self, query: LogQuery) -> Vec<LogEntry> {
         let now = crate::unix_millis();
         let (log, logged) = &*self.entries.lock();
         // A higher number is from an earlier process.
         let after = if query.after > *logged { 0 } else { query.after };
         let numbered = (after + 1..=*logged).rev().zip(log.iter().rev());
+
         let entry = |(sequence, record): (u64, &Record)| {
             let mut parts = record.request.splitn(3, ' ').map(str::to_owned);
             let age = record.started.elapsed().saturating_sub(record.duration);
@@ -121,6 +125,7 @@ impl AccessLog {
                 rejection_reason: record.violation.map(|violation| violation.as_str().to_owned()),
             }
         };
+
         let mut entries: Vec<_> = numbered.take(query.limit).map(entry).collect();
         entries.reverse();
         entries

@@ -27,10 +27,12 @@ impl<S: AsyncRead + Unpin> AsyncRead for Rewind<S> {
         if self.unread.is_empty() {
             return Pin::new(&mut self.inner).poll_read(context, buffer);
         }
+
         let length = self.unread.len().min(buffer.remaining());
         buffer.put_slice(&self.unread[..length]);
         self.unread.advance(length);
         if self.unread.is_empty() {
+            // An empty slice would still keep its buffer allocated.
             self.unread = Bytes::new();
         }
         Poll::Ready(Ok(()))
@@ -98,7 +100,8 @@ impl ClientStream {
     }
 
     fn record_write(&self, result: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
-        let (connection, transfer) = (&self.connection, &self.connection.transfer);
+        let connection = &self.connection;
+        let transfer = &self.connection.transfer;
         transfer.write_blocked.set(result.is_pending());
         if let Poll::Ready(Ok(bytes)) = result {
             let sent = u32::try_from(bytes).unwrap_or(u32::MAX);
@@ -123,10 +126,13 @@ impl AsyncRead for ClientStream {
             Transport::Plain(socket) => Pin::new(socket).poll_read(context, buffer),
             Transport::Tls(stream) => Pin::new(stream).poll_read(context, buffer),
         })?;
-        let (connection, bytes) = (&self.connection, (buffer.filled().len() - before) as u64);
+
+        let connection = &self.connection;
+        let bytes = (buffer.filled().len() - before) as u64;
         connection.server.statistics.update(|counters| counters.received_bytes += bytes);
         let length = u32::try_from(bytes).unwrap_or(u32::MAX);
         connection.bytes_since_request.update(|count| count.saturating_add(length));
+
         if connection.phase() == Phase::Tunnel {
             connection.enter(Phase::Tunnel);
         } else if self.is_http1 && bytes > 0 {
@@ -163,6 +169,7 @@ impl AsyncWrite for ClientStream {
         let Self { transport: Transport::Tls(stream), connection, .. } = &mut *self else {
             return Poll::Ready(Ok(()));
         };
+
         let result = Pin::new(stream).poll_flush(context);
         connection.transfer.write_blocked.set(result.is_pending());
         result

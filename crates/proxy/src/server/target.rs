@@ -104,6 +104,7 @@ impl Target {
         if self.mode.replace(mode) == mode {
             return;
         }
+
         self.pool.clear();
         // What happens to the guest in the meantime is unknown.
         if self.is_checked_here && !self.is_enabled() {
@@ -133,12 +134,14 @@ impl Target {
         let endpoint = self.endpoint.as_ref().ok_or(io::ErrorKind::AddrNotAvailable)?;
         let address =
             SocketAddr::new(endpoint.address.ip(), port.unwrap_or(endpoint.address.port()));
+
         let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
         if let Some(device) = &endpoint.device {
             socket.bind_device(Some(device.as_bytes()))?;
         }
         socket.set_nodelay(true)?;
         socket2::SockRef::from(&socket).set_tcp_keepalive(&KEEPALIVE)?;
+
         let mut stream = socket.connect(address).await?;
         stream.write_all(preamble).await?;
         match tls {
@@ -156,6 +159,7 @@ impl Target {
             }
             health => (health, checks.last.and_then(Result::err)),
         };
+
         TargetStatus {
             id: self.id.clone(),
             health,

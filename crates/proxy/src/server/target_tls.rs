@@ -42,11 +42,13 @@ impl TargetTls {
             Some(name) => ServerName::try_from(name).map_err(io::Error::other)?,
             None => socket.peer_addr()?.ip().into(),
         };
+
         let stream = Box::pin(connector.connect(name, socket)).await.map_err(explain)?;
         Ok(TargetStream::Tls(Box::new(stream)))
     }
 }
 
+/// Builds the TLS client that verifies targets as `config` says.
 fn connector(
     config: &BackendTls,
     protocol: BackendProtocol,
@@ -63,11 +65,13 @@ fn connector(
         accepts_all: config.insecure_skip_verify,
         algorithms: provider.signature_verification_algorithms,
     };
+
     let mut client = ClientConfig::builder_with_provider(Arc::new(provider))
         .with_safe_default_protocol_versions()?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier))
         .with_no_client_auth();
+
     // A resumed session would hide a certificate that has expired since.
     client.resumption = Resumption::disabled();
     // A server without ALPN speaks HTTP/1.1.
@@ -84,6 +88,7 @@ fn explain(error: io::Error) -> io::Error {
     else {
         return error;
     };
+
     let message = match cause {
         rustls::Error::InvalidMessage(_) => "the target does not speak TLS",
         rustls::Error::InvalidCertificate(problem) => match problem {
@@ -125,6 +130,7 @@ impl ServerCertVerifier for Verifier {
         if self.accepts_all || self.certificates.iter().any(|trusted| trusted == end_entity) {
             return Ok(ServerCertVerified::assertion());
         }
+
         let parsed = ParsedCertificate::try_from(end_entity)?;
         verify_server_cert_signed_by_trust_anchor(
             &parsed,
@@ -133,6 +139,7 @@ impl ServerCertVerifier for Verifier {
             now,
             self.algorithms.all,
         )?;
+
         if self.checks_name {
             verify_server_name(&parsed, server_name)?;
         }

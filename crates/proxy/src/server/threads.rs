@@ -49,6 +49,7 @@ impl Thread {
         let (messages, inbox) = mpsc::unbounded_channel();
         let open_connections = Arc::<AtomicUsize>::default();
         let count = open_connections.clone();
+
         std::thread::Builder::new().spawn(move || {
             let connections = Connections::counted_in(count.clone());
             let server = Server { connections, is_main: false, ..Server::new(shared) };
@@ -83,6 +84,7 @@ impl Thread {
     }
 }
 
+/// Handles the main thread's messages and sweeps connections, until the [`Thread`] is dropped.
 async fn run(
     server: Rc<Server>,
     mut inbox: mpsc::UnboundedReceiver<Message>,
@@ -97,6 +99,7 @@ async fn run(
                 continue;
             }
         };
+
         // The main thread waits for each response.
         match message {
             None => return,
@@ -106,6 +109,7 @@ async fn run(
             }
             Some(Message::Serve(connection)) => {
                 serve(&server, connection);
+                // `hand_over` counted it in transit. If it is served, it has been counted again.
                 open_connections.fetch_sub(1, Ordering::Relaxed);
             }
             Some(Message::Evict(count)) => drop(server.connections.evict(count)),
@@ -127,6 +131,7 @@ fn serve(server: &Rc<Server>, connection: Handover) {
             return;
         }
     }
+
     let settings = server.settings();
     let listener = settings.listeners.iter().find(|listener| listener.id == connection.listener);
     if let Some(listener) = listener

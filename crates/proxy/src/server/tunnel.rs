@@ -29,10 +29,12 @@ const COPY_BUFFER: usize = 16 << 10;
 pub(super) async fn serve(client: Client, server_name: Option<String>) {
     let connection = client.inner.connection.clone();
     connection.enter(Phase::Tunnel);
+
     let settings = connection.server.settings();
     let routed = server_name.as_deref().and_then(|name| settings.backend_for_server_name(name));
     let backend = routed.unwrap_or_else(|| connection.listener.backend.borrow().clone());
     drop(settings);
+
     let mut log = SessionLog::new(&connection, format!("TCP {}", server_name.unwrap_or_default()));
     if let Some((lease, target)) = Box::pin(connect(&connection, &backend, &client)).await {
         log.set_target(&lease);
@@ -80,25 +82,31 @@ impl Drop for SessionLog<'_> {
     }
 }
 
+/// Connects to a target of the backend, retrying as often as the backend allows.
 async fn connect(
     connection: &Connection,
     backend: &Backend,
     client: &Client,
 ) -> Option<(Lease, TargetStream)> {
-    let (server, config, address) = (&connection.server, backend.config(), connection.client.get());
+    let server = &connection.server;
+    let config = backend.config();
+    let address = connection.client.get();
     let local = super::accept::canonical(client.inner.socket().local_addr().ok()?);
     let preamble = proxy_protocol::header(config.proxy_protocol, address, local);
+
     let mut tried = Vec::new();
     for attempt in 0..=config.retries {
         server.statistics.update(|counters| counters.retries += u64::from(attempt > 0));
         let choice = Choice { client: address.ip(), url: "", sticky: None, tried: &tried };
         let lease = backend.wait_for_target(server, &choice).await.ok()?;
+
         let limit = Duration::from_secs(config.connect_timeout);
         match timeout(limit, lease.0.connect(None, &preamble, backend.tls().as_deref())).await {
             Ok(Ok(stream)) => {
                 lease.0.state.record_success();
                 return Some((lease, stream));
             }
+            // The proxy's own lack of resources must not eject a target.
             Ok(Err(error)) if is_local_error(&error) => return None,
             _ => backend.record_failure(&lease.0, server.now()),
         }
@@ -115,18 +123,27 @@ pub(super) async fn relay(
     sent: &mut u64,
 ) -> io::Result<()> {
     client.inner.connection.enter(Phase::Tunnel);
+
+    // TLS is handled in this process, so its bytes cannot be spliced.
     if matches!(client.inner.transport, Transport::Tls(_))
         || matches!(target.inner, TargetStream::Tls(_))
     {
-        let sizes = (COPY_BUFFER, COPY_BUFFER);
-        let copy =
-            tokio::io::copy_bidirectional_with_sizes(&mut client, &mut target, sizes.0, sizes.1);
+        let copy = tokio::io::copy_bidirectional_with_sizes(
+            &mut client,
+            &mut target,
+            COPY_BUFFER,
+            COPY_BUFFER,
+        );
         *sent += Box::pin(copy).await?.1;
         return Ok(());
     }
+
+    // Splicing bypasses the bytes that have already been read.
     target.inner.write_all(&std::mem::take(&mut client.unread)).await?;
     client.write_all(&std::mem::take(&mut target.unread)).await?;
-    let (connection, socket) = (&client.inner.connection, client.inner.socket());
+
+    let connection = &client.inner.connection;
+    let socket = client.inner.socket();
     let statistics = &connection.server.statistics;
     let upload = splice_all(connection, socket, target.inner.socket(), |bytes| {
         statistics.update(|counters| counters.received_bytes += bytes);
@@ -151,6 +168,7 @@ async fn splice_all(
         let pipe = pipes.take()?;
         let fill = || splice(from.as_raw_fd(), pipe.write.as_raw_fd(), PIPE_BYTES);
         let filled = from.try_io(Interest::READABLE, fill);
+
         let mut left = *filled.as_ref().unwrap_or(&0);
         while left > 0 {
             let drain = || splice(pipe.read.as_raw_fd(), to.as_raw_fd(), left);
@@ -159,7 +177,9 @@ async fn splice_all(
             count(moved as u64);
             connection.enter(Phase::Tunnel);
         }
+        // Only an empty pipe is reused. An error above drops it, so no other client gets its bytes.
         pipes.put_back(pipe);
+
         match filled {
             Ok(0) => return socket2::SockRef::from(to).shutdown(Shutdown::Write),
             Err(error) if error.kind() != io::ErrorKind::WouldBlock => return Err(error),
@@ -169,7 +189,8 @@ async fn splice_all(
 }
 
 fn splice(from: RawFd, to: RawFd, length: usize) -> io::Result<usize> {
-    let (flags, no_offset) = (libc::SPLICE_F_MOVE | libc::SPLICE_F_NONBLOCK, std::ptr::null_mut());
+    let flags = libc::SPLICE_F_MOVE | libc::SPLICE_F_NONBLOCK;
+    let no_offset = std::ptr::null_mut();
     // SAFETY: the call reads no memory, because both offsets are null.
     let moved = unsafe { libc::splice(from, no_offset, to, no_offset, length, flags) };
     usize::try_from(moved).map_err(|_| io::Error::last_os_error())
@@ -189,11 +210,13 @@ impl Pipes {
         if let Some(pipe) = self.0.borrow_mut().pop() {
             return Ok(pipe);
         }
+
         let mut ends = [0; 2];
         // SAFETY: the call writes two integers.
         if unsafe { libc::pipe2(ends.as_mut_ptr(), libc::O_NONBLOCK | libc::O_CLOEXEC) } != 0 {
             return Err(io::Error::last_os_error());
         }
+
         // SAFETY: the call takes only integers. If it fails, the pipe keeps its default size.
         unsafe { libc::fcntl(ends[1], libc::F_SETPIPE_SZ, PIPE_BYTES) };
         // SAFETY: both descriptors are new, and nothing else owns them.

@@ -51,6 +51,7 @@ impl Session {
     }
 }
 
+/// Forwards each client's datagrams through its session, until the listener is closed.
 pub(super) async fn run(
     server: Rc<Server>,
     listener: Rc<Listener>,
@@ -59,17 +60,25 @@ pub(super) async fn run(
     let socket = UdpSocket::from_std(socket.into())?;
     let buffer = RefCell::new(vec![0; DATAGRAM_MAX].into());
     let shared = Rc::new(Shared { socket, sessions: RefCell::default(), buffer });
-    let (mut buffer, descriptors) = (vec![0; DATAGRAM_MAX], descriptor_limit());
+    let mut buffer = vec![0; DATAGRAM_MAX];
+    let descriptors = descriptor_limit();
+
     loop {
         let receive = || datagram::receive(&shared.socket, &mut buffer);
         let received = shared.socket.async_io(Interest::READABLE, receive).await;
         let Ok((length, peer, local)) = received else { continue };
         server.statistics.update(|counters| counters.received_bytes += length as u64);
-        let known = shared.sessions.borrow().get(&peer).filter(|it| !it.is_stale()).cloned();
+
+        let known =
+            shared.sessions.borrow().get(&peer).filter(|session| !session.is_stale()).cloned();
         let session = known.or_else(|| open(&server, &listener, &shared, peer, descriptors));
         let Some(session) = session else { continue };
+
         let permit = session.connection.permit.borrow();
-        if permit.as_ref().is_some_and(|it| server.limiter.admit_request(None, it, server.now())) {
+        if permit
+            .as_ref()
+            .is_some_and(|permit| server.limiter.admit_request(None, permit, server.now()))
+        {
             session.connection.enter(Phase::Udp);
             session.local.set(Some(local));
             // A datagram that does not fit in the socket's buffer is lost, as on any other hop.
@@ -80,6 +89,7 @@ pub(super) async fn run(
     }
 }
 
+/// Starts a session for `peer`; `None` if it is rejected or no target can be used.
 fn open(
     server: &Rc<Server>,
     listener: &Rc<Listener>,
@@ -87,27 +97,42 @@ fn open(
     peer: SocketAddr,
     descriptors: usize,
 ) -> Option<Rc<Session>> {
-    let (client, now) = (canonical(peer), server.now());
+    let client = canonical(peer);
+    let now = server.now();
+    // A datagram's source can be forged, so it is not verified and never causes a ban.
     let permit = server.limiter.admit(client.ip(), false, now).and_then(|permit| {
         let fits = make_space(server, connection_limit(server, descriptors));
         if fits { Ok(permit) } else { Err(Violation::Connections) }
     });
     let permit =
         permit.inspect_err(|violation| server.record_rejection(client.ip(), *violation, 0)).ok()?;
+
     let choice = Choice { client: client.ip(), url: "", sticky: None, tried: &[] };
     let lease = listener.backend.borrow().choose(&choice, now).ok()?;
-    let (socket, mode) = (connect(&lease.0).ok()?, lease.0.mode.get());
-    Connections::spawn(server, listener, (client, Some(permit), socket.as_raw_fd()), |it| {
-        let session = Rc::new(Session {
-            connection: it.0.clone(),
-            socket,
-            lease,
-            mode,
-            local: Cell::default(),
-        });
-        shared.sessions.borrow_mut().insert(peer, session.clone());
-        relay_responses(Entry { shared: Rc::downgrade(shared), peer, session, _listed: it })
-    });
+    let socket = connect(&lease.0).ok()?;
+    let mode = lease.0.mode.get();
+
+    Connections::spawn(
+        server,
+        listener,
+        (client, Some(permit), socket.as_raw_fd()),
+        |registration| {
+            let session = Rc::new(Session {
+                connection: registration.0.clone(),
+                socket,
+                lease,
+                mode,
+                local: Cell::default(),
+            });
+            shared.sessions.borrow_mut().insert(peer, session.clone());
+            relay_responses(Entry {
+                shared: Rc::downgrade(shared),
+                peer,
+                session,
+                _listed: registration,
+            })
+        },
+    );
     shared.sessions.borrow().get(&peer).cloned()
 }
 
@@ -118,6 +143,7 @@ fn connect(target: &Target) -> io::Result<UdpSocket> {
     if let Some(device) = &endpoint.device {
         socket.bind_device(Some(device.as_bytes()))?;
     }
+
     socket.connect(&endpoint.address.into())?;
     UdpSocket::from_std(socket.into())
 }
@@ -134,16 +160,20 @@ impl Drop for Entry {
     fn drop(&mut self) {
         let Some(shared) = self.shared.upgrade() else { return };
         let mut sessions = shared.sessions.borrow_mut();
-        if sessions.get(&self.peer).is_some_and(|it| Rc::ptr_eq(it, &self.session)) {
+        // A newer session may have replaced this one.
+        if sessions.get(&self.peer).is_some_and(|listed| Rc::ptr_eq(listed, &self.session)) {
             sessions.remove(&self.peer);
         }
     }
 }
 
+/// Sends the target's datagrams to the client, until the listener closes, the target is
+/// unreachable, or a stale session falls silent.
 async fn relay_responses(entry: Entry) {
     let Session { connection, socket, lease, .. } = &*entry.session;
     let mut log = SessionLog::new(connection, "UDP".to_owned());
     log.set_target(lease);
+
     loop {
         let ready = socket.ready(Interest::READABLE | Interest::ERROR);
         let ready = tokio::time::timeout(LINGER, ready).await;
@@ -158,10 +188,12 @@ async fn relay_responses(entry: Entry) {
                 return backend.record_failure(&lease.0, connection.server.now());
             }
         }
+
         let mut buffer = shared.buffer.borrow_mut();
         let Ok(length) = socket.try_recv(&mut buffer) else { continue };
         lease.0.state.record_success();
         connection.enter(Phase::Udp);
+
         let Some(local) = entry.session.local.get() else { continue };
         if datagram::send(&shared.socket, &buffer[..length], entry.peer, &local).is_ok() {
             log.sent_bytes += length as u64;
