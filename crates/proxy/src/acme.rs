@@ -86,11 +86,13 @@ impl Order {
     ) -> Result<Self, OrderError> {
         let client = Client::new(directory)
             .map_err(|error| OrderError { message: error.to_string(), retry_after: None })?;
+
         let start = async {
             let (account, credentials) = open_account(&client, directory, account).await?;
             if let Some(email) = email {
                 account.update_contacts(&[&format!("mailto:{email}")]).await?;
             }
+
             let identifiers: Vec<_> = domains.iter().cloned().map(Identifier::Dns).collect();
             let mut inner = account.new_order(&NewOrder::new(&identifiers)).await?;
             let challenges = visit_challenges(&mut inner, false).await?;
@@ -110,6 +112,7 @@ impl Order {
         if self.inner.poll_ready(&policy).await? != OrderStatus::Ready {
             return Err(self.validation_error().await?.into());
         }
+
         let key = self.inner.finalize().await?;
         Ok(Certificate { chain: self.inner.poll_certificate(&policy).await?, key })
     }
@@ -119,7 +122,8 @@ impl Order {
         while let Some(authorization) = authorizations.next().await {
             let mut authorization = authorization?;
             let challenges = &authorization.refresh().await?.challenges;
-            if let Some(problem) = challenges.iter().find_map(|it| it.error.as_ref()) {
+            if let Some(problem) = challenges.iter().find_map(|challenge| challenge.error.as_ref())
+            {
                 return Ok(problem.to_string());
             }
         }
@@ -153,12 +157,14 @@ async fn visit_challenges(
     order: &mut instant_acme::Order,
     submit: bool,
 ) -> Result<BTreeMap<String, String>, Error> {
-    let (mut authorizations, mut responses) = (order.authorizations(), BTreeMap::new());
+    let mut authorizations = order.authorizations();
+    let mut responses = BTreeMap::new();
     while let Some(authorization) = authorizations.next().await {
         let mut authorization = authorization?;
         if authorization.status != AuthorizationStatus::Pending {
             continue;
         }
+
         let challenge = authorization.challenge(ChallengeType::Http01);
         let mut challenge = challenge.ok_or("the server offers no HTTP-01 challenge")?;
         responses
@@ -188,6 +194,7 @@ impl Client {
             }
             None => Trust::System,
         };
+
         let policy = Policy {
             trust,
             proxy: Proxy::Environment,
@@ -195,6 +202,7 @@ impl Client {
             redirects: Redirects::None,
             timeouts: Timeouts { total: Some(REQUEST_TIMEOUT), ..Timeouts::default() },
         };
+
         let options =
             Options { user_agent: Some("novacron"), https_only: true, ..Options::default() };
         let http = policy.client_with(options).map_err(root_cause)?;
@@ -209,12 +217,14 @@ impl Client {
         let (head, body) = request.into_parts();
         let request = Request::from_parts(head, body.collect().await?.to_bytes());
         let response = self.http.execute(request.try_into()?).await.map_err(root_cause)?;
+
         let header =
             response.headers().get(RETRY_AFTER).filter(|_| !response.status().is_success());
         let parse = |text| parse_retry_after(text, SystemTime::now());
         if let Some(delay) = header.and_then(|header| header.to_str().ok()).and_then(parse) {
             self.retry_after.get_or_init(|| delay);
         }
+
         Ok(Response::from(response).map(|body| Limited::new(body, RESPONSE_MAX)).into())
     }
 }

@@ -100,11 +100,14 @@ fn subjects(pem: &str) -> BTreeSet<Vec<u8>> {
     CertificateDer::pem_slice_iter(pem.as_bytes()).flatten().filter_map(subject).collect()
 }
 
+/// Follows the chain from its leaf, and reports invalid dates and a missing issuer.
+///
 /// `known` has the subjects of the authorities that clients are expected to trust.
 fn warnings_with(chain: &str, now: i64, known: &BTreeSet<Vec<u8>>) -> Vec<String> {
     let ders: Vec<_> = CertificateDer::pem_slice_iter(chain.as_bytes()).flatten().collect();
     let parsed: Vec<_> = ders.iter().filter_map(|der| parse_x509_certificate(der).ok()).collect();
     let mut unused: Vec<_> = parsed.iter().map(|(_, certificate)| certificate).rev().collect();
+
     let mut warnings = Vec::new();
     let mut next = unused.pop();
     while let Some(certificate) = next {
@@ -117,10 +120,12 @@ fn warnings_with(chain: &str, now: i64, known: &BTreeSet<Vec<u8>>) -> Vec<String
             let day = validity.not_before.to_datetime().date();
             warnings.push(format!("certificate {name:?} is not valid before {day}"));
         }
+
         let issuer = certificate.issuer();
         if issuer.as_raw() == certificate.subject().as_raw() || known.contains(issuer.as_raw()) {
             break;
         }
+
         let position = unused.iter().rposition(|other| other.subject().as_raw() == issuer.as_raw());
         next = position.map(|position| unused.remove(position));
         if next.is_none() {

@@ -57,12 +57,15 @@ impl TryFrom<String> for Source {
     type Error = String;
 
     fn try_from(text: String) -> Result<Self, String> {
-        let (address, length) = text.split_once('/').map_or((&*text, None), |(a, b)| (a, Some(b)));
+        let (address, length) = text
+            .split_once('/')
+            .map_or((&*text, None), |(address, length)| (address, Some(length)));
         let network = address.parse::<IpAddr>().ok().and_then(|address| match length {
             Some(length) => IpNet::new(address, length.parse().ok()?).ok(),
             None => Some(address.into()),
         });
         let network = network.ok_or_else(|| format!("\"{text}\" is not a prefix"))?.trunc();
+
         // Clients are known by their IPv4 addresses, never by the IPv4-mapped ones.
         let address = network.addr().to_canonical();
         let length = network.prefix_len() - if address == network.addr() { 0 } else { 96 };

@@ -56,17 +56,20 @@ pub(crate) fn send(
     stream.set_write_timeout(Some(TIMEOUT))?;
     let body = serde_json::to_vec(message)?;
     let length = u32::try_from(body.len()).map_err(io::Error::other)?.to_be_bytes();
+
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(DESCRIPTORS_MAX))];
     let mut ancillary = SendAncillaryBuffer::new(&mut space);
     if !descriptors.is_empty() && !ancillary.push(SendAncillaryMessage::ScmRights(descriptors)) {
         return Err(io::Error::other("too many sockets"));
     }
+
     let head = [IoSlice::new(&length)];
     let sent = rustix::net::sendmsg(stream, &head, &mut ancillary, SendFlags::NOSIGNAL)?;
     stream.write_all(&length[sent..])?;
     stream.write_all(&body)
 }
 
+/// Reads one message and its descriptors, which arrive with the first bytes of its length.
 pub(crate) fn receive<T: DeserializeOwned>(
     mut stream: &UnixStream,
 ) -> io::Result<(T, Vec<OwnedFd>)> {
@@ -78,17 +81,20 @@ pub(crate) fn receive<T: DeserializeOwned>(
         let head = &mut [IoSliceMut::new(&mut length)];
         rustix::net::recvmsg(stream, head, &mut ancillary, RecvFlags::CMSG_CLOEXEC)
     })?;
+
     let mut descriptors = Vec::new();
     for message in ancillary.drain() {
         if let RecvAncillaryMessage::ScmRights(rights) = message {
             descriptors.extend(rights);
         }
     }
+
     stream.read_exact(&mut length[received.bytes..])?;
     let length = u32::from_be_bytes(length) as usize;
     if length > MESSAGE_MAX {
         return Err(io::Error::other(format!("a message of {length} bytes is too large")));
     }
+
     let mut body = vec![0; length];
     stream.read_exact(&mut body)?;
     Ok((serde_json::from_slice(&body)?, descriptors))

@@ -33,19 +33,21 @@ pub struct Firewall {
 impl Firewall {
     /// `id` is in letters and digits, and `directory` is that of the [`crate::Instance`].
     pub fn new(id: &str, directory: &Path) -> Self {
-        let (table, marker) = (format!("novacron_lb_{id}"), directory.join("firewall"));
+        let table = format!("novacron_lb_{id}");
+        let marker = directory.join("firewall");
         Self { table, marker, applied: None }
     }
 
     /// Blocks the configuration's deny list and `bans` on its listeners, in one transaction.
     pub fn apply(&mut self, config: &Config, bans: &[Blocked]) -> io::Result<()> {
         let now = crate::unix_millis();
-        let blocked = config.deny.iter().chain(bans).filter(|it| it.applies_at(now)).cloned();
+        let blocked = config.deny.iter().chain(bans).filter(|entry| entry.applies_at(now)).cloned();
         let sockets = config.listeners.iter().map(|listener| config.socket_id(listener));
         let wanted: (Vec<_>, Vec<_>) = (sockets.collect(), blocked.collect());
         if wanted.1.is_empty() {
             return self.remove();
         }
+
         if self.applied.as_ref() != Some(&wanted) {
             std::fs::write(&self.marker, "")?;
             nft(&(self.delete_script() + &table_script(&self.table, &wanted.0, &wanted.1, now)))?;
@@ -82,6 +84,8 @@ impl Firewall {
     }
 }
 
+/// The script that creates a table which drops `blocked` sources on `sockets`.
+///
 /// One set per netmask, because the prefixes in an interval set may not overlap.
 fn table_script(table: &str, sockets: &[SocketId], blocked: &[Blocked], now: i64) -> String {
     let mut by_mask: BTreeMap<IpAddr, BTreeMap<IpAddr, i64>> = BTreeMap::new();
@@ -90,9 +94,12 @@ fn table_script(table: &str, sockets: &[SocketId], blocked: &[Blocked], now: i64
         let longest = set.entry(source.0.network()).or_default();
         *longest = until.unwrap_or(i64::MAX).max(*longest);
     }
-    let (mut sets, mut rules) = (String::new(), String::new());
+
+    let mut sets = String::new();
+    let mut rules = String::new();
     for (index, (mask, set)) in by_mask.iter().enumerate() {
-        let elements: Vec<_> = set.iter().map(|(it, until)| element(*it, *until, now)).collect();
+        let elements: Vec<_> =
+            set.iter().map(|(address, until)| element(*address, *until, now)).collect();
         let (family, kind) = if mask.is_ipv4() { ("ip", "ipv4") } else { ("ip6", "ipv6") };
         let elements = elements.join(", ");
         let _ = writeln!(
@@ -101,6 +108,7 @@ fn table_script(table: &str, sockets: &[SocketId], blocked: &[Blocked], now: i64
         );
         let _ = writeln!(rules, "{family} saddr & {mask} @blocked{index} counter drop");
     }
+
     let mut jumps = String::new();
     for SocketId { address, udp } in sockets {
         let destination = match address.ip() {
@@ -113,6 +121,7 @@ fn table_script(table: &str, sockets: &[SocketId], blocked: &[Blocked], now: i64
         let protocol = if *udp { "udp" } else { "tcp" };
         let _ = writeln!(jumps, "{protocol} dport {} {destination} jump blocked", address.port());
     }
+
     format!(
         "table inet {table} {{\n{sets}chain blocked {{\n{rules}}}\nchain input {{\n\
          type filter hook input priority -10; policy accept;\n{jumps}}}\n}}\n"
@@ -123,6 +132,7 @@ fn element(address: IpAddr, until: i64, now: i64) -> String {
     if until == i64::MAX {
         return address.to_string();
     }
+
     // `nft` rejects a large number of seconds, and the kernel more than 584 years.
     let seconds = ((until - now + 999) / 1000).clamp(1, 10_000_000_000);
     format!("{address} timeout {}d{}s", seconds / 86_400, seconds % 86_400)
@@ -134,6 +144,7 @@ fn nft(script: &str) -> io::Result<()> {
     let output = tool::run_blocking(command, script.as_bytes(), tool::QUICK).map_err(|error| {
         io::Error::new(error.kind(), format!("cannot run nft, from the package nftables: {error}"))
     })?;
+
     if output.status.success() {
         return output.input_error.map_or(Ok(()), Err);
     }

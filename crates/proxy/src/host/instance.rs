@@ -60,7 +60,8 @@ struct Process {
 impl Process {
     fn parse(file_name: &str) -> Option<Self> {
         let mut parts = file_name.strip_suffix(".sock")?.splitn(3, '-');
-        let (number, pid) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
+        let number = parts.next()?.parse().ok()?;
+        let pid = parts.next()?.parse().ok()?;
         Some(Self { number, pid, build: parts.next()?.to_owned(), timeouts: 0 })
     }
 
@@ -75,11 +76,16 @@ impl Instance {
         fs::create_dir_all(path.join("root"))?;
         fs::set_permissions(path, Permissions::from_mode(0o700))?;
         fs::set_permissions(path.join("root"), Permissions::from_mode(0o555))?;
-        let names = fs::read_dir(path)?.filter_map(|it| it.ok()?.file_name().into_string().ok());
+
+        let names =
+            fs::read_dir(path)?.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
         let mut processes: Vec<_> = names.filter_map(|name| Process::parse(&name)).collect();
         processes.sort_by_key(|process| process.number);
-        let (path, directory) = (path.to_owned(), File::open(path)?);
-        let (sockets, bans) = (Sockets::new(), Vec::new());
+
+        let directory = File::open(path)?;
+        let path = path.to_owned();
+        let sockets = Sockets::new();
+        let bans = Vec::new();
         Ok(Self { path, directory, launcher, sockets, processes, applied: None, bans })
     }
 
@@ -88,11 +94,14 @@ impl Instance {
         if self.applied.as_ref() == Some(config) {
             return Ok(());
         }
+
+        // A bad certificate or port is refused before any process is started or reconfigured.
         crate::certificate::load_all(&config.certificates).map_err(Error::Refused)?;
         if self.sockets.is_empty() {
             self.adopt_sockets()?;
         }
         let sockets = sockets::open(config, &self.sockets)?;
+
         // Another number of threads needs a new process, as an upgrade does.
         let build = format!("{}t{}", self.launcher.build(), config.threads.max(1));
         if self.processes.last().is_none_or(|process| process.build != build)
@@ -100,6 +109,7 @@ impl Instance {
         {
             self.start(build)?;
         }
+
         let ids = config.listeners.iter().map(|listener| config.socket_id(listener));
         let descriptors: Vec<_> = ids.map(|id| sockets[&id].as_fd()).collect();
         let bans = self.bans.clone();
@@ -109,12 +119,14 @@ impl Instance {
             return Err(Error::Refused(reason));
         }
         self.sockets = sockets;
+
         // Earlier processes still serve requests, so they too must stop using a drained target.
         for index in (0..current).rev() {
             let timeout = (current - index > RETIRED_MAX).then_some(0);
             let retired = self.call(index, &Request::Retire { timeout }, &[]);
             ignore_exited(retired.and_then(|_| self.call(index, &request, &[])))?;
         }
+
         self.applied = Some(config.clone());
         Ok(())
     }
@@ -124,16 +136,19 @@ impl Instance {
     pub fn status(&mut self, log: LogQuery) -> io::Result<Status> {
         let current = self.processes.len().checked_sub(1).ok_or(io::ErrorKind::NotConnected)?;
         let mut status = self.status_of(current, log).inspect_err(|_| self.applied = None)?;
+
+        // In reverse, because a call removes a process that has exited from the list.
         for index in (0..current).rev() {
             let Some(earlier) = ignore_exited(self.status_of(index, LogQuery::default()))? else {
                 continue;
             };
             status.open_connections += earlier.open_connections;
             for target in &mut status.targets {
-                let same = earlier.targets.iter().find(|it| it.id == target.id);
+                let same = earlier.targets.iter().find(|other| other.id == target.id);
                 target.active += same.map_or(0, |same| same.active);
             }
         }
+
         self.bans.clone_from(&status.bans);
         Ok(status)
     }
@@ -142,6 +157,7 @@ impl Instance {
     pub fn remove(&mut self, timeout: u64) -> io::Result<()> {
         self.sockets.clear();
         self.applied = None;
+
         for index in (0..self.processes.len()).rev() {
             ignore_exited(self.call(index, &Request::Retire { timeout: Some(timeout) }, &[]))?;
         }
@@ -186,6 +202,7 @@ impl Instance {
         let starting = self.socket_path("starting");
         ignore_exited(fs::remove_file(&starting))?;
         let pid = self.launcher.launch(UnixListener::bind(&starting)?, &self.path.join("root"))?;
+
         let number = self.processes.last().map_or(1, |process| process.number + 1);
         let process = Process { number, pid, build, timeouts: 0 };
         fs::rename(starting, self.socket_path(&process.file_name()))?;
@@ -212,10 +229,13 @@ impl Instance {
                 let _ = fs::remove_file(&path);
             }
         })?;
+
         let result =
             control::send(&stream, request, descriptors).and_then(|()| control::receive(&stream));
+
         let process = &mut self.processes[index];
-        let timed_out = result.as_ref().is_err_and(|it| it.kind() == io::ErrorKind::WouldBlock);
+        let timed_out =
+            result.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock);
         process.timeouts = if timed_out { process.timeouts + 1 } else { 0 };
         if process.timeouts >= TIMEOUTS_MAX {
             signal_if(process.pid, Signal::KILL, || is_open(&stream))?;

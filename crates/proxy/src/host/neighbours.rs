@@ -18,6 +18,7 @@ pub fn resolve(device: &str, mac: &str, claimed: &[IpAddr]) -> io::Result<Option
     if let Some(address) = claimed.iter().find(|address| known.contains(address)) {
         return Ok(Some(*address));
     }
+
     let socket = Socket::new(Domain::IPV4, Type::DGRAM.nonblocking(), None)?;
     socket.bind_device(Some(device.as_bytes()))?;
     for address in claimed.iter().filter(|address| !address.is_multicast()) {
@@ -28,6 +29,7 @@ pub fn resolve(device: &str, mac: &str, claimed: &[IpAddr]) -> io::Result<Option
             libc::MSG_DONTROUTE,
         );
     }
+
     Ok(known.into_iter().min())
 }
 

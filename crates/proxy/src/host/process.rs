@@ -26,7 +26,7 @@ pub struct SelfLauncher {
 impl Launcher for SelfLauncher {
     fn build(&self) -> String {
         let metadata = std::fs::metadata(EXECUTABLE);
-        metadata.map(|it| format!("{:x}x{:x}", it.ino(), it.mtime())).unwrap_or_default()
+        metadata.map(|file| format!("{:x}x{:x}", file.ino(), file.mtime())).unwrap_or_default()
     }
 
     fn launch(&self, control: UnixListener, root: &Path) -> io::Result<u32> {
@@ -34,6 +34,7 @@ impl Launcher for SelfLauncher {
         command.arg0(NAME).args(&self.arguments).env_clear().current_dir(root);
         // An inherited pipe would keep the daemon's reader waiting after the daemon has exited.
         command.stdin(OwnedFd::from(control)).stdout(Stdio::null()).stderr(Stdio::null());
+
         let mut child = command.spawn()?;
         let pid = child.id();
         std::thread::Builder::new().name("proxy-reaper".to_owned()).spawn(move || child.wait())?;
@@ -48,11 +49,14 @@ pub fn run(user: u32, trim: fn()) -> io::Result<()> {
     // SAFETY: this process has opened nothing yet. The call closes what the daemon has inherited
     // from its own parent; kernels before 5.9 lack it.
     unsafe { libc::syscall(libc::SYS_close_range, 3_u32, u32::MAX, 0_u32) };
+
     // Both are cosmetic, or fail only if the process already leads a session.
     let _ = std::fs::write("/proc/self/comm", NAME);
     let _ = rustix::process::setsid();
+
     let maximum = rustix::process::getrlimit(Resource::Nofile).maximum;
     rustix::process::setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum })?;
+
     if rustix::process::geteuid().is_root() {
         std::os::unix::fs::chroot(".")?;
         // A container may map only the first 65,536 ids.
@@ -60,6 +64,7 @@ pub fn run(user: u32, trim: fn()) -> io::Result<()> {
     }
     // SAFETY: the call takes only integers.
     check(unsafe { libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) })?;
+
     // Without a dispatcher, each of `h2`'s spans is prepared for the `log` crate.
     tracing::dispatcher::set_global_default(tracing::Dispatch::none()).map_err(io::Error::other)?;
     // SAFETY: nothing else in this process uses standard input.

@@ -35,7 +35,7 @@ pub(super) fn open(config: &Config, existing: &Sockets) -> Result<Sockets, Error
 
 pub(super) fn is_bound_to(socket: &Socket, id: SocketId) -> bool {
     let address = socket.local_addr().ok().and_then(|address| address.as_socket());
-    address == Some(id.address) && socket.r#type().is_ok_and(|it| (it == Type::DGRAM) == id.udp)
+    address == Some(id.address) && socket.r#type().is_ok_and(|kind| (kind == Type::DGRAM) == id.udp)
 }
 
 /// Takes ownership of a socket, and lists it for [`bind_beside`].
@@ -61,7 +61,9 @@ fn bind_beside(id: SocketId, floating: bool, existing: &Sockets) -> io::Result<S
             || existing.values().any(|own| Arc::ptr_eq(own, other))
     };
     let overlapping = all.iter().filter(|(other, _)| overlaps(other));
-    let others: Vec<_> = overlapping.filter_map(|it| it.1.upgrade()).filter(is_allowed).collect();
+    let others: Vec<_> =
+        overlapping.filter_map(|(_, socket)| socket.upgrade()).filter(is_allowed).collect();
+
     let share = |shared| others.iter().try_for_each(|other| other.set_reuse_port(shared));
     let socket = share(true).and_then(|()| bind(id, floating, !others.is_empty()));
     share(false)?;
@@ -76,6 +78,7 @@ fn bind(id: SocketId, floating: bool, shared: bool) -> io::Result<Socket> {
     socket.set_reuse_address(!id.udp)?;
     socket.set_reuse_port(shared)?;
     socket.set_freebind_v4(floating)?;
+
     socket.bind(&id.address.into())?;
     if id.udp {
         crate::server::datagram::report_local_addresses(&socket, id.address.is_ipv4())?;
@@ -88,7 +91,8 @@ fn bind(id: SocketId, floating: bool, shared: bool) -> io::Result<Socket> {
 }
 
 fn refusal(id: SocketId, error: &io::Error) -> Error {
-    let (address, port) = (id.address.ip(), id.address.port());
+    let address = id.address.ip();
+    let port = id.address.port();
     Error::Refused(match error.kind() {
         io::ErrorKind::AddrInUse => format!("port {port} on {address} is used by another program"),
         io::ErrorKind::AddrNotAvailable => format!("{address} is not an address of this host"),
