@@ -122,7 +122,8 @@ fn read_link(dir: &ContainerDir, name: &str) -> Result<PathBuf> {
 /// that of a new file system's root directory.
 fn prepare_file_system(path: &Path, ownership: impl FnOnce() -> Ownership) -> Result<()> {
     let (superblock, length) = read_superblock(path).map_err(io_error(path))?;
-    let is_blank = superblock.iter().all(|byte| *byte == 0);
+    // mke2fs writes the superblock last, so a volume is still blank after an interrupted run.
+    let is_blank = superblock.iter().all(|byte| *byte == 0) && !has_signature(path)?;
     let mut is_unfinished = superblock[120..].starts_with(UNFINISHED.as_bytes());
 
     if is_blank {
@@ -148,6 +149,13 @@ fn prepare_file_system(path: &Path, ownership: impl FnOnce() -> Ownership) -> Re
     Ok(())
 }
 
+/// Whether the disk has a known format. Some, such as MBR and Btrfs, have zeros where ext4 has its
+/// superblock.
+fn has_signature(path: &Path) -> Result<bool> {
+    let types = run("wipefs", &["--no-act", "--noheadings", "--output", "TYPE"], path, "")?;
+    Ok(!types.trim().is_empty())
+}
+
 /// The ext4 superblock, and the size of the disk.
 fn read_superblock(path: &Path) -> io::Result<([u8; 1024], u64)> {
     let mut file = File::open(path)?;
@@ -171,4 +179,37 @@ fn file_system_size(superblock: &[u8; 1024]) -> Result<u64> {
 fn run(program: &str, options: &[&str], path: &Path, input: &str) -> Result<String> {
     let path = path.to_string_lossy();
     Namespace::HOST.run(program, &[options, &[&*path]].concat(), input)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn blank_volume() -> tempfile::NamedTempFile {
+        let volume = tempfile::NamedTempFile::new().unwrap();
+        volume.as_file().set_len(16 << 20).unwrap();
+        volume
+    }
+
+    #[test]
+    fn a_volume_with_an_mbr_or_btrfs_is_not_formatted() {
+        for (offset, magic) in [(510, &b"\x55\xaa"[..]), (65_600, &b"_BHRfS_M"[..])] {
+            let volume = blank_volume();
+            volume.as_file().write_all_at(magic, offset).unwrap();
+
+            let error = prepare_file_system(volume.path(), || WRITABLE_BY_ALL).unwrap_err();
+            assert!(error.message.contains("no ext4 file system"), "{error}");
+        }
+    }
+
+    #[test]
+    fn interrupted_formatting_is_repeated() {
+        let volume = blank_volume();
+        prepare_file_system(volume.path(), || WRITABLE_BY_ALL).unwrap();
+        volume.as_file().write_all_at(&[0; 1024], 1024).unwrap();
+
+        prepare_file_system(volume.path(), || WRITABLE_BY_ALL).unwrap();
+        let (superblock, length) = read_superblock(volume.path()).unwrap();
+        assert_eq!(file_system_size(&superblock).unwrap(), length);
+    }
 }
