@@ -99,11 +99,23 @@ impl ContainerDir {
         }
     }
 
-    /// The names of the files that start with `prefix`.
-    pub(crate) fn names(&self, prefix: &str) -> Vec<String> {
-        let entries = fs::read_dir(&self.path).into_iter().flatten().flatten();
-        let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
-        names.filter(|name| name.starts_with(prefix)).collect()
+    /// The names of the files that start with `prefix`. A missing directory has none.
+    pub(crate) fn names(&self, prefix: &str) -> Result<Vec<String>> {
+        let entries = match fs::read_dir(&self.path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+            entries => entries.map_err(io_error(&self.path))?,
+        };
+
+        let mut names = Vec::new();
+        for entry in entries {
+            let name = entry.map_err(io_error(&self.path))?.file_name();
+            if let Some(name) = name.to_str()
+                && name.starts_with(prefix)
+            {
+                names.push(name.to_owned());
+            }
+        }
+        Ok(names)
     }
 }
 
@@ -119,4 +131,19 @@ pub async fn blocking<T: Send + 'static>(
 ) -> Result<T> {
     let aborted = |error| Error::internal(format!("a container operation was aborted: {error}"));
     tokio::task::spawn_blocking(work).await.map_err(aborted)?
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unreadable_directory_does_not_count_as_empty() {
+        let parent = tempfile::tempdir().unwrap();
+        let dir = ContainerDir { uid: Uuid::nil(), path: parent.path().join("container") };
+        assert!(dir.names("volume-").unwrap().is_empty());
+
+        fs::write(&dir.path, "").unwrap();
+        dir.names("volume-").unwrap_err();
+    }
 }

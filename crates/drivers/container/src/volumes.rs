@@ -70,7 +70,7 @@ pub(crate) fn attach_all(
 
 /// Ties the loop devices to their mounts. Call it once the engine has mounted them.
 pub(crate) fn hand_over(dir: &ContainerDir) -> Result<()> {
-    for name in dir.names(DEVICE) {
+    for name in dir.names(DEVICE)? {
         run("losetup", &["--detach"], &read_link(dir, &name)?, "")?;
         dir.remove(&name)?;
     }
@@ -79,9 +79,9 @@ pub(crate) fn hand_over(dir: &ContainerDir) -> Result<()> {
 
 /// Returns once no volume of a killed container has a loop device.
 pub(crate) fn release_all(dir: &ContainerDir) -> Result<()> {
-    dir.names(DEVICE).iter().try_for_each(|name| dir.remove(name))?;
+    dir.names(DEVICE)?.iter().try_for_each(|name| dir.remove(name))?;
 
-    for name in dir.names(SOURCE) {
+    for name in dir.names(SOURCE)? {
         let source = read_link(dir, &name)?;
         // Devices that were never handed over do not detach themselves.
         for line in loop_devices(&source)?.lines() {

@@ -102,7 +102,7 @@ pub(super) async fn start(
 
 /// Stops the container's processes, and returns once their ports are free.
 pub(crate) async fn detach(dir: &ContainerDir) -> Result<()> {
-    for name in dir.names(RECORD) {
+    for name in dir.names(RECORD)? {
         if let Some(process) = process(dir, &name)? {
             let failed = |error| Error::unavailable(format!("cannot stop {PROGRAM}: {error}"));
             process.kill().map_err(failed)?;
@@ -115,7 +115,8 @@ pub(crate) async fn detach(dir: &ContainerDir) -> Result<()> {
 
 /// Reports a process that has died.
 pub(crate) fn problem(dir: &ContainerDir) -> Option<String> {
-    let is_dead = dir.names(RECORD).iter().any(|name| matches!(process(dir, name), Ok(None)));
+    let records = dir.names(RECORD).ok()?;
+    let is_dead = records.iter().any(|name| matches!(process(dir, name), Ok(None)));
     is_dead.then(|| format!("{PROGRAM} has exited, so the user network is down: restart the VM"))
 }
 
