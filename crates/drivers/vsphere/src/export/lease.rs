@@ -65,9 +65,9 @@ pub(super) async fn export<'a>(
             let this = this.clone();
             async move {
                 if renewed.elapsed() > RENEWAL_INTERVAL {
-                    client
-                        .call("HttpNfcLeaseProgress", &(this.clone() + &*tag("percent", 50)))
-                        .await?;
+                    let progress = this.clone() + &*tag("percent", 50);
+                    let response = client.call("HttpNfcLeaseProgress", &progress).await;
+                    end_on_error(client, &this, response).await?;
                     renewed = Instant::now();
                 }
 
