@@ -54,7 +54,7 @@ impl XenHypervisor {
         let domain = live.domain.id;
         let dir = live.guest.dir.clone();
         let record = &mut live.guest.run_mut()?.record;
-        let config = &mut record.config;
+        let config = &record.config;
         if cpus > config.max_cpus || memory_mib > config.max_memory_mib {
             return Err(Error::unsupported(format!(
                 "until it is restarted, this Xen guest can have at most {} CPUs and {} MiB",
@@ -62,17 +62,21 @@ impl XenHypervisor {
             )));
         }
 
-        // Memory comes first, because Xen may refuse it.
+        // Memory comes first, because Xen may refuse it. Each change is recorded at once, because
+        // it stays in effect if the next one fails.
         xl::control(&["mem-set"], domain, &[&format!("{memory_mib}m")]).await?;
+        record.config.memory_mib = memory_mib;
+        dir.save(record)?;
+
         xl::control(&["vcpu-set", "--ignore-host"], domain, &[&cpus.to_string()]).await?;
-        if config.is_capped {
+        record.config.cpus = cpus;
+        dir.save(record)?;
+
+        if record.config.is_capped {
             let scheduler = format!("sched-{}", self.info.scheduler);
             xl::control(&[&scheduler, "-d"], domain, &["-c", &(cpus * 100).to_string()]).await?;
         }
-
-        config.cpus = cpus;
-        config.memory_mib = memory_mib;
-        dir.save(record)
+        Ok(())
     }
 }
 
