@@ -41,6 +41,25 @@ impl Process<'_> {
         has_argument(pid, &self.config_file()).then_some(pid)
     }
 
+    /// Replaces the configuration if it differs, and returns whether it did. The process is then
+    /// stopped, and the caller must restart it.
+    pub fn update_config(self, config: &[String]) -> Result<bool> {
+        let path = self.config_file();
+        let text = config.join("\n") + "\n";
+        if fs::read_to_string(&path).is_ok_and(|current| current == text) {
+            return Ok(false);
+        }
+
+        // Written first, so that a full disk leaves the process running.
+        let staged = path.with_extension("staged");
+        update_file(&staged, config)?;
+
+        // After a crash, a process that still ran would seem to have the new configuration.
+        self.stop();
+        fs::rename(&staged, &path).map_err(|error| io_failed(&path, &error))?;
+        Ok(true)
+    }
+
     pub fn restart(self, namespace: &Namespace) -> Result<()> {
         self.stop();
         let config = format!("--conf-file={}", self.config_file().display());
@@ -109,9 +128,9 @@ impl Files {
         let leases: Vec<String> = leases.collect();
 
         let config = self.config(network, overlay, resolvers);
-        let is_reconfigured = update_file(&self.process().config_file(), &config)?;
         let has_new_names = update_file(&self.public_dir.join("hosts"), &names)?;
         let has_new_leases = update_file(&self.public_dir.join("leases"), &leases)?;
+        let is_reconfigured = self.process().update_config(&config)?;
 
         let past = fs::read_to_string(self.dir.join(RESERVED)).unwrap_or_default();
         let mut reserved: BTreeSet<String> = past.lines().map(str::to_owned).collect();

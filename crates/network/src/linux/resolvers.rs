@@ -12,7 +12,7 @@ use novacron_model::network::Cidr;
 
 use super::dnsmasq::Process;
 use super::overlay::HOST_ADDRESS;
-use super::{io_failed, lines, own_addresses, update_file};
+use super::{io_failed, lines, own_addresses};
 use crate::namespace::Namespace;
 
 /// The relay's address. Its port is not 53, which the host's own resolver may hold on all addresses.
@@ -110,7 +110,7 @@ impl Resolvers {
         ));
         config.extend(self.servers.iter().map(|server| format!("server={}", server.text)));
 
-        if update_file(&process.config_file(), &config)? || process.pid().is_none() {
+        if process.update_config(&config)? || process.pid().is_none() {
             process.restart(&Namespace::HOST)?;
         }
         Ok(())
