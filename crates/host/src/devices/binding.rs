@@ -48,9 +48,11 @@ impl DeviceClaims {
         &self.sysfs
     }
 
-    /// The VMs that have a claim.
+    /// The VMs that have a readable claim.
     pub fn owners(&self) -> BTreeSet<Uuid> {
-        self.claims().iter().map(|claim| claim.vm).collect()
+        let files = entries(&self.dir);
+        let claims = files.iter().filter_map(|file| read_claim(file).ok().flatten());
+        claims.map(|claim| claim.vm).collect()
     }
 
     /// Makes a device usable by a VM's hypervisor, which runs as `user`, and returns its device
@@ -102,7 +104,7 @@ impl DeviceClaims {
 
     fn release_locked(&self, vm: Uuid, keep: &[AssignedDevice]) -> Result<()> {
         let kept: BTreeSet<&str> = keep.iter().flat_map(AssignedDevice::addresses).collect();
-        let mut claims = self.claims();
+        let mut claims = self.claims().map_err(|error| Error::internal(error.to_string()))?;
         claims.retain(|claim| claim.vm == vm && !kept.contains(claim.address.as_str()));
 
         let failed = |claim: &Claim, error: io::Error| {
@@ -137,7 +139,7 @@ impl DeviceClaims {
             return Err(reason.clone());
         }
 
-        let claims = self.claims();
+        let claims = self.claims().map_err(|error| error.to_string())?;
         for member in &members {
             let address = file_name(member).unwrap_or_default();
             if !device.addresses().any(|reserved| reserved == address) {
@@ -231,7 +233,7 @@ impl DeviceClaims {
     /// Keeps an existing claim, which knows the state before the device was taken. Claims need no
     /// `fsync`, because a power cut also resets the drivers.
     fn record(&self, claim: &Claim) -> io::Result<()> {
-        if self.claims().iter().any(|known| known.address == claim.address) {
+        if self.claims()?.iter().any(|known| known.address == claim.address) {
             return Ok(());
         }
 
@@ -241,15 +243,40 @@ impl DeviceClaims {
         file.write(serde_json::to_vec(claim)?)
     }
 
-    fn claims(&self) -> Vec<Claim> {
-        let files = entries(&self.dir).into_iter();
-        let complete = files.filter(|file| file.extension().is_some_and(|suffix| suffix == "json"));
-        complete.filter_map(|file| serde_json::from_slice(&fs::read(file).ok()?).ok()).collect()
+    /// A device without a claim counts as free, so a failed read must be an error.
+    fn claims(&self) -> io::Result<Vec<Claim>> {
+        let listing = match fs::read_dir(&self.dir) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+            listing => listing.map_err(|error| unreadable(&self.dir, &error))?,
+        };
+
+        let mut claims = Vec::new();
+        for entry in listing {
+            if let Some(claim) = read_claim(&entry?.path())? {
+                claims.push(claim);
+            }
+        }
+        claims.sort_by(|one, other| one.address.cmp(&other.address));
+        Ok(claims)
     }
 
     fn file(&self, address: &str) -> PathBuf {
         self.dir.join(format!("{address}.json"))
     }
+}
+
+/// `None` for a temporary file, and for one that a power cut has left incomplete.
+fn read_claim(file: &Path) -> io::Result<Option<Claim>> {
+    if file.extension().is_none_or(|suffix| suffix != "json") {
+        return Ok(None);
+    }
+
+    let bytes = fs::read(file).map_err(|error| unreadable(file, &error))?;
+    Ok(serde_json::from_slice(&bytes).ok())
+}
+
+fn unreadable(path: &Path, error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("cannot read {}: {error}", path.display()))
 }
 
 /// Whether two devices are the same, or one is behind the other, like a USB device behind its

@@ -157,3 +157,17 @@ fn a_failed_release_is_repeated_for_the_next_vm() {
     claims.claim(second, &device, None).unwrap();
     assert_eq!(claims.owners(), [second].into());
 }
+
+#[test]
+fn an_unreadable_claim_blocks_a_device_but_a_truncated_one_does_not() {
+    let host = Host::new();
+    host.pci("a1", "0x030200", 1);
+    let file = host.0.path().join("claims/a1.json");
+    fs::create_dir_all(&file).unwrap();
+    let error = host.claims().claim(Uuid::nil(), &gpu("a1", &[]), None).unwrap_err();
+    assert!(error.message.contains("cannot read"), "{error}");
+
+    fs::remove_dir(file).unwrap();
+    host.write("claims/a1.json", "");
+    host.claims().claim(Uuid::nil(), &gpu("a1", &[]), None).unwrap();
+}
