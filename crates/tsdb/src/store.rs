@@ -180,12 +180,18 @@ impl Store {
     fn write_log(&self, wal: &mut Wal) -> Result<()> {
         let mut logged = Head::default();
         let read = Wal::replay(&self.dir, &wal.segment_numbers(), &mut logged, &mut Vec::new());
-        let Some((start, _)) = logged.period() else { return Ok(()) };
+        // `read` leaves out the segments that could not be read. It replaces `wal`, so that they
+        // stay on disk for the next start.
+        let Some((start, _)) = logged.period() else {
+            *wal = read;
+            return Ok(());
+        };
 
         let mut writer = BlockWriter::create(&self.dir, self.number(), start, 0)?;
         logged.write_to(&mut writer)?;
         let block = writer.commit(read.segment_numbers())?;
 
+        *wal = read;
         wal.clear();
         let mut state = self.write();
         state.wal_bytes = 0;

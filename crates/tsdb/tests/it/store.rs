@@ -203,6 +203,28 @@ fn the_hours_before_a_full_disk_are_kept_however_long_it_stays_full() {
 }
 
 #[test]
+fn a_segment_that_is_unreadable_after_a_full_disk_is_kept() {
+    let dir = directory();
+    let has_space = Arc::new(AtomicBool::new(true));
+    let flag = has_space.clone();
+    let options =
+        Options { has_space: Arc::new(move || flag.load(Ordering::Relaxed)), ..Options::default() };
+    let store = open(dir.path(), options);
+    record(&store, 0..100);
+    has_space.store(false, Ordering::Relaxed);
+    store.append(START + 900 * MINUTE, vec![series("cpu_total", 900 * 60)]).unwrap_err();
+
+    let segment = files(dir.path(), "wal").remove(0);
+    let hidden = dir.path().join("hidden");
+    fs::rename(&segment, &hidden).unwrap();
+    has_space.store(true, Ordering::Relaxed);
+    store.flush().unwrap();
+    fs::rename(&hidden, &segment).unwrap();
+
+    assert_eq!(count(&open(dir.path(), Options::default())), 101);
+}
+
+#[test]
 fn a_block_that_is_truncated_while_it_is_open_does_not_stop_downsampling() {
     let dir = directory();
     let store = open(dir.path(), Options { raw_retention: HOUR, ..Options::default() });
