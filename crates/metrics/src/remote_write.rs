@@ -143,7 +143,16 @@ impl Writer {
         let node = self.node.clone();
         let encode = move |store: &novacron_tsdb::Store| {
             let selected = store.select(&Selection::all(start, end), usize::MAX)?;
-            let mut all = selected.decompress(start, end).flatten().peekable();
+            // Waiting for damaged samples would hold up all later ones, so they are skipped.
+            let mut problem = selected.warnings.first().cloned();
+            let readable = selected.decompress(start, end).filter_map(|series| match series {
+                Ok(series) => Some(series),
+                Err(error) => {
+                    problem = Some(error.to_string());
+                    None
+                }
+            });
+            let mut all = readable.peekable();
 
             let mut requests = Vec::new();
             while all.peek().is_some() {
@@ -154,6 +163,11 @@ impl Writer {
                 if samples > 0 {
                     requests.push((Bytes::from(remote_write::encode(&batch)?), samples));
                 }
+            }
+            drop(all);
+
+            if let Some(reason) = problem {
+                warn!(reason, start, end, "remote write skips samples that cannot be read");
             }
             Ok(requests)
         };
