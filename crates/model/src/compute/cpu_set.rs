@@ -109,7 +109,11 @@ impl FromStr for CpuSet {
         let mut cpus = BTreeSet::new();
         for range in text.trim().split(',').filter(|_| !text.trim().is_empty()) {
             let (first, last) = range.split_once('-').unwrap_or((range, range));
-            cpus.extend(number(first)?..=number(last)?);
+            let numbers = number(first)?..=number(last)?;
+            if numbers.is_empty() {
+                return Err(invalid());
+            }
+            cpus.extend(numbers);
         }
         Ok(Self(cpus))
     }
@@ -144,7 +148,7 @@ mod tests {
         }
         assert_eq!("0-1,2,1".parse::<CpuSet>().unwrap().to_string(), "0-2");
         assert_eq!("0-1\n".parse::<CpuSet>().unwrap().count(), 2, "as read from a file");
-        for text in ["x", "1-", "-", "1,,2", "0-4294967295"] {
+        for text in ["x", "1-", "-", "1,,2", "3-1", "0-4294967295"] {
             text.parse::<CpuSet>().unwrap_err();
         }
     }
