@@ -41,7 +41,9 @@ impl FromStr for Address {
 
         let uri: http::uri::Authority = authority.parse().map_err(|_| invalid())?;
         let host = uri.host().trim_start_matches('[').trim_end_matches(']').to_owned();
-        let port = match (uri.port(), authority.ends_with(':')) {
+        // `Authority` reports an invalid port as none.
+        let has_port = authority != uri.host();
+        let port = match (uri.port(), has_port) {
             (None, false) => PORT,
             (Some(port), _) => port.as_str().parse().map_err(|_| invalid())?,
             (None, true) => return Err(invalid()),
@@ -101,6 +103,13 @@ mod tests {
             ["", "n1", "ftp://n1", "https://", "https://n1/path", "https://u@n1", "https://n1:"]
         {
             assert_eq!(read(bad).unwrap_err().exit, 2, "{bad}");
+        }
+    }
+
+    #[test]
+    fn an_invalid_port_does_not_become_the_default() {
+        for bad in ["https://n1:76000", "https://n1:x", "https://[::1]:76000"] {
+            assert_eq!(bad.parse::<Address>().unwrap_err().exit, 2, "{bad}");
         }
     }
 
