@@ -19,7 +19,7 @@ use tokio::sync::mpsc;
 use super::boot_wait::{self, BootWaitArgs};
 use super::endpoints::Viewpoint;
 use super::exec::stream::RemoteProgram;
-use super::{NOUN, ssh_keys};
+use super::{NOUN, peer, ssh_keys};
 use crate::failure::{CONFLICT, Failure, Result};
 use crate::output;
 use crate::session::Session;
@@ -204,9 +204,18 @@ async fn start_relay(session: &Session, name: &str) -> Result<RemoteProgram> {
         )))
 }
 
-/// Relays one connection to the guest.
+/// Relays one connection of this user to the guest.
 async fn tunnel(listener: TcpListener, program: RemoteProgram) -> Result<()> {
-    let (connection, _) = listener.accept().await?;
+    let address = listener.local_addr()?;
+    let connection = loop {
+        let (connection, from) = listener.accept().await?;
+        // Every local user can reach the port, and could connect before ssh does.
+        if peer::is_own_user(from, address) {
+            break connection;
+        }
+        output::note(format!("refused {from}: it belongs to another user"));
+    };
+
     drop(listener);
     connection.set_nodelay(true)?;
     let (mut from_ssh, mut to_ssh) = connection.into_split();
