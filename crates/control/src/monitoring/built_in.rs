@@ -142,19 +142,23 @@ fn missing_name(state: &Snapshot, scope: Option<Uuid>, rule: &BuiltIn) -> Option
     std::iter::once(rule.name.to_owned()).chain(numbered).find(is_free)
 }
 
-/// Creates the built-in rules that are not stored yet.
+/// Creates the built-in rules that are not stored yet. Stored rules are left alone, because
+/// operators may have changed them.
 pub fn install(state: &Snapshot, now: Time, fresh_uid: &mut dyn FnMut() -> Uuid) -> Result<Txn> {
     let mut txn = Txn::new();
+    // The cluster's version may be too old for alert rules. That is no error.
     if require(state, version::ALERTS, "an alert rule").is_err() {
         return Ok(txn);
     }
 
     let scope = Some(object::expect::<Project>(state, None, project::DEFAULT)?.meta.uid);
     for rule in ALL {
+        // A rule is skipped if it is stored already, or if its feature is not in use.
         let Some(name) = missing_name(state, scope, rule) else { continue };
 
         let (expr, summary) = match rule.check {
             Check::Query { expr, summary } => (expr, summary),
+            // These rules are evaluated by code, and have no query.
             Check::State(_) | Check::Source => ("", rule.description),
         };
         let spec = AlertRuleSpec {

@@ -53,6 +53,8 @@ fn lost_nodes(state: &Snapshot, _now: Time) -> Vec<Finding> {
     object::list::<Node>(state, None).iter().filter(is_down).map(finding).collect()
 }
 
+/// Finds the pools that are at least `POOL_PERCENT_MAX` percent full, on each node that can access
+/// them. A pool that reports no size counts as empty.
 fn full_pools(state: &Snapshot, _now: Time) -> Vec<Finding> {
     let mut findings = Vec::new();
     for pool in object::list::<Pool>(state, None) {

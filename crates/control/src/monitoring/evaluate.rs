@@ -97,7 +97,8 @@ impl UnresolvedCounts {
     }
 }
 
-/// Applies the outcome of an evaluation to the rule's alerts.
+/// Applies the outcome of an evaluation: refreshes or ends the rule's unresolved alerts, raises new
+/// ones, and stores the rule's error. The transaction is empty if nothing has changed.
 pub fn apply(
     state: &Snapshot,
     rule: &Object<AlertRule>,
@@ -118,6 +119,7 @@ pub fn apply(
             Some(current) => refresh_alert(&mut txn, state, rule, alert, current.summary, now)?,
             // An incomplete result does not show that the condition has ended.
             None if outcome.partial => {}
+            // The condition has ended, and the rule's `keep_firing_for` counts from `cleared`.
             None if keeps_firing(rule, alert, now) => {
                 let old = &alert.status.evaluation;
                 if old.cleared.is_none() {
@@ -126,6 +128,7 @@ pub fn apply(
                 }
             }
             None => {
+                // An alert that ends no longer counts against the rule's limit.
                 clear_alert(&mut txn, state, alert, now)?;
                 continue;
             }
@@ -139,6 +142,8 @@ pub fn apply(
     let silences = if wanted.is_empty() { Vec::new() } else { object::list(state, None) };
     for alert in wanted.into_values() {
         let count = counts.in_scope(alert.spec.scope);
+        // The loop goes on, because a later alert may be in the other scope, which has its own
+        // limit. The status holds one error, so this one replaces that of the evaluation.
         if *count >= ALERTS_MAX || free == 0 {
             error = Some(format!(
                 "some alerts were dropped: the limits are {ALERTS_MAX} per rule and \
@@ -232,7 +237,8 @@ fn wanted_alerts(
     wanted
 }
 
-/// The spec of the alert for a finding. The rule's labels override those of the finding.
+/// The spec of the alert for a finding. The rule's labels override those of the finding, which are
+/// dropped if their names are invalid or they exceed `LABELS_MAX`.
 pub(super) fn spec_of(rule: &Object<AlertRule>, finding: &Finding) -> AlertSpec {
     let mut labels = BTreeMap::new();
     let valid = finding.labels.iter().filter(|(name, _)| validate::is_label_name(name));
@@ -282,7 +288,8 @@ fn truncate_line(text: &str, limit: usize) -> String {
     text[..text.floor_char_boundary(limit)].replace(char::is_control, " ")
 }
 
-/// Creates an alert, unless its project is gone. It fires at once if the rule has no `for`.
+/// Creates an alert, unless its project is gone. It fires at once if the rule has no pending
+/// period.
 fn raise_alert(
     txn: &mut Txn,
     state: &Snapshot,
@@ -295,6 +302,7 @@ fn raise_alert(
     let Some(project) = object::get::<Project>(state, None, &wanted.project)? else {
         return Ok(());
     };
+    // The project must not be deleted before the alert is stored in it.
     require_unchanged(txn, None, &project);
 
     // The rule's name is cut to leave space for the random tail of the UID.
@@ -354,7 +362,8 @@ fn delete_alert(txn: &mut Txn, state: &Snapshot, alert: &Object<Alert>) -> Resul
     Ok(())
 }
 
-/// Stores an alert's evaluation, with an event if it fires or resolves.
+/// Stores an alert's evaluation, with an event if the alert fires or resolves. Other changes, such
+/// as a new summary or silence, have no event.
 fn write_evaluation(
     txn: &mut Txn,
     state: &Snapshot,
@@ -375,7 +384,8 @@ fn write_evaluation(
         Severity::Critical => ("alert.fired", "fired", Level::Error),
     };
 
-    // An event without a project is hidden from the tenants of the default project.
+    // Cluster alerts are stored in the default project. Their events get no project, which hides
+    // them from that project's tenants.
     let project = match alert.spec.scope {
         AlertScope::Project => alert.meta.project.clone(),
         AlertScope::Cluster => None,
@@ -421,7 +431,8 @@ pub fn maintain(state: &Snapshot, now: Time) -> Result<Txn> {
             clear_alert(&mut txn, state, alert, now)?;
         }
 
-        // The next pass continues, so that the transaction stays small.
+        // Each changed alert adds a precondition. The remaining alerts are left to the next pass,
+        // so that the transaction stays small.
         if txn.preconditions.len() >= 2 * ALERTS_MAX {
             break;
         }

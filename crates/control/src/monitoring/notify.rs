@@ -52,9 +52,11 @@ impl Notification {
     }
 }
 
-/// The notifications that are due, the longest waiting group first.
+/// The notifications that a route must send now, one for each group of alerts. Groups that were
+/// never notified come first, and then those whose last notification is the oldest.
 pub fn due(state: &Snapshot, route: &Object<AlertRoute>, now: Time) -> Result<Vec<Notification>> {
-    // A requested test goes before all alerts.
+    // `test` is the time of the latest request for a test, and `tested` that of the last request
+    // attempted. A pending test is sent alone; the alerts stay due for the next call.
     if route.status.test != route.status.delivery.tested {
         return Ok(vec![test_notification(route, now)]);
     }
@@ -68,6 +70,7 @@ pub fn due(state: &Snapshot, route: &Object<AlertRoute>, now: Time) -> Result<Ve
     let silences = object::list::<Silence>(state, scope);
     alerts.retain(|alert| is_routed(route, alert, &silences, now));
 
+    // The ledger records what was last sent for each group, and when.
     let route_key = key::object::<AlertRoute>(scope, route.name());
     let ledger: Ledger = object::section(state, &route_key, LEDGER)?.unwrap_or_default();
     let mut notifications = Vec::new();
@@ -214,7 +217,8 @@ pub fn record(
     let route_key = key::object::<AlertRoute>(scope, route.name());
     let mut txn = Txn::new();
 
-    // A failed notification stays out of the ledger, so that it is still due.
+    // The ledger lists what the receiver was told about each group of alerts. A failed notification
+    // stays out of it, so that it is still due.
     if error.is_none() && notification.test.is_none() {
         let mut ledger: Ledger = object::section(state, &route_key, LEDGER)?.unwrap_or_default();
         let sent = ledger.entry(notification.group_key()).or_default();
@@ -231,6 +235,7 @@ pub fn record(
         object::put_section(&mut txn, state, &route_key, LEDGER, &ledger, Vec::new())?;
     }
 
+    // A test counts as done even if it has failed, so it is not repeated.
     let old = &route.status.delivery;
     let sent = if error.is_none() { Some(now) } else { old.sent };
     let delivery = AlertDelivery { sent, error, tested: notification.test.or(old.tested) };

@@ -19,13 +19,15 @@ pub(super) const RULE: BuiltIn = BuiltIn {
     check: Check::Source,
 };
 
-/// The alert of a node that has had no quorum since `since`, and the routes that it is for.
+/// The notifications of a node that has had no quorum since `since`, each with its route. There are
+/// none while the built-in rule is disabled, silenced or within its pending period.
 pub fn notifications(
     state: &Snapshot,
     node: &str,
     since: Time,
     now: Time,
 ) -> Vec<(Object<AlertRoute>, Notification)> {
+    // Users cannot create a rule with this name, so it identifies the built-in one.
     let is_due = |rule: &Object<AlertRule>| {
         rule.name() == RULE.name && !rule.spec.disabled && now >= since.plus(rule.spec.pending)
     };

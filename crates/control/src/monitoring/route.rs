@@ -60,7 +60,8 @@ pub fn test(request: &mut Request<'_>, route: &Object<AlertRoute>) -> Result<Adm
     Ok(Admitted::done(txn))
 }
 
-/// Validates a route, encrypts its secrets and records its endpoint.
+/// Validates a route, encrypts its secrets and records its endpoint: the scheme, host and port of
+/// its URL, which is otherwise secret.
 fn admit(
     request: &Request<'_>,
     txn: &mut Txn,
@@ -76,7 +77,8 @@ fn admit(
     let url = if let Secret::Plain(url) = &spec.url { url.as_str() } else { old_endpoint };
     let endpoint = endpoint(url, spec.receiver)?;
     if endpoint != old_endpoint {
-        // Otherwise anyone who may edit the route could have the password sent to their server.
+        // A stored password does not carry over to a new endpoint. Otherwise anyone who may edit
+        // the route could have it sent to their own server.
         if spec.password.as_ref().is_some_and(|password| !matches!(password, Secret::Plain(_))) {
             let message = "give the password again when the URL's host changes";
             return Err(Error::invalid("spec.password", message));
