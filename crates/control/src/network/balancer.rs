@@ -130,7 +130,8 @@ impl Resource for LoadBalancer {
     }
 }
 
-/// Validates a spec, encrypts its keys and claims its ports. Returns its index rows.
+/// Validates a load balancer's spec, encrypts its TLS keys, and claims its address and ports.
+/// Returns the index rows that mark the ports as taken. `old` is `None` for a new load balancer.
 fn admit(
     request: &Request<'_>,
     txn: &mut Txn,
@@ -153,6 +154,7 @@ fn admit(
 
     check_new_references(state, txn, &project, spec, old.map(|old| &old.spec))?;
 
+    // The old floating IP is released only if the new spec no longer names it.
     if let Some(old) = old {
         release_address(txn, state, project.uid, old, balancer.spec.floating_ip.as_ref())?;
     }
@@ -162,6 +164,7 @@ fn admit(
     // The ports that this load balancer already has are no conflict.
     let balancer_key = old.map(|old| key::object::<LoadBalancer>(Some(project.uid), old.name()));
     let mut rows = Vec::new();
+    // There is one port for each listener, in the same order, or none with a floating IP.
     for (index, port) in claimed_ports(&balancer.spec, address).iter().enumerate() {
         ports::claim_port(state, txn, &project, port, &mut rows, balancer_key.as_deref())
             .map_err(|error| error.at(format!("spec.listeners[{index}].port")))?;

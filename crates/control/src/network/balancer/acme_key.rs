@@ -10,8 +10,9 @@ use novacron_store::{Key, Txn, object};
 use super::plan::Context;
 use crate::admission::require_unchanged_record;
 
-/// Copies the project's key to a load balancer that uses ACME and has none. A project without a key
-/// first adopts the one that the node has proposed.
+/// Copies the project's ACME account key to a load balancer that uses ACME and has none. A project
+/// without a key first adopts the one that the proxy's node has proposed, because planners have no
+/// randomness to generate one.
 pub(super) fn share(context: &Context<'_>, txn: &mut Txn) -> Result<()> {
     let Context { state, key, balancer, .. } = *context;
     if balancer.spec.acme.is_none() || state.get(&key::section(key, ACME_KEY)).is_some() {
@@ -27,6 +28,7 @@ pub(super) fn share(context: &Context<'_>, txn: &mut Txn) -> Result<()> {
             object::put_section(txn, state, &project_key, ACME_KEY, &proposal, Vec::new())?;
             proposal
         }
+        // The node has yet to propose a key.
         (None, None) => return Ok(()),
     };
 
@@ -34,7 +36,8 @@ pub(super) fn share(context: &Context<'_>, txn: &mut Txn) -> Result<()> {
     require_unchanged_record(txn, state, &project_key);
     require_unchanged_record(txn, state, &key::section(&project_key, ACME_KEY));
 
-    // A node that has not seen the key yet must not leave a proposal behind.
+    // The proposal is deleted whether or not it was adopted. The precondition also catches one that
+    // the node writes before this commits, which would otherwise stay for ever.
     require_unchanged_record(txn, state, &proposal_key);
     if state.get(&proposal_key).is_some() {
         txn.deletes.push(Key::from(proposal_key));

@@ -58,7 +58,7 @@ fn parse(field: &str, pem: &str) -> Result<Vec<CertificateDer<'static>>> {
         return Err(invalid("the certificates may have 12 KiB"));
     }
 
-    // The text is returned to every reader.
+    // Unlike the key, the chain is shown to everyone who may read the load balancer.
     if pem.contains("PRIVATE KEY") {
         return Err(invalid("the certificate chain contains a private key")
             .hint("remove it from the chain, and give it as the key"));

@@ -65,7 +65,7 @@ fn place(context: &Context<'_>, txn: &mut Txn) -> Result<()> {
             };
             BalancerPlacement { node, generation, address: address.to_string(), host, reason }
         }
-        // The address may be someone else's, so the proxy gets no node.
+        // Another object may be using the address, so the proxy must not run on any node.
         Err(error) => {
             let reason = Some(error.message);
             BalancerPlacement { generation, reason, ..BalancerPlacement::default() }
@@ -79,6 +79,7 @@ fn place(context: &Context<'_>, txn: &mut Txn) -> Result<()> {
     require_unchanged_record(txn, state, &key::section(key, PLACEMENT));
     object::put_section(txn, state, key, PLACEMENT, &placement, rows)?;
 
+    // Only a move between two nodes has an event; gaining or losing a node has none.
     match (balancer.status.node(), &placement.node) {
         (Some(from), Some(to)) if from != to => {
             let text = format!("moved from node \"{from}\" to node \"{to}\"");
@@ -95,7 +96,9 @@ struct NodeChoice {
     reason: Option<String>,
 }
 
-/// Chooses the proxy's node: the pinned one, the current one, or else the least loaded one.
+/// Chooses the proxy's node: the one that the spec pins it to, the current one, or else the least
+/// loaded one. Only an unpinned proxy with a floating IP leaves a node that is lost or in
+/// maintenance.
 fn choose_node(state: &Snapshot, balancer: &Object<LoadBalancer>) -> NodeChoice {
     let spec = &balancer.spec;
     let is_pinned = spec.node.is_some();
@@ -122,6 +125,7 @@ fn choose_node(state: &Snapshot, balancer: &Object<LoadBalancer>) -> NodeChoice 
         return NodeChoice { node: Some(other), reason: None };
     }
 
+    // A proxy that cannot move, or has nowhere to go, stays assigned even to a lost node.
     let reason = is_lost.then(|| format!("node \"{name}\" is lost"));
     NodeChoice { node: Some(name.clone()), reason }
 }
@@ -162,6 +166,7 @@ fn node_host(state: &Snapshot, node: &Name) -> String {
 }
 
 /// Remembers a spec that the node has applied, and restores it if the node refuses a later one.
+/// Does nothing until the proxy's current node has reported on the current spec.
 fn accept_or_revert(context: &Context<'_>, txn: &mut Txn) -> Result<()> {
     let Context { state, key, balancer, .. } = *context;
     let generation = balancer.meta.generation;
@@ -199,7 +204,8 @@ fn revert(
     let project = context.project.uid;
     let reverted = Object { spec, ..balancer.clone() };
 
-    // The earlier address or ports may have another user by now. The refused spec then stays.
+    // The earlier address or ports may have another user by now, and the refused spec then stays.
+    // The changes are collected apart from `txn`, so that an early return discards them all.
     let mut changes = Txn::new();
     let node = balancer.status.node();
     let Ok(address) = hold_address(&mut changes, state, project, &reverted, node) else {
@@ -213,8 +219,9 @@ fn revert(
     rows.dedup();
     rewrite(&mut changes, state, Some(project), balancer, &reverted, Some(rows))?;
 
-    // In the resulting state the load balancer has these ports, so only another user refuses the
-    // claim, and not a port policy that has changed since.
+    // The ports are claimed in the state after the changes, where the load balancer holds them
+    // already. A claim then fails for another user of the port, but not for a port policy that has
+    // changed since. The rows were written above, so those of the claim are discarded.
     let after = state.after(&changes).map_err(|error| commit_error(&error))?;
     let owner = &context.project;
     for port in &claimed {

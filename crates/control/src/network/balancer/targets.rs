@@ -49,6 +49,9 @@ struct Candidate {
 }
 
 /// Writes the load balancer's targets and the memberships of their VMs, where they have changed.
+///
+/// A target is one VM in one backend, and the selection is the list of all targets. A membership is
+/// a status section of the VM, whose `serving` flag makes a stop of the guest wait for the proxy.
 pub(super) fn select(context: &Context<'_>, txn: &mut Txn) -> Result<()> {
     let Context { state, balancer, .. } = *context;
     let previous = balancer.status.selection.clone().unwrap_or_default();
@@ -74,6 +77,7 @@ pub(super) fn select(context: &Context<'_>, txn: &mut Txn) -> Result<()> {
                 continue;
             }
 
+            // At the limit of targets, new ones are left out, and listed ones keep their slots.
             if !is_listed {
                 if free_slots == 0 {
                     continue;
@@ -87,13 +91,15 @@ pub(super) fn select(context: &Context<'_>, txn: &mut Txn) -> Result<()> {
         candidates.push(Candidate { key, vm, stored, was_serving, targets: positions, ports });
     }
 
+    // A VM stops serving only once the proxy has drained it under this very selection, or if there
+    // is no proxy. A changed selection has no stored version yet that a report could match.
     let is_unchanged = balancer.status.selection.is_some() && targets == previous.targets;
     let stored_version = is_unchanged.then_some(previous.version);
     for candidate in candidates {
-        let own = &targets[candidate.targets.clone()];
-        let is_active = own.iter().any(|target| target.mode == TargetMode::Active);
-        let serving =
-            is_active || (candidate.was_serving && !are_drained(context, own, stored_version));
+        let vm_targets = &targets[candidate.targets.clone()];
+        let is_active = vm_targets.iter().any(|target| target.mode == TargetMode::Active);
+        let serving = is_active
+            || (candidate.was_serving && !are_drained(context, vm_targets, stored_version));
         write_membership(context, txn, &section, candidate, serving)?;
     }
 
@@ -137,7 +143,9 @@ fn are_drained(context: &Context<'_>, targets: &[Target], stored_version: Option
     })
 }
 
-/// Writes a VM's membership if it has changed, or deletes it if the VM has no target.
+/// Writes a VM's membership if it has changed, or deletes it if the VM has no target. The
+/// membership tells the VM's node which ports to forward, and whether the proxy may still be using
+/// the guest (`serving`).
 fn write_membership(
     context: &Context<'_>,
     txn: &mut Txn,
@@ -174,15 +182,18 @@ fn write_membership(
     Ok(())
 }
 
-/// Writes a changed selection, with the rows that connect the proxy's node to managed networks.
+/// Writes the selection of targets, with the index rows that connect the proxy's node to their
+/// managed networks. Does nothing if neither has changed.
 fn write_selection(context: &Context<'_>, txn: &mut Txn, selection: &TargetSet) -> Result<()> {
     let Context { state, key, balancer, .. } = *context;
 
-    // An endpoint on a bridge has a MAC address, and a forwarded one has no network.
+    // Only endpoints on managed networks remain: one on a bridge has a MAC address, and a forwarded
+    // one has no network.
     let endpoints = selection.targets.iter().filter_map(|target| target.endpoint.as_ref());
     let managed = endpoints
         .filter(|endpoint| endpoint.mac.is_none())
         .filter_map(|endpoint| endpoint.network.as_ref());
+    // There is no row for a network that is gone or unreadable, or while the proxy has no node.
     let access_row = |name: &Name| {
         let network = object::get::<Network>(state, Some(context.project.uid), name.as_str());
         Some(network::access_row(network.ok()??.meta.uid, balancer.status.node()?.as_str()))
@@ -190,11 +201,12 @@ fn write_selection(context: &Context<'_>, txn: &mut Txn, selection: &TargetSet) 
     let names: BTreeSet<&Name> = managed.collect();
     let rows: Vec<_> = names.into_iter().filter_map(access_row).collect();
 
+    // The rows name the proxy's node, so they can change while the targets stay the same.
     let section = key::section(key, SELECTION);
-    let has_rows = state.get(&section).is_some_and(|record| {
+    let has_same_rows = state.get(&section).is_some_and(|record| {
         record.index.len() == rows.len() && rows.iter().all(|row| record.index.contains(row))
     });
-    if has_rows && balancer.status.selection.as_ref() == Some(selection) {
+    if has_same_rows && balancer.status.selection.as_ref() == Some(selection) {
         return Ok(());
     }
 
@@ -218,7 +230,8 @@ fn candidate_vms(context: &Context<'_>) -> BTreeMap<Key, Object<Vm>> {
     own.filter_map(|key| Some((Key::new(key), object::by_key(state, key).ok()??))).collect()
 }
 
-/// Builds a target, and adds the ports that the VM's node must forward for it.
+/// Builds the target for a VM in a backend, and adds to `ports` those that the VM's node must
+/// forward for it. An unreachable guest still gets a target, with a reason and no endpoint.
 fn build_target(
     context: &Context<'_>,
     vm_key: &Key,
@@ -243,6 +256,7 @@ fn build_target(
     let resets = runtime.map_or(0, |runtime| runtime.done.reset);
     let id = format!("{}/{}/{}.{resets}", vm.meta.uid, backend.name, started.0);
 
+    // A label that is missing or is not a number gives the default weight.
     let weight = vm.meta.labels.get(WEIGHT_LABEL).and_then(|weight| weight.parse::<u32>().ok());
     Target {
         id,
@@ -256,7 +270,7 @@ fn build_target(
     }
 }
 
-/// Whether a VM may receive traffic, and why not.
+/// The mode of a VM's targets, with the reason for any mode other than `Active`.
 fn target_mode(state: &Snapshot, vm: &Object<Vm>) -> (TargetMode, Option<&'static str>) {
     if let Some(reason) = drain_reason(state, vm) {
         return (TargetMode::Draining, Some(reason));
@@ -283,8 +297,8 @@ fn target_mode(state: &Snapshot, vm: &Object<Vm>) -> (TargetMode, Option<&'stati
     }
 }
 
-/// Why a VM must be out of service. A request counts before its node has carried it out, because
-/// the node first waits for the drain.
+/// Why a VM must be taken out of service, if it must. A request to stop or restart counts before
+/// the VM's node has carried it out, because the node first waits for the drain.
 fn drain_reason(state: &Snapshot, vm: &Object<Vm>) -> Option<&'static str> {
     let status = &vm.status;
     if vm.meta.deleting.is_some() {
@@ -299,7 +313,8 @@ fn drain_reason(state: &Snapshot, vm: &Object<Vm>) -> Option<&'static str> {
 
     if let Some(name) = status.placement.as_ref().and_then(|placement| placement.node.as_ref()) {
         let Ok(Some(node)) = object::get::<Node>(state, None, name.as_str()) else {
-            // The VM keeps its last status, and a UDP backend may have no health check.
+            // Nothing else would stop the traffic: the VM keeps its last status, and a UDP backend
+            // may have no health check.
             return Some("its node was removed");
         };
         if node.status.held().is_some() {
@@ -307,6 +322,8 @@ fn drain_reason(state: &Snapshot, vm: &Object<Vm>) -> Option<&'static str> {
         }
     }
 
+    // `orders` counts the requests of each kind, and `done` those that the node has carried out. A
+    // VM without a runtime status has no guest to drain; the caller treats it as starting.
     let orders = &status.orders;
     let done = &status.runtime.as_ref()?.done;
     let has_pending_order =
@@ -317,7 +334,8 @@ fn drain_reason(state: &Snapshot, vm: &Object<Vm>) -> Option<&'static str> {
     None
 }
 
-/// How the proxy reaches a guest, or why it cannot.
+/// How the proxy reaches a guest, or why it cannot. On a `user` network, it also adds to `ports`
+/// the guest ports that the VM's node must forward.
 fn find_endpoint(
     context: &Context<'_>,
     vm_key: &Key,
@@ -329,19 +347,21 @@ fn find_endpoint(
     let network = object::expect::<Network>(context.state, Some(context.project.uid), name)
         .map_err(|error| error.message)?;
 
-    let guest = backend.guest_ports().map(|(protocol, port)| GuestPort { nic, protocol, port });
+    let guest_ports =
+        backend.guest_ports().map(|(protocol, port)| GuestPort { nic, protocol, port });
     match network.spec.kind {
         NetworkKind::User => {
-            // The ports are requested even without an endpoint, which only their forwards provide.
-            for port in guest {
+            // The ports are added even if this returns an error, because the endpoint exists only
+            // after the node has forwarded them.
+            for port in guest_ports {
                 if !ports.contains(&port) {
                     ports.push(port);
                 }
             }
-            forwarded_endpoint(context, vm_key, vm, guest)
+            forwarded_endpoint(context, vm_key, vm, guest_ports)
         }
-        NetworkKind::Managed => managed_endpoint(context.state, vm, &network, guest),
-        NetworkKind::Bridge => bridge_endpoint(vm, network, guest),
+        NetworkKind::Managed => managed_endpoint(context.state, vm, &network, guest_ports),
+        NetworkKind::Bridge => bridge_endpoint(vm, network, guest_ports),
     }
 }
 
@@ -404,7 +424,8 @@ fn bridge_endpoint(
     })
 }
 
-/// The host ports that the VM's node forwards to a guest on a `user` network.
+/// The host ports that the VM's node forwards to a guest on a `user` network, one for traffic and
+/// one for health checks. The error is the reason to show in the target's status.
 fn forwarded_endpoint(
     context: &Context<'_>,
     vm_key: &Key,
@@ -416,7 +437,8 @@ fn forwarded_endpoint(
     let runtime = vm.status.runtime.as_ref().filter(|runtime| !runtime.is_stale(placement));
     let runtime = runtime.ok_or_else(waiting)?;
 
-    // Forwards end with their process, and the host ports may then lead to another guest.
+    // Forwards end with the guest's process, and their host ports may then lead to another guest.
+    // So only a report about the current process counts.
     let reported = object::section::<TargetForwards>(context.state, vm_key.as_str(), FORWARDS);
     let Ok(Some(reported)) = reported else { return Err(waiting()) };
     if reported.process != (runtime.epoch, runtime.pid) {
