@@ -60,9 +60,11 @@ impl Resource for Network {
         Ok(())
     }
 
+    /// Admits a network. A managed one also gets a number that is unique in the cluster.
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
         draft.spec.check()?;
 
+        // Newer features are refused until the cluster's version supports them.
         if draft.spec.has_ports() {
             let feature = "a managed, tagged or filtered network";
             version::require(request.state, MANAGED_NETWORKS, feature)?;

@@ -94,16 +94,20 @@ fn check_ranges(state: &Snapshot, name: &str, spec: &AddressPoolSpec) -> Result<
     Ok(())
 }
 
-/// Rejects the address of a node. A reported address that the pool contained `before` may stay,
-/// because it is never handed out.
+/// Rejects a pool that contains the address of a node. `before` is the pool's previous spec, which
+/// is empty for a new pool.
 fn check_node_addresses(
     state: &Snapshot,
     spec: &AddressPoolSpec,
     before: &AddressPoolSpec,
 ) -> Result<()> {
+    // A node may have gained an address that was in the pool already. That does not block a change
+    // of the pool, because an address that a node reports is never handed out.
     let mut addresses = floating_ip::node_addresses(state);
     addresses.retain(|address, _| !before.contains(*address));
 
+    // A member's cluster address is always refused. Pools hold only IPv4 addresses, so host names
+    // and IPv6 addresses are skipped.
     for member in object::list::<Member>(state, None) {
         if let Some((host, _port)) = member.spec.address.rsplit_once(':')
             && let Ok(address) = host.parse::<Ipv4Addr>()

@@ -97,6 +97,7 @@ fn evaluate_crossing(
     let is_egress = crossing.direction == TrafficDirection::Egress;
     let side = if is_egress { "egress" } else { "ingress" };
 
+    // IPv6 neighbour discovery and router messages pass or fail regardless of security groups.
     if let Some((passes, reason)) = crossing.traffic.fixed_verdict(crossing.peer.is_ipv4()) {
         return Ok(step(side, passes, reason.to_owned()));
     }

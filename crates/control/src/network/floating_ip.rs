@@ -113,7 +113,8 @@ pub(crate) fn plan(state: &Snapshot, floating_key: &str) -> Result<Plan> {
     Ok(Plan::commit(txn))
 }
 
-/// Lets another object listen on a floating IP, and returns the address. Writes only on a change.
+/// Reserves a floating IP for a holder, such as a load balancer, that listens on it. Returns the
+/// address. Writes only if the holder is new, or its node or ports have changed.
 pub fn hold(
     txn: &mut Txn,
     state: &Snapshot,
@@ -138,8 +139,8 @@ pub fn hold(
             .hint(format!("run `novacron floating-ip set {name} --no-virtual-address` first")));
     }
 
-    // Planners call this on every pass. For an existing holder, the floating IP's status reports a
-    // conflict with a node's address instead.
+    // Only a new holder is refused an address that a node also has. Planners call this on every
+    // pass, and for an existing holder the floating IP's status reports that conflict instead.
     if current.is_none() {
         reject_node_address(state, floating.spec.address)?;
     }
@@ -192,7 +193,8 @@ fn require_not_held(
     }
 }
 
-/// Fills in the pool and the address, and returns the rows that mark the address as taken.
+/// Fills in the pool and the address of a new floating IP, and returns the index rows that mark the
+/// address as taken. Its `uid` determines the order in which addresses are tried.
 fn claim_address(
     state: &Snapshot,
     txn: &mut Txn,
@@ -275,7 +277,8 @@ fn reject_node_address(state: &Snapshot, address: Option<Ipv4Addr>) -> Result<()
     }
 }
 
-/// Writes the binding, and rejects newly named VMs that cannot receive traffic.
+/// Writes a floating IP's binding: the network and the VMs' ports that it leads to. Rejects targets
+/// that cannot receive traffic, but only those that are new since the spec `before`.
 fn bind(
     request: &Request<'_>,
     txn: &mut Txn,
@@ -286,16 +289,18 @@ fn bind(
     let project = request.project_ref()?.uid;
 
     let target = floating.spec.virtual_address.as_ref();
-    let new_target = target.filter(|target| before.virtual_address.as_ref() != Some(*target));
-    if let Some(target) = new_target {
+    let new_virtual_address =
+        target.filter(|target| before.virtual_address.as_ref() != Some(*target));
+    if let Some(target) = new_virtual_address {
         reject_node_address(state, floating.spec.address)?;
         virtual_address::admit(state, txn, project, target)?;
     }
 
     let binding = resolve_binding(state, project, &floating.spec);
     for vm in floating.spec.vms() {
-        // The VMs of its forwards must follow it to the network of a new virtual address.
-        let needs_check = new_target.is_some() || before.vms().all(|old| old != vm);
+        // A new virtual address decides the network, so all VMs are then checked against it.
+        // Otherwise a VM that was named before is skipped, and cannot block an unrelated change.
+        let needs_check = new_virtual_address.is_some() || before.vms().all(|old| old != vm);
         if !needs_check {
             continue;
         }
@@ -317,8 +322,11 @@ fn bind(
     write_binding(txn, state, project, floating, binding.as_ref())
 }
 
-/// Finds the ports of the VMs on the network of the virtual address, or else on the first managed
-/// network of the first VM that has one.
+/// Finds the ports that a floating IP leads to. They are all on one network: that of the virtual
+/// address, or else the first managed network of the first VM that has one. Returns `None` if there
+/// is no such network.
+///
+/// A VM that is missing or has no port there is left out. Of several ports, its first one counts.
 fn resolve_binding(
     state: &Snapshot,
     project: Uuid,
@@ -332,7 +340,7 @@ fn resolve_binding(
         let Ok(Some(vm)) = object::get_spec::<Vm>(state, &vm_key) else { continue };
 
         for port in port::of_vm(state, vm.meta.uid) {
-            // Only a port on a managed network has one.
+            // Only a port on a managed network has a host address, at which nodes reach it.
             let Some(host_address) = port.spec.host_address else { continue };
             let bound = binding.get_or_insert_with(|| FloatingIpBinding {
                 network: port.spec.network.clone(),

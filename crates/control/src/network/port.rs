@@ -55,7 +55,8 @@ pub(crate) fn plan(state: &Snapshot, vm: &Object<Vm>) -> Result<Option<Txn>> {
     Ok(Some(txn))
 }
 
-/// Creates, updates and removes ports so that they match the VM's spec and its running guest.
+/// Creates, updates and removes the `Port` objects of a VM, so that they match the NICs of its spec
+/// and of its running guest. After an error, `txn` is incomplete and must be discarded.
 pub(crate) fn sync(
     state: &Snapshot,
     txn: &mut Txn,
@@ -71,6 +72,7 @@ pub(crate) fn sync(
         object::remove(txn, state, Some(project.uid), port);
     }
 
+    // The writer may reuse the addresses of obsolete ports, and tracks those that it hands out.
     let mut writer =
         PortWriter { state, txn, project, vm, obsolete: &obsolete, claimed: Vec::new() };
     for attachment in &attachments {
@@ -92,7 +94,8 @@ struct Attachment<'a> {
     network: Object<Network>,
 }
 
-/// The NICs of the spec, and those that only the running guest still has.
+/// The NICs that need a port: those of the spec, and those that only the running guest still has. A
+/// NIC is left out if it names no network, or if its network is gone or has no ports.
 fn attachments<'a>(
     state: &Snapshot,
     project: &ProjectRef,
@@ -105,7 +108,8 @@ fn attachments<'a>(
         _ => &[],
     };
 
-    // The spec comes first, so that its settings win for a NIC that is in both.
+    // A NIC is identified by its position and its network, so both lists count from zero. The spec
+    // comes first, so that its settings win for a NIC that is in both.
     let mut all: Vec<Attachment<'a>> = Vec::new();
     for (index, nic) in (0_u32..).zip(configured).chain((0_u32..).zip(live)) {
         let Some(name) = &nic.network else { continue };
@@ -171,6 +175,7 @@ impl PortWriter<'_> {
             }
         }
 
+        // The binding follows the VM's placement, so it can change while the spec stays the same.
         let before = old.map(|old| old.status.binding.clone()).unwrap_or_default();
         let binding = binding(self.vm, &before);
         if binding == before {
@@ -192,6 +197,7 @@ impl PortWriter<'_> {
         let network_key = key::object::<Network>(Some(self.project.uid), network.name());
         let host_address = match (super::number(self.state, &network_key)?, network.spec.subnet) {
             (Some(number), Some(subnet)) => {
+                // `nth_v4` keeps only the host bits, which are the address's offset in its subnet.
                 ipv4.map(|ip| addressing::host_block(number, subnet).nth_v4(ip.to_bits()))
             }
             _ => None,
@@ -251,7 +257,8 @@ impl PortWriter<'_> {
         }
     }
 
-    /// Takes a given address, unless it is outside the guests' range or another port has it.
+    /// Takes a given address, unless it is outside the guests' range or another port has it. A
+    /// bridge network has no subnet, and so no range to check.
     fn claim_requested(&mut self, network: &Object<Network>, ip: Ipv4Addr) -> Result<Ipv4Addr> {
         let network_name = network.name();
         if let Some(range) = network.spec.subnet.map(addressing::guest_range)
@@ -291,7 +298,8 @@ impl PortWriter<'_> {
     fn claim_free(&mut self, attachment: &Attachment<'_>, subnet: Cidr) -> Result<Ipv4Addr> {
         let network = &attachment.network;
 
-        // The index has neither the addresses that the VM's later NICs request, nor virtual ones.
+        // The store's index of taken addresses lists neither those that the VM's later NICs
+        // request, nor the virtual addresses that guests share.
         let requested: Vec<_> = self.vm.spec.nics.iter().flatten().map(|nic| nic.ip).collect();
         let reserved = self.virtual_addresses(network, subnet);
         let is_free = |ip: &Ipv4Addr| {
@@ -302,7 +310,8 @@ impl PortWriter<'_> {
                 && !reserved.iter().any(|block| block.contains(*ip))
         };
 
-        // The last address is the broadcast address.
+        // The subnet's own address and the router's come before `FIRST_OFFSET`, and the last one is
+        // the broadcast address. The port's UID determines the order of the candidates.
         let count = subnet.size() - FIRST_OFFSET - 1;
         let free = allocate::candidates(attachment.uid, count)
             .map(|offset| subnet.nth_v4(FIRST_OFFSET + offset))

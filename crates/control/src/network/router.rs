@@ -23,7 +23,8 @@ pub(super) fn siblings(
     networks
 }
 
-/// Checks that the network fits beside the others of its router.
+/// Checks that the network's router has room for it, and that its subnets overlap none of the
+/// router's other networks.
 pub(super) fn admit(
     state: &Snapshot,
     txn: &mut Txn,
@@ -41,7 +42,8 @@ pub(super) fn admit(
         check_disjoint(router, &network.spec, other)?;
     }
 
-    // Rewriting the project makes one of two concurrent requests run again, and see the other.
+    // A router is only a name, with no record that concurrent requests could conflict on. So the
+    // project is written back unchanged: the later request then runs again, and sees the other.
     let project_key = key::object::<Project>(None, project.name.as_str());
     require_unchanged_record(txn, state, &project_key);
     if let Some(record) = state.get(&project_key) {

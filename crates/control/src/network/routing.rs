@@ -24,6 +24,7 @@ pub(crate) fn plan(state: &Snapshot, network_key: &str, now: Time) -> Result<Pla
     let mut txn = Txn::new();
     require_unchanged_record(&mut txn, state, network_key);
 
+    // The underlay lists the nodes between which the network's traffic is tunnelled.
     let members = object::list::<Member>(state, None);
     let underlay: Vec<UnderlayNode> =
         members.iter().filter_map(|member| underlay_node(state, member)).collect();
@@ -32,7 +33,8 @@ pub(crate) fn plan(state: &Snapshot, network_key: &str, now: Time) -> Result<Pla
         object::put_section(&mut txn, state, network_key, UNDERLAY, &underlay, Vec::new())?;
     }
 
-    // Unless the spec sets one, the MTU follows the smallest that a node allows.
+    // Unless the spec sets one, the MTU follows the smallest that a node allows. A cluster of an
+    // older version does not store it, and uses the default.
     let mtu = network.status.derived_mtu(&network.spec);
     if network.spec.mtu.is_none()
         && mtu != network.status.effective_mtu(&network.spec)
@@ -45,7 +47,8 @@ pub(crate) fn plan(state: &Snapshot, network_key: &str, now: Time) -> Result<Pla
     Ok(Plan::commit(txn))
 }
 
-/// Stores the network's gateway, with an event if it moves. An unused network has none.
+/// Stores the network's gateway node, with an event if it moves. A network without ports and
+/// floating IPs has none.
 fn update_gateway(
     txn: &mut Txn,
     state: &Snapshot,
@@ -57,7 +60,8 @@ fn update_gateway(
     let is_used = !allocate::is_free(state, &row(ATTACHED_INDEX, &network.meta.uid));
     let before = network.status.gateway.as_ref().and_then(|gateway| gateway.node.as_ref());
     let node = if is_used { choose_gateway(state, network, members, before) } else { None };
-    if network.status.gateway.is_some() && node.as_ref() == before {
+    let is_stored = network.status.gateway.is_some();
+    if is_stored && node.as_ref() == before {
         return Ok(());
     }
 
@@ -74,7 +78,8 @@ fn update_gateway(
         events::note(txn, now, event)?;
     }
 
-    // The section is written even without a node: its row wakes the network when any node changes.
+    // The section is written even without a node. Its index row then has an empty value, which
+    // makes the network's planner run again when any node changes.
     let rows = vec![row(GATEWAY_INDEX, node.as_ref().map_or("", Name::as_str))];
     require_unchanged_record(txn, state, &novacron_model::key::section(network_key, GATEWAY));
     object::put_section(txn, state, network_key, GATEWAY, &NetworkGateway { node }, rows)
@@ -138,8 +143,8 @@ fn underlay_node(state: &Snapshot, member: &Object<Member>) -> Option<UnderlayNo
     Some(UnderlayNode { node, number: member.spec.number, address, is_excluded, wireguard_key })
 }
 
-/// Chooses the node through which a network's traffic leaves. A node with a replica is preferred,
-/// because a worker sees the network only while it has one of its ports.
+/// Chooses the node through which a network's traffic leaves. A node with a replica of the store is
+/// preferred, because a worker sees the network only while it has one of the network's ports.
 fn choose_gateway(
     state: &Snapshot,
     network: &Object<Network>,
@@ -166,6 +171,8 @@ fn choose_gateway(
         return current.cloned();
     }
 
+    // The best candidate sorts first: it reports no problem with the network, is no worker, and is
+    // the gateway of the fewest networks, in that order of priority.
     let mut candidates: Vec<&Name> =
         network.status.nodes.iter().map(|report| &report.node).collect();
     candidates.sort_by_cached_key(|node| {
@@ -176,7 +183,8 @@ fn choose_gateway(
     });
     let chosen = candidates.into_iter().find(|node| is_eligible(node, &[NodeState::Ready]));
 
-    // Without an alternative, a gateway in maintenance or with a stopped daemon still forwards.
+    // Without an alternative, the current gateway stays as long as it has a report on the network.
+    // A node in maintenance or with a stopped daemon still forwards traffic.
     let fallback = current.filter(|node| network.status.on(node.as_str()).is_some());
     chosen.or(fallback).cloned()
 }

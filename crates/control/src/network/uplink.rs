@@ -82,7 +82,9 @@ impl Resource for Uplink {
         Ok(Admitted::done(txn))
     }
 
-    /// Corrects the uplink's state for nodes that do not respond, or have not reported yet.
+    /// Corrects the status that a reader sees for nodes that do not respond, or have not reported
+    /// yet. Nodes take turns to apply a change, and `status.rollout` names the one whose turn it
+    /// is.
     fn complete(state: &Snapshot, uplink: &mut Object<Self>) {
         // A node that is down cannot withdraw its report, and must not keep the uplink `changing`.
         // A rollback and a turn in progress stay visible, because they hold up the other nodes.
@@ -164,21 +166,24 @@ pub(super) fn admit_network(state: &Snapshot, txn: &mut Txn, spec: &NetworkSpec)
 pub fn retry(request: &mut Request<'_>, uplink: &Object<Uplink>) -> Result<Admitted> {
     let uplink_key = key::object::<Uplink>(None, uplink.name());
     let mut txn = Txn::new();
+    // Deleting a node's report of its rollback lets it try again.
     for node in uplink.status.nodes.iter().filter(|node| node.phase == UplinkPhase::RolledBack) {
         let section = key::section(&uplink_key, &format!("{NODES}/{}", node.node));
         require_unchanged_record(&mut txn, request.state, &section);
         txn.deletes.push(Key::from(section));
     }
 
-    // The node that failed goes first, before the change reaches any other.
-    if let Some(undone) = uplink.status.undone(uplink.meta.generation) {
+    // Nodes take turns to change their links. The node that has rolled the current spec back gets
+    // the first turn, before the change reaches any other.
+    if let Some(rolled_back) = uplink.status.undone(uplink.meta.generation) {
         if !require_no_rollout(&mut txn, request.state) {
             return Err(
                 Error::conflict("a node is changing an uplink").hint("try again in a minute")
             );
         }
 
-        let turn = UplinkRollout { node: undone.node.clone(), generation: undone.generation };
+        let turn =
+            UplinkRollout { node: rolled_back.node.clone(), generation: rolled_back.generation };
         object::put_section(&mut txn, request.state, &uplink_key, ROLLOUT, &turn, Vec::new())?;
 
         let text = format!("uplink \"{}\" is retried on node \"{}\"", uplink.name(), turn.node);
@@ -234,6 +239,7 @@ fn plan(state: &Snapshot, uplink_key: &str) -> Result<Plan> {
             require_unchanged_record(&mut txn, state, &rollout_key);
             txn.deletes.push(Key::from(rollout_key));
         }
+        // `txn` is empty while the turn lasts. The next turn is given in a later pass.
         return Ok(Plan::commit(txn));
     }
 

@@ -24,7 +24,7 @@ impl Finder<'_> {
         })
     }
 
-    /// The path from an address to one port of a VM; `None` if nothing leads there.
+    /// The path from an address to the port of one of a VM's NICs; `None` if nothing leads there.
     fn path_to_port(&self, from: IpAddr, port: &Object<Port>) -> Option<Path> {
         let target = &port.spec;
         if let Some(path) = self.path_from_guest(from, target) {
@@ -56,7 +56,8 @@ impl Finder<'_> {
         self.through_forward(port, |address| from.is_loopback() || !address.is_loopback())
     }
 
-    /// The path from the guest that has the address, on the target's network or a routed one.
+    /// The path to `target` from the guest that uses the address `from`; `None` if no guest on the
+    /// target's network or on a routed one does.
     fn path_from_guest(&self, from: IpAddr, target: &PortSpec) -> Option<Path> {
         let mut guests = self.ports_on(target.network_uid);
         for network in self.routed_networks(target) {
@@ -68,6 +69,8 @@ impl Finder<'_> {
             return Some(self.between_ports(source, target, destination));
         }
 
+        // No guest owns the address, but it may be a virtual one that guests share, as with VRRP.
+        // The first other VM that is allowed to use it stands for the sender.
         let has_virtual_address = |guest: &&PortSpec| {
             guest.allows(from)
                 && guest.vm_uid != target.vm_uid
@@ -75,7 +78,8 @@ impl Finder<'_> {
         };
         let source = guests.iter().find(has_virtual_address)?;
 
-        // The target sees the virtual address, which belongs to no security group.
+        // The target sees the virtual address, which belongs to no security group. The last
+        // crossing is the one that enters the target; a blocked path has none.
         let mut path = self.between_ports(source, target, destination);
         if let Some(ingress) = path.crossings.last_mut() {
             ingress.peer = Peer::at(from);
@@ -145,10 +149,11 @@ impl Finder<'_> {
         if let Some((secondary, _)) = receivers.iter().find(|(port, _)| port.nic != 0) {
             return Path::blocked(replies_elsewhere(secondary));
         }
+        // All receivers are on one network, so the first stands for all.
         let own = self.network(&first.network);
-        let mut inside = own.into_iter().chain(self.routed_networks(first));
+        let mut direct_networks = own.into_iter().chain(self.routed_networks(first));
         if let Some(from) = client.address
-            && let Some(network) = inside.find(|network| contains(network, from))
+            && let Some(network) = direct_networks.find(|network| contains(network, from))
         {
             return Path::blocked(format!(
                 "{from} is inside the subnet of network \"{}\", so the VM's replies do not leave it",
@@ -156,7 +161,8 @@ impl Finder<'_> {
             ));
         }
 
-        // Any of the receivers may have a virtual address, so each must accept the traffic.
+        // Several receivers share a virtual address. Any of them may hold it at the moment, so each
+        // must accept the traffic.
         let enter = |(port, traffic): &(PortSpec, Traffic)| Crossing {
             traffic: *traffic,
             ..self.ingress(port, client.clone())

@@ -32,7 +32,8 @@ impl Finder<'_> {
             }
         }
 
-        // All other traffic follows the default route.
+        // All other traffic follows the default route, through the first NIC. If that NIC has no
+        // port, nothing filters its traffic, so the connection counts as passing.
         let Some(source) = default_port(&ports) else {
             let reason = format!(
                 "the first NIC of VM \"{}\" is on no managed or filtered network",
@@ -56,7 +57,8 @@ impl Finder<'_> {
         path.preceded_by(self.egress(source, Peer::at(to)))
     }
 
-    /// The path to an address of a network; `None` if the address is not one of its own.
+    /// The path from `source` to an address in `network`; `None` if the address is neither that of
+    /// one of the network's ports nor in its subnets.
     fn within_network(
         &self,
         source: &PortSpec,
@@ -78,7 +80,8 @@ impl Finder<'_> {
             return Some(self.path_to_router(source, network, to));
         }
 
-        // Any of the guests that may use a virtual address can have it at the moment.
+        // No port owns the address, but it may be a virtual one. Any guest that is allowed to use
+        // it can hold it at the moment, so the path exists only if it does to each of them.
         let others = ports.iter().filter(|port| port.allows(to) && port.vm_uid != source.vm_uid);
         let paths = others.map(|target| self.between_ports(source, target, Peer::at(to)));
         let combined = paths.reduce(|mut combined, mut next| {
@@ -107,7 +110,8 @@ impl Finder<'_> {
         }
     }
 
-    /// The path out of a managed network through its gateway, without the source's own port.
+    /// The path out of a managed network through its gateway node. The caller adds the step in
+    /// which the traffic leaves the source's own port.
     fn through_gateway(&self, source: &PortSpec, network: &Object<Network>, to: IpAddr) -> Path {
         if to.is_ipv6() && network.spec.subnet6.is_none() {
             return Path::blocked(format!("network \"{}\" has no IPv6 subnet", network.name()));
@@ -133,13 +137,14 @@ impl Finder<'_> {
             return forbidden();
         }
 
-        // On the gateway's other addresses, guests reach only port forwards.
-        let has_address = |name: &&Name| {
+        // On the gateway node's remaining addresses, guests reach only port forwards. Any other
+        // destination is beyond what the check knows, and counts as reachable.
+        let has_destination_address = |name: &&Name| {
             let node = object::get::<Node>(self.state, None, name.as_str()).ok().flatten();
             let report = node.and_then(|node| node.status.report);
             report.is_some_and(|report| report.addresses.iter().any(|own| to == *own))
         };
-        match gateway(network).filter(has_address) {
+        match gateway(network).filter(has_destination_address) {
             Some(node) => self.through_gateway_forward(node, to).unwrap_or_else(forbidden),
             None => path_out_of_network(source),
         }

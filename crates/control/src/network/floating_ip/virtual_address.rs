@@ -13,7 +13,9 @@ use crate::cluster::member::version;
 use crate::network::port::address_row;
 use crate::reference;
 
-/// Checks that guests could use the address. No NIC has to allow it yet.
+/// Checks that a floating IP may lead to a virtual address, which guests move among themselves. It
+/// must be in the guest range of a managed network, and no port may own it. No NIC has to list it
+/// as an allowed address yet.
 pub(super) fn admit(
     state: &Snapshot,
     txn: &mut Txn,
