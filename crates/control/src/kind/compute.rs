@@ -136,10 +136,12 @@ fn vm_progress_node(state: &Snapshot, key: &str) -> Option<Name> {
     status.migration.map(|migration| migration.from).or(status.placement?.node)
 }
 
-/// Adds the objects that a worker must be able to read in order to run a VM.
+/// Adds the objects that a worker must be able to read in order to run a VM. `follow` also adds
+/// what the named object refers to. A VM that is gone or cannot be decoded adds nothing.
 fn vm_references(state: &Snapshot, key: &str, references: &mut References) {
     let Ok(Some(vm)) = object::by_key::<Vm>(state, key) else { return };
     references.add_project(&vm);
+    // This index finds the VM's snapshots.
     references.add_indexed(row(index::VM, &vm.meta.uid));
 
     // The running guest may still have devices that were removed from the spec.
@@ -158,6 +160,7 @@ fn vm_references(state: &Snapshot, key: &str, references: &mut References) {
         references.follow::<Image>(image);
     }
 
+    // A NIC that names no network is on the built-in one, which is therefore always added.
     let nics = spec.nics.iter().flatten().chain(live.into_iter().flat_map(|live| &live.nics));
     let networks = nics.filter_map(|nic| nic.network.as_ref()).map(Name::as_str);
     for network in networks.chain([network::DEFAULT]) {

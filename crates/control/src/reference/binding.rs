@@ -169,9 +169,12 @@ fn resolve_targets(state: &Snapshot, txn: &mut Txn, referrer: &Referrer) -> Resu
             continue;
         };
 
+        // A target that cannot be decoded has no known UID, and gets no row.
         let Some(meta) = read_meta(&record.value) else { continue };
         let target_row = row(REFERS_TO, &meta.uid);
         let was_bound = stored.is_some_and(|stored| stored.index.contains(&target_row));
+        // Only a new reference needs a guard. A target that `txn` deletes must not be written
+        // again, which would bring it back.
         if !was_bound && !txn.deletes.contains(&record.key) {
             check_target_not_deleting(target.reference, &meta)?;
             // A concurrent deletion or rename is then admitted again, and sees the new reference.

@@ -127,7 +127,8 @@ fn in_use_error(referrer: &Referrer, reference: &Reference, target: &Meta) -> Er
         .hint(format!("change spec.{} of {subject} first", reference.path))
 }
 
-/// Removes a name from a referrer, or the referrer itself, with an event.
+/// Releases a reference to the deleted object `name`, with an event. A cascading reference deletes
+/// the referrer, which is the object that holds it; any other is removed from the referrer's spec.
 pub(super) fn release(
     state: &Snapshot,
     txn: &mut Txn,
@@ -136,6 +137,7 @@ pub(super) fn release(
     name: &str,
     now: Time,
 ) -> Result<()> {
+    // The referrer is read as `txn` leaves it, so it may have been deleted already.
     let Some(mut referrer) = Referrer::read(state, txn, referrer_key) else { return Ok(()) };
     let subject = referrer.object_ref();
     let target = format!("{} \"{name}\"", key::display_kind(reference.target.name()));

@@ -54,7 +54,8 @@ impl<'a> Changes<'a> {
         Ok(())
     }
 
-    /// Moves all records of an object to a new name, which must be free.
+    /// Renames an object and the references to it. The new name must be free. The records are only
+    /// collected here; `into_txn` moves them to their new keys.
     pub fn move_object<K: Kind>(&mut self, target: &Object<K>, new: &str) -> Result<()> {
         let kind = key::display_kind(K::KIND);
         check_name::<K>(new).map_err(|error| {
@@ -69,7 +70,7 @@ impl<'a> Changes<'a> {
         if self.state.get(&new_key).is_some() {
             return Err(Error::conflict(format!("{kind} \"{new}\" exists already")).at("name"));
         }
-        // A waiter holds the object's key, and would not find it under the new one.
+        // A task that waits for the object holds its key, and would not find it under the new one.
         self.require_no_waiters(target)?;
         self.txn.preconditions.push(Precondition::Absent(Key::new(&new_key)));
 

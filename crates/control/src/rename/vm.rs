@@ -33,7 +33,8 @@ pub(super) fn rename_vm(changes: &mut Changes<'_>, vm: &Object<Vm>, new: &str) -
     rename_snapshots_of_vm(changes, vm, &snapshots, new)
 }
 
-/// Replaces a VM's name in ports, backups, the runs of backup policies, and floating IPs.
+/// Replaces a VM's name in ports, backups, the runs of backup policies, and floating IPs. A record
+/// that is missing or does not have the old name is left alone.
 fn replace_vm_in_dependents(changes: &mut Changes<'_>, vm: &Object<Vm>, new: &str) -> Result<()> {
     let old = vm.name();
 
@@ -42,7 +43,8 @@ fn replace_vm_in_dependents(changes: &mut Changes<'_>, vm: &Object<Vm>, new: &st
     }
 
     for backup in changes.state.indexed(index::BACKUP_OF, &vm.meta.uid.to_string(), "") {
-        // Another project may list backups of this VM too.
+        // Another project may list backups of this VM too, and a rename must not change its
+        // objects.
         if backup.as_str().starts_with(&key::prefix::<Backup>(Some(changes.project))) {
             changes.replace(backup.as_str(), "spec.vm", old, new)?;
         }
