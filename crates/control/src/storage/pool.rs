@@ -72,6 +72,7 @@ impl Resource for Pool {
         Ok(Admitted::done(txn))
     }
 
+    /// Deletes an empty pool and, for a SAN pool, the record of its metadata lock.
     fn delete(
         request: &mut Request<'_>,
         old: &Object<Self>,
@@ -89,6 +90,7 @@ impl Resource for Pool {
                 .hint("move its volumes to another pool; only an empty pool can be deleted"));
         }
 
+        // A volume or an image may be added before this commits.
         let (key, value) = row(index::POOL, name);
         let mut txn = Txn::new().require(Precondition::NoIndex(key, value));
         request.remove(&mut txn, old)?;

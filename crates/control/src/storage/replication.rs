@@ -172,7 +172,8 @@ fn required_pool<'a>(state: &Snapshot, volume: &'a Object<Volume>) -> Result<Opt
     Ok(None)
 }
 
-/// The next change to the volume's copies. Without one, the plan may have a time to look again.
+/// Plans the next change to a replicated volume's copies, one change in each pass. Without one, the
+/// plan may have a time to look again.
 pub(super) fn plan(
     state: &Snapshot,
     volume_key: &str,
@@ -180,13 +181,15 @@ pub(super) fn plan(
     now: Time,
 ) -> Result<Plan> {
     let Some(location) = &volume.status.location else { return Ok(Plan::default()) };
-    let pool = required_pool(state, volume)?;
-    // Until it has been found, the volume may be in another pool than the state says.
-    let is_found = volume.status.search_requested_at.is_none();
+    let replicated_pool = required_pool(state, volume)?;
+    // After a restore of the cluster's state, the data may be in another pool than the spec names.
+    // Until the node's search has ended, no copy is created or replaced, and the primary stays.
+    let is_pool_known = volume.status.search_requested_at.is_none();
 
     let Some(replicated) = ReplicatedVolume::read(state, volume)? else {
-        if is_found && let Some(pool) = pool {
-            let new = ReplicatedVolume::new(volume_key, volume, pool, &location.node, now);
+        if is_pool_known && let Some(replicated_pool) = replicated_pool {
+            let new =
+                ReplicatedVolume::new(volume_key, volume, replicated_pool, &location.node, now);
             return new.to_txn(state).map(Plan::commit);
         }
         return Ok(Plan::default());
@@ -195,11 +198,13 @@ pub(super) fn plan(
     if let Some(txn) = forget_deleted_copies(state, &replicated, now)? {
         return Ok(Plan::commit(txn));
     }
-    if pool.is_none() && is_found {
+    // The volume needs no copies: it is being deleted, or has moved to a pool of another kind.
+    if replicated_pool.is_none() && is_pool_known {
         return remove_all(state, replicated).map(Plan::commit);
     }
 
-    // The set must reflect the nodes' reports before a primary or a peer is chosen from it.
+    // The set of current copies must reflect the nodes' reports before a primary or a peer is
+    // chosen from it.
     let vm = volume_copy::attached_vm(state, &ProjectRef::of(state, volume)?, volume)?;
     if let Some(txn) = confirm_set(state, &replicated, now)? {
         return Ok(Plan::commit(txn));
@@ -211,7 +216,7 @@ pub(super) fn plan(
         return Ok(Plan::commit(txn));
     }
 
-    if !is_found {
+    if !is_pool_known {
         return Ok(Plan::default());
     }
     if let Some(txn) = replace_unusable_primary(state, &replicated, vm.as_ref(), now)? {
@@ -220,27 +225,31 @@ pub(super) fn plan(
     peer::plan(state, &replicated, vm.as_ref(), now)
 }
 
-/// Drops the copies that their nodes have deleted, and those of removed nodes.
+/// Forgets one copy that its node has deleted, or whose node was removed from the cluster. Returns
+/// `None` if there is no such copy; later passes handle any others.
 fn forget_deleted_copies(
     state: &Snapshot,
     replicated: &ReplicatedVolume,
     now: Time,
 ) -> Result<Option<Txn>> {
     let ReplicatedVolume { key, volume, placement, set } = replicated;
-    let is_removed = |node: &Name| state.get(&key::object::<Node>(None, node.as_str())).is_none();
+    let is_node_removed =
+        |node: &Name| state.get(&key::object::<Node>(None, node.as_str())).is_none();
     let is_deleted = |node: &&Name| {
         let report = volume.status.replica_report(node);
-        // A node reports this only after it has seen the request.
+        // The request to delete a copy raises the set's generation. A report of the current
+        // generation shows that the node has seen it, and will not create the copy after all.
         let is_confirmed = report.is_some_and(|report| {
             let is_gone = report.disk == ReplicaDisk::Absent && report.port.is_none();
             is_gone && report.set_generation == set.generation
         });
-        is_removed(node) || is_confirmed
+        is_node_removed(node) || is_confirmed
     };
 
-    // The last current copy stays listed, so that a stale one never replaces it unasked.
+    // Even on a removed node, the primary stays listed until another copy has taken over. So does
+    // the last current copy, so that a stale one never replaces it unless a user asks.
     let is_expendable = |node: &&Name| {
-        is_removed(node) && replicated.primary() != Some(*node) && set.has_other_than(node)
+        is_node_removed(node) && replicated.primary() != Some(*node) && set.has_other_than(node)
     };
     let deleted = placement.removing.iter().find(is_deleted);
     let Some(node) = deleted.or_else(|| placement.nodes.iter().find(is_expendable)) else {
@@ -284,7 +293,11 @@ fn remove_all(state: &Snapshot, mut replicated: ReplicatedVolume) -> Result<Txn>
     Ok(txn)
 }
 
-/// Confirms the only member of a set, or makes the set unknown if that member is unusable.
+/// Applies the report of the only member of a volume's set of current copies. Returns `None` if the
+/// set has another size, or the report changes nothing.
+///
+/// A set is unconfirmed if the other copy was removed without word from this member. A consistent
+/// disk confirms it. If the member may lack writes, the set becomes empty, which means unknown.
 fn confirm_set(state: &Snapshot, replicated: &ReplicatedVolume, now: Time) -> Result<Option<Txn>> {
     let ReplicatedVolume { volume, placement, set, .. } = replicated;
     let [member] = &set.current[..] else { return Ok(None) };
@@ -307,6 +320,7 @@ fn confirm_set(state: &Snapshot, replicated: &ReplicatedVolume, now: Time) -> Re
     } else if is_incomplete || may_be_behind {
         // With an empty set, DRBD decides which copy is current once both are connected.
         next.set = set.with_current(&[], now);
+        // A copy that was just replaced may have the only good data, so it is brought back.
         if set.is_unconfirmed {
             peer::undo_replacement(&mut next, member);
         }
@@ -316,7 +330,8 @@ fn confirm_set(state: &Snapshot, replicated: &ReplicatedVolume, now: Time) -> Re
     next.to_txn(state).map(Some)
 }
 
-/// Removes a failed copy from the set, unless it is the only member.
+/// Removes a failed copy from the set of current copies, unless it is the only member, which
+/// `confirm_set` handles. A report of an earlier generation may be out of date, and is ignored.
 fn remove_failed_member(
     state: &Snapshot,
     replicated: &ReplicatedVolume,
@@ -329,7 +344,8 @@ fn remove_failed_member(
     });
     let Some(report) = failed else { return Ok(None) };
 
-    // If both disks have failed, it is unknown which of them took the last write.
+    // If both disks have failed, it is unknown which of them took the last write. With an empty
+    // set, DRBD decides that once the copies are connected.
     let mut next = replicated.clone();
     next.set = if report.has_peer_failed {
         set.with_current(&[], now)
@@ -345,7 +361,8 @@ fn remove_failed_member(
     Ok(Some(txn))
 }
 
-/// Allows a second primary during a live migration, and ends the skipping of the initial sync.
+/// Allows a second primary for as long as the VM's live migration lasts, and stops skipping the
+/// initial sync once two copies are current. Returns `None` if neither changes.
 fn update_placement(
     state: &Snapshot,
     replicated: &ReplicatedVolume,
@@ -354,6 +371,7 @@ fn update_placement(
     let ReplicatedVolume { placement, set, .. } = replicated;
     let mut next = replicated.clone();
 
+    // `still` marks an offline migration, in which no guest has the volume open.
     let is_live = |migration: &&Migration| !migration.still && migration.step.is_in_progress();
     let migration = vm.and_then(|vm| vm.status.migration.as_ref()).filter(is_live);
     next.placement.migration_target = migration.map(|migration| migration.to.clone());
@@ -362,7 +380,8 @@ fn update_placement(
         next.set.generation += 1;
     }
 
-    // Only the first peer can do without a full resync.
+    // Only the first peer can do without a full resync, because the primary has tracked every write
+    // for it since the volume was all zeros.
     if set.current.len() >= 2 {
         next.placement.skips_initial_sync = false;
     }
@@ -373,13 +392,16 @@ fn update_placement(
     next.to_txn(state).map(Some)
 }
 
-/// Makes the other copy the primary of a volume that no VM keeps on its node.
+/// Makes the secondary copy the primary, if the primary's copy is stale or its node is removed,
+/// lost or in maintenance. Returns `None` if that is not needed, or the secondary cannot take over.
 fn replace_unusable_primary(
     state: &Snapshot,
     replicated: &ReplicatedVolume,
     vm: Option<&Object<Vm>>,
     now: Time,
 ) -> Result<Option<Txn>> {
+    // The primary must be on the node of its VM, so it changes only when the VM moves. A move to
+    // another pool also runs on the primary's node.
     let is_pinned = vm.is_some_and(|vm| crate::compute::vm::node(vm).is_some())
         || replicated.volume.status.moving.is_some();
     if is_pinned {

@@ -72,10 +72,14 @@ pub(crate) fn volume_of_vm(state: &Snapshot, vm: &Object<Vm>) -> Result<Option<N
 
 /// The pool's planner: forgets a node that is fenced or removed, which releases its lock and its
 /// volumes. A fenced node that returns adds itself again only after it has removed its fence.
+///
+/// Each pass forgets one node. Only a SAN pool has a lock record, so other pools get an empty plan.
 pub(crate) fn plan(state: &Snapshot, pool_key: &str) -> Result<Plan> {
     let pool = pool_key.rsplit('/').next().unwrap_or_default();
     let Some(lock) = read_lock(state, pool) else { return Ok(Plan::default()) };
 
+    // `boot_ids` lists the nodes that may have volumes open. One that is lost, but not confirmed to
+    // be powered off, may still write to the LUN and stays listed.
     for listed in lock.boot_ids.keys() {
         let name = listed.as_str();
         let node = object::get::<Node>(state, None, name)?;
@@ -89,11 +93,13 @@ pub(crate) fn plan(state: &Snapshot, pool_key: &str) -> Result<Plan> {
         require_unchanged_record(&mut txn, state, &key::object::<Node>(None, name));
         require_still_lost(&mut txn, state, name);
 
-        let mut rest = lock.without(name);
-        if let Some(ended) = &mut rest.ended_since_restore {
+        let mut new_lock = lock.without(name);
+        // After a restore of the cluster's state, an unlisted node may have volumes open too. So
+        // the end of this node's claims must be recorded explicitly.
+        if let Some(ended) = &mut new_lock.ended_since_restore {
             ended.insert(listed.clone());
         }
-        put_lock(&mut txn, pool, &rest)?;
+        put_lock(&mut txn, pool, &new_lock)?;
         return Ok(Plan::commit(txn));
     }
     Ok(Plan::default())

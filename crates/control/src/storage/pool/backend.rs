@@ -52,7 +52,8 @@ pub(super) fn resolve(
     }
     check_settings_match_kind(spec)?;
 
-    // On an update, the pool would be found to conflict with itself.
+    // The LVM settings are immutable, so only a new pool needs the check. On an update, the pool
+    // would be found to conflict with itself.
     if old.is_none()
         && let Some(lvm) = &spec.lvm
     {
@@ -136,6 +137,8 @@ fn check_lvm(request: &Request<'_>, lvm: &LvmPool, shared: bool) -> Result<()> {
     Ok(())
 }
 
+/// Validates the settings of a Ceph pool, which nodes put into command lines and configuration
+/// files.
 fn check_rbd(rbd: &RbdPool) -> Result<()> {
     check_name("spec.rbd.pool", &rbd.pool, NAME_MAX)?;
     check_name("spec.rbd.user", rbd.user(), NAME_MAX)?;
@@ -150,6 +153,7 @@ fn check_rbd(rbd: &RbdPool) -> Result<()> {
         return Err(Error::invalid("spec.rbd.monitors", message));
     }
 
+    // Only a newly given key is in plain text. A stored one was checked when it was given.
     let is_base64 = |byte: u8| byte.is_ascii_alphanumeric() || b"+/=".contains(&byte);
     match &rbd.key {
         Some(Secret::Plain(key))

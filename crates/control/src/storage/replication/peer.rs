@@ -58,7 +58,8 @@ fn can_fill_copy(state: &Snapshot, replicated: &ReplicatedVolume) -> bool {
     })
 }
 
-/// Why `node` cannot get copies of these volumes, if it cannot.
+/// The first reason why `node` cannot get copies of these volumes; `None` if it can. Volumes that
+/// have a copy there already are skipped. The caller names the node, which the text calls "it".
 pub(crate) fn obstacle(
     state: &Snapshot,
     volumes: &[ReplicatedVolume],
@@ -100,7 +101,8 @@ pub(super) fn drop_copy(replicated: &mut ReplicatedVolume, node: &Name, now: Tim
     replicated.set.is_unconfirmed = !replicated.set.current.is_empty();
 }
 
-/// Replaces the secondary copies of these volumes with new ones on `node`.
+/// Replaces the secondary copies of these volumes with new ones on `node`, or adds one where there
+/// is none. The caller must have checked with [`obstacle`] that the primaries can fill them.
 pub(super) fn replace(
     state: &Snapshot,
     volumes: &[ReplicatedVolume],
@@ -111,6 +113,7 @@ pub(super) fn replace(
     for replicated in volumes.iter().filter(|volume| !volume.placement.nodes.contains(node)) {
         let mut next = replicated.clone();
         if let Some(old) = replicated.secondary() {
+            // The old copy no longer counts as current, and its node is asked to delete it.
             drop_copy(&mut next, old, now);
             next.placement.removing.push(old.clone());
 
@@ -122,6 +125,7 @@ pub(super) fn replace(
             replicated.note(&mut txn, now, "volume.replica_moving", text)?;
         }
 
+        // The new copy joins the set of current copies only after its resync.
         next.placement.nodes.push(node.clone());
         next.put(&mut txn, state)?;
     }
@@ -165,41 +169,48 @@ pub(super) fn plan(
 ) -> Result<Plan> {
     let volumes = siblings(state, replicated, vm)?;
     let migration = vm.and_then(|vm| vm.status.migration.as_ref());
-    let wanted = match migration {
+    let wanted_node = match migration {
         Some(migration) if migration::is_preparing(migration) => Some(&migration.to),
+        // A migration that is past its preparation relies on the copies where they are.
         Some(_) => return Ok(Plan::default()),
+        // The volumes of a VM follow the first of them that has a secondary.
         None => volumes.iter().find_map(ReplicatedVolume::secondary),
     };
 
-    let missing = wanted.filter(|node| !replicated.placement.nodes.contains(node));
-    if let Some(node) = missing {
+    let node_lacking_copy = wanted_node.filter(|node| !replicated.placement.nodes.contains(node));
+    if let Some(node) = node_lacking_copy {
         if obstacle(state, &volumes, node)?.is_none() {
             return replace(state, &volumes, node, now).map(Plan::commit);
         }
         if migration.is_some() {
             return Ok(Plan::wake(now.plus(MIGRATION_RETRY_DELAY)));
         }
-        // With a secondary elsewhere, the VM's volumes would have no pair of nodes in common.
+        // The other volumes have their secondary on a lost node. This one waits for them: with a
+        // secondary elsewhere, the VM's volumes would have no pair of nodes in common.
         if replicated.secondary().is_none() && is_lost(state, node) {
             return Ok(Plan::wake(now.plus(RETRY_DELAY)));
         }
     }
 
+    // No node is wanted, or it has its copy, or it cannot get one now. A rebuild may still be due.
+    // Changes of a node without a copy do not wake this planner, so it retries on a timer.
     let retry_at = now.plus(RETRY_DELAY);
     let rebuild_at = match rebuild_time(state, replicated)? {
         // A rebuild would take the copy away from the target of a migration.
         Some(time) if migration.is_none() => time,
-        _ if missing.is_some() => return Ok(Plan::wake(retry_at)),
+        _ if node_lacking_copy.is_some() => return Ok(Plan::wake(retry_at)),
         _ => return Ok(Plan::default()),
     };
     if now < rebuild_at {
-        let wake = if missing.is_some() { retry_at.min(rebuild_at) } else { rebuild_at };
+        let wake = if node_lacking_copy.is_some() { retry_at.min(rebuild_at) } else { rebuild_at };
         return Ok(Plan::wake(wake));
     }
 
     if let Some(node) = choose_node(state, &volumes, replicated, vm)? {
         return replace(state, &volumes, &node, now).map(Plan::commit);
     }
+    // No node qualifies. One may do so after it has deleted an earlier copy, which it keeps until
+    // the unusable secondary is given up.
     Ok(match give_up_secondary(state, replicated, now)? {
         Some(txn) => Plan::commit(txn),
         None => Plan::wake(retry_at),
@@ -247,8 +258,9 @@ fn rebuild_time(state: &Snapshot, replicated: &ReplicatedVolume) -> Result<Optio
     Ok(Some(since.plus(settings.rebuild_delay)))
 }
 
-/// The best node for new copies: one where the VM could restart, in another zone than the primary,
-/// with the most free space.
+/// The best node for new copies of `volumes`, which are `replicated` and the other volumes of its
+/// VM; `None` if no node can take them. It prefers a node where the VM could restart, then one in
+/// another zone than the primary, and then the one with the most free space.
 fn choose_node(
     state: &Snapshot,
     volumes: &[ReplicatedVolume],

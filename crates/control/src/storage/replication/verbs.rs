@@ -62,7 +62,8 @@ pub fn verify(request: &mut Request<'_>, volume: &Object<Volume>) -> Result<Admi
     replicated.to_txn(request.state).map(Admitted::done)
 }
 
-/// Declares the stale copies on a node current. The planners then use the volumes there.
+/// Declares the stale copies that a node has of a volume, and of its VM's other volumes, to be the
+/// only current ones. The writes that they lack are lost. The planners then use the volumes there.
 pub fn promote(
     request: &mut Request<'_>,
     volume: &Object<Volume>,
@@ -80,6 +81,7 @@ pub fn promote(
     let vm = volume_copy::attached_vm(state, &request.project_ref()?, volume)?;
     let mut txn = Txn::new();
     if let Some(vm) = &vm {
+        // No guest may still be writing to the copies that are given up.
         require_guest_is_gone(state, &mut txn, vm, node)?;
         // The guest must be able to tell that its disks have gone back in time.
         vm::renew_generation_id(request, &mut txn, vm)?;
@@ -101,7 +103,9 @@ pub fn promote(
         request.record_event(&mut txn, "volume.promoted", &sibling.volume.reference(), text)?;
 
         sibling.set = sibling.set.with_current(&[node], request.now);
+        // This lets the node use a disk that DRBD has marked as outdated.
         sibling.set.is_forced = true;
+        // If the copy was waiting to be deleted, it is put back into the placement.
         reinstate(&mut sibling, node);
         sibling.put(&mut txn, state)?;
     }
@@ -120,7 +124,8 @@ fn reinstate(replicated: &mut ReplicatedVolume, node: &Name) {
     }
 }
 
-/// Requires that the copy on `node` is usable, and that the other one is out of reach.
+/// Requires that the stale copy on `node` is complete, and that the current copy, if one is known,
+/// has failed or is on a lost node.
 fn require_last_copy(
     state: &Snapshot,
     txn: &mut Txn,
@@ -130,7 +135,8 @@ fn require_last_copy(
     let name = replicated.volume.name();
     let report = replicated.volume.status.replica_report(node);
 
-    // A replaced copy is not attached after a boot.
+    // A copy that was replaced and awaits deletion is not attached to DRBD after a boot, so its
+    // node cannot report it as consistent.
     let is_replaced = replicated.placement.removing.contains(node);
     let is_consistent = report.is_some_and(|report| {
         report.disk == ReplicaDisk::Consistent
@@ -144,7 +150,8 @@ fn require_last_copy(
     let report_key = key::section(&replicated.key, &format!("{REPORTS}/{node}"));
     require_unchanged_record(txn, state, &report_key);
 
-    // If the set is unknown and the histories have diverged, only a user can choose one.
+    // An empty set means that no copy is known to be current. The promotion is then allowed,
+    // because only a user can choose between copies that have diverged.
     let Some(other) = replicated.set.current.first() else { return Ok(()) };
     if replicated.set.current.len() > 1 {
         return Err(Error::conflict(format!("volume \"{name}\" has two current copies")));
@@ -157,6 +164,7 @@ fn require_last_copy(
             format!("node \"{other}\" is up, and has the current copy of volume \"{name}\"");
         return Err(Error::conflict(message).hint("wait until the copies have been resynced"));
     }
+    // The commit fails if the health of that node changes meanwhile, as when it returns.
     fence::require_still_lost(txn, state, other.as_str());
     Ok(())
 }
