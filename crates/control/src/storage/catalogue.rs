@@ -27,8 +27,9 @@ impl Published {
     }
 }
 
-/// Replaces a catalogue entry with its image name. Adds the import to `txn` unless the image exists
-/// or is being imported. A failed import is retried.
+/// If `name` is a catalogue entry, such as `debian/12`, replaces it with the name of its image; any
+/// other name is left alone. Adds the import to `txn` unless the image exists or is being imported.
+/// A failed import is retried.
 pub(crate) fn resolve_entry(
     request: &mut Request<'_>,
     txn: &mut Txn,
@@ -54,7 +55,7 @@ pub(crate) fn resolve_entry(
     let pool = Name::new(pool::DEFAULT)?;
     let spec =
         ImageSpec { source: ImageSource::Catalogue(entry), sha256: None, format: None, pool, os };
-    let (image, _) = image::import(request, txn, Draft { meta, spec })?;
+    let (image, _task) = image::import(request, txn, Draft { meta, spec })?;
     request.published.imported.push(image);
     Ok(())
 }

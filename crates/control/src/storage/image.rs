@@ -58,13 +58,14 @@ impl Resource for Image {
     }
 }
 
-/// Adds an image and its import task. A failed import of the same name is restarted, so objects
-/// that wait for it can proceed.
+/// Adds an image and its import task, and returns the image and the task's UID. A failed import of
+/// the same name is restarted, so objects that wait for it can proceed.
 pub(crate) fn import(
     request: &mut Request<'_>,
     txn: &mut Txn,
     mut draft: Draft<Image>,
 ) -> Result<(Object<Image>, Uuid)> {
+    // Despite its name, the field may also hold a SHA-512 checksum.
     draft.spec.sha256 = draft.spec.sha256.as_deref().map(checksum::parse).transpose()?;
     if draft.spec.sha256.as_ref().is_some_and(|sum| sum.len() == checksum::SHA512_DIGITS) {
         let allowed = version::require(request.state, MORE_IMAGE_FORMATS, "a SHA-512 checksum");
@@ -154,7 +155,8 @@ fn restart_import(
     Ok(image)
 }
 
-/// Assigns a new image to a node; removes a deleted image once its file is gone.
+/// Plans an image's next step: drops the prefetch requests of finished tasks, removes a deleted
+/// image once its files are gone, or gives the image a node. An empty plan means that it waits.
 pub(crate) fn plan(state: &Snapshot, image_key: &str) -> Result<Plan> {
     let Some(image) = object::by_key::<Image>(state, image_key)? else {
         return Ok(Plan::default());
@@ -165,7 +167,8 @@ pub(crate) fn plan(state: &Snapshot, image_key: &str) -> Result<Plan> {
 
     let location = image.status.location.as_ref();
     if image.meta.deleting.is_some() {
-        // Each node removes its status section once it has deleted its copy.
+        // Each node removes its entry in `copies` once it has deleted its copy. A node that has
+        // left the cluster never will, so it is not waited for.
         let mut copy_nodes = image.status.copies.iter().map(|copy| copy.node.as_str());
         let node_exists = |node| state.get(&key::object::<Node>(None, node)).is_some();
         if copy_nodes.any(node_exists) {
@@ -177,15 +180,15 @@ pub(crate) fn plan(state: &Snapshot, image_key: &str) -> Result<Plan> {
         return Ok(txn.map(Plan::commit).unwrap_or_default());
     }
 
-    let pool = storage_placement::shared(state, &image.spec.pool)?;
+    let shared_pool = storage_placement::shared(state, &image.spec.pool)?;
     if let Some(location) = location {
         // Only in a shared pool can another node take over the file.
-        let Some(pool) = &pool else { return Ok(Plan::default()) };
+        let Some(pool) = &shared_pool else { return Ok(Plan::default()) };
         let txn = storage_placement::reassign(state, &image, image_key, pool, location)?;
         return Ok(txn.map(Plan::commit).unwrap_or_default());
     }
 
-    let node = storage_placement::emptiest_node(state, pool.as_ref());
+    let node = storage_placement::emptiest_node(state, shared_pool.as_ref());
     let Some(node) = node else { return Ok(Plan::default()) };
     let mut txn = Txn::new();
     storage_placement::assign_node(&mut txn, state, &image, image_key, &node)?;

@@ -19,7 +19,11 @@ use crate::index::{self, OPEN, row};
 /// Keeps the transaction small. Further images are fetched when their VMs move.
 const REQUESTS_MAX: usize = 100;
 
-/// Requests the images that each VM would need on its target node.
+/// Asks nodes to fetch the images of the VMs that are expected to move to them. `moves` pairs each
+/// VM with its target node, and the requests last until `task` ends.
+///
+/// Prefetching only saves time, because a move fetches what is missing. So it is skipped if the
+/// cluster's version is too old, and requests beyond `REQUESTS_MAX` are dropped.
 pub(crate) fn request<'a>(
     request: &Request<'_>,
     txn: &mut Txn,
@@ -43,7 +47,8 @@ pub(crate) fn request<'a>(
     let task_key = key::object::<Task>(request.scope::<Task>(), &task.to_string());
     for ((image_key, node), prefetch) in wanted.into_iter().take(REQUESTS_MAX) {
         txn.preconditions.push(Precondition::Present(Key::new(&image_key)));
-        // The first row also makes the image visible to a worker.
+        // The first row also makes the image visible to a worker. The second wakes the image's
+        // planner when the task ends, so that it removes the request.
         let rows = vec![row(index::COPY, node), row(index::WAITS_ON, &task_key)];
         let section = format!("{PREFETCH}/{node}");
         object::put_section(txn, state, &image_key, &section, &prefetch, rows)?;
@@ -51,7 +56,8 @@ pub(crate) fn request<'a>(
     Ok(())
 }
 
-/// The images in local pools that a VM boots, has in a drive, or that back its local disks.
+/// The ready images in local pools that a VM boots, has in a drive, or that back its local disks,
+/// each with its object key. An image may be listed twice. One in a shared pool needs no copy.
 fn images_of(state: &Snapshot, vm: &ObjectRef) -> Result<Vec<(String, Object<Image>)>> {
     let project = vm.project.as_ref().map_or("", |name| name.as_str());
     let scope = Some(object::expect::<Project>(state, None, project)?.meta.uid);
@@ -61,6 +67,7 @@ fn images_of(state: &Snapshot, vm: &ObjectRef) -> Result<Vec<(String, Object<Ima
     names.extend(
         spec.cdroms.iter().filter_map(|cdrom| Some(cdrom.image.as_ref()?.as_str().to_owned())),
     );
+    // Only a qcow2 volume can have its image as a backing file.
     for name in spec.disks.iter().filter_map(|disk| disk.volume.as_ref()) {
         if let Some(volume) = object::get::<Volume>(state, scope, name.as_str())?
             && volume.spec.format == DiskFormat::Qcow2

@@ -30,12 +30,15 @@ pub(crate) fn is_awaited(image: &Object<Image>) -> bool {
     image.status.state == ImageState::Importing
 }
 
-/// The availability of an unplaced VM's image and of the sources of its volumes.
+/// Whether the image of a VM without a node, and the sources of its volumes, are ready. Returns the
+/// state of the first one that is not.
 pub(crate) fn of_vm(
     state: &Snapshot,
     project: &ProjectRef,
     vm: &Object<Vm>,
 ) -> Result<SourceState> {
+    // The disks must first be adapted to their imported images. The VM's planner commits that
+    // transaction, so it is dropped here.
     if resolve_pending(state, vm)?.is_some() {
         return Ok(SourceState::Waiting("waiting for its disks".to_owned()));
     }
@@ -46,6 +49,7 @@ pub(crate) fn of_vm(
         if availability != SourceState::Ready {
             return Ok(availability);
         }
+        // Admission could not know the kind of an image that was still being imported.
         if let Some(image) = &image
             && let Err(error) = refuse_iso(image, "spec.image")
         {
@@ -132,6 +136,8 @@ pub(crate) fn pending_reason(image: &Object<Image>) -> Error {
 
 /// Updates the disks of an unplaced VM once their images are ready: fills in sizes taken from the
 /// image, and avoids a root disk backed by an image that contains no disk.
+///
+/// Returns the transaction for the first disk that needs one; later passes handle the others.
 pub(crate) fn resolve_pending(state: &Snapshot, vm: &Object<Vm>) -> Result<Option<Txn>> {
     let project = ProjectRef::of(state, vm)?;
     for (disk, volume) in unplaced_volumes(state, &project, vm)? {
@@ -157,6 +163,8 @@ pub(crate) fn resolve_pending(state: &Snapshot, vm: &Object<Vm>) -> Result<Optio
 
         if !has_size {
             let min_size = if is_root { ROOT_DISK } else { Bytes(0) };
+            // This is `None` if the image cannot be the volume's source. The other disks then do
+            // not matter, because `of_volume` reports the failure.
             return fill_size(state, &project, &volume, min_size);
         }
     }
@@ -259,8 +267,9 @@ pub fn why_pending(state: &Snapshot, task: &TaskSpec) -> Option<String> {
     if vm.status.state == VmState::Pending { vm.status.reason } else { None }
 }
 
-/// The uid of the image being imported or the volume being copied that a task's target waits for.
-/// The task reports that object's progress as its own.
+/// The UID of what a task's target waits for: an image that is being imported or transferred, or a
+/// volume that is being copied or restored. The task reports that object's progress as its own.
+/// This only serves the display, so an object that is missing or unreadable is ignored.
 pub fn awaited_by(state: &Snapshot, task: &TaskSpec) -> Option<Uuid> {
     let target = &task.target;
     if !matches!(task.action, Action::Create | Action::Start) {

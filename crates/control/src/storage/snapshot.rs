@@ -116,10 +116,13 @@ pub(crate) fn take(
     let rows = vec![project_row(&project), row(index::VM, &vm.meta.uid)];
     request.put_new(txn, &snapshot, rows)?;
 
+    // Record which objects the VM's spec names now, because they may be renamed or replaced before
+    // the snapshot is restored.
     let snapshot_key = key::object::<Snapshot>(Some(project.uid), snapshot.name());
     let targets = RecordedTargets::of_vm(request.state, project.uid, vm)?;
     targets.write(txn, &snapshot_key, recorded::SECTION)?;
 
+    // This marker makes concurrent operations that conflict with a snapshot fail to commit.
     let vm_key = key::object::<Vm>(Some(project.uid), vm.name());
     conflict::record_snapshot(txn, request.state, &vm_key, snapshot.meta.uid)?;
     Ok(snapshot)
@@ -185,10 +188,13 @@ pub(crate) fn plan(state: &StateSnapshot, object_key: &str, now: Time) -> Result
     }
 
     // The index row holds the UID, which tells the snapshot's VM from a later one with its name.
+    // Without a VM, the nil UID matches no row.
     let vm = object::get::<Vm>(state, Some(project.uid), snapshot.spec.vm.as_str())?;
     let vm_row = row(index::VM, &vm.as_ref().map(|vm| vm.meta.uid).unwrap_or_default());
     let vm_exists = state.get(object_key).is_some_and(|record| record.index.contains(&vm_row));
     let node = vm.as_ref().and_then(crate::compute::vm::node);
+    // The `CLEANED` section reports that the snapshot is gone from the disks. `is_cleaned` also
+    // accepts a node that was removed, because it will never report.
     let cleaned = match node {
         Some(node) => storage_placement::is_cleaned(state, object_key, node),
         None => state.get(&key::section(object_key, key::CLEANED)).is_some(),

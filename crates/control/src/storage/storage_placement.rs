@@ -109,9 +109,9 @@ pub(crate) fn relocate(
     object::put_section(txn, state, object_key, LOCATION, &location, vec![row(index::NODE, node)])
 }
 
-/// Reassigns a file in a shared pool if its node was removed, cannot access the pool, or is not
-/// ready while the file is being deleted. Returns `None` if the node is fine or no other node
-/// qualifies.
+/// Makes another node responsible for an image or volume in a shared pool; no data moves. That is
+/// needed if its node was removed, cannot access the pool, or does not respond while the file is
+/// being deleted. Returns `None` if the node is fine or no other node qualifies.
 pub(crate) fn reassign<K: Kind>(
     state: &Snapshot,
     object: &Object<K>,
@@ -133,6 +133,7 @@ pub(crate) fn reassign<K: Kind>(
         emptiest_node(state, Some(pool)).filter(|successor| *successor != location.node);
     let Some(successor) = successor else { return Ok(None) };
 
+    // `frees` lets a step of a deletion commit even if the store is full.
     let mut txn = Txn { frees: deleting, ..Txn::new() };
     relocate(&mut txn, state, object_key, &successor)?;
     Ok(Some(txn))
@@ -165,6 +166,8 @@ pub(crate) fn object_keys_without<K: Kind>(state: &Snapshot, section: &str) -> V
 
 /// Removes a deleted image or volume once its agent has cleaned up, or if it never had a node. In a
 /// shared pool, another node deletes the file if the original node is gone.
+///
+/// Returns `None` while the deletion waits for a node.
 pub(crate) fn finalise<K: Kind>(
     state: &Snapshot,
     object: &Object<K>,
@@ -180,6 +183,8 @@ pub(crate) fn finalise<K: Kind>(
     {
         return reassign(state, object, object_key, &pool, location);
     }
+    // Unlike `cleaned`, `is_cleaned` also holds if the node was removed. No other node can reach
+    // the file in its local pool, so the object is removed without it.
     if location.is_some_and(|location| !is_cleaned(state, object_key, &location.node)) {
         return Ok(None);
     }

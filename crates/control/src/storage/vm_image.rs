@@ -38,7 +38,9 @@ pub(super) fn source_rows(
     Ok(rows)
 }
 
-/// The next step for an image that is copied from a VM; `None` if the image planner takes it.
+/// The next step for an image that is copied from a VM: assigns it to the VM's node once the
+/// snapshot to copy from is taken, and releases the VM and the snapshot after the import. `None`
+/// leaves the image to the general image planner.
 pub(crate) fn plan(state: &StateSnapshot, image_key: &str, now: Time) -> Result<Option<Plan>> {
     let Some(image) = object::by_key::<Image>(state, image_key)? else { return Ok(None) };
     let ImageSource::Vm(copy) = &image.spec.source else { return Ok(None) };
@@ -58,7 +60,7 @@ pub(crate) fn plan(state: &StateSnapshot, image_key: &str, now: Time) -> Result<
             return Ok(Some(Plan::commit(txn.freeing())));
         }
 
-        // A later pass deletes the snapshot, unless a volume is being copied from it.
+        // With the row gone, the snapshot is deleted, unless a volume is being copied from it.
         let Some(snapshot) = snapshot.filter(|snapshot| snapshot.meta.deleting.is_none()) else {
             return Ok(None);
         };
@@ -78,7 +80,8 @@ pub(crate) fn plan(state: &StateSnapshot, image_key: &str, now: Time) -> Result<
         return Ok(Some(Plan::default()));
     }
 
-    // Without the VM, any node reports the failure.
+    // If the VM is gone or has no node, the general planner assigns any node, which then reports
+    // that the import has failed.
     let source = object::get::<Vm>(state, Some(project.uid), copy.vm.as_str())?;
     let Some(node) = source.as_ref().and_then(vm::node) else { return Ok(None) };
     storage_placement::assign_node(&mut txn, state, &image, image_key, node)?;

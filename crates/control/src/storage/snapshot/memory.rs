@@ -25,7 +25,8 @@ const DEVICE_STATE: Bytes = Bytes::mib(128);
 /// QEMU writes an 8-byte header for each page of 4 KiB.
 const HEADER_DIVISOR: u64 = 256;
 
-/// Adds the volume for a new snapshot, and returns its uid.
+/// Adds the raw volume in which a new snapshot saves the guest's memory, and returns its UID. The
+/// volume is not encrypted, so a VM with encrypted disks is refused.
 pub(super) fn create_volume(
     request: &mut Request<'_>,
     txn: &mut Txn,
@@ -40,6 +41,7 @@ pub(super) fn create_volume(
     crate::storage::encryption::refuse_plain_copy(state, project.uid, vm, "the saved memory")
         .map_err(|error| error.at(FIELD).hint("take the snapshot without memory"))?;
 
+    // Besides the memory, QEMU writes a header for each page, and the state of the devices.
     let size = memory.0 + memory.0 / HEADER_DIVISOR + DEVICE_STATE.0;
     let mut spec = VolumeSpec {
         size: Bytes(size.next_multiple_of(Bytes::mib(1).0)),
