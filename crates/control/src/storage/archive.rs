@@ -78,7 +78,8 @@ impl<'a> ArchivedVolume<'a> {
         Ok(())
     }
 
-    /// Checks a request, and returns the transaction with its preconditions.
+    /// Checks that the volume can be archived as requested. Returns a transaction with the
+    /// preconditions under which that stays true.
     fn admit(&self, wanted: &ArchiveRequest) -> Result<Txn> {
         version::require(self.state, TIERING, "archiving a volume")?;
         let mut txn = conflict::admit_volume(self.state, Operation::Archive, self.volume)?;
@@ -90,6 +91,7 @@ impl<'a> ArchivedVolume<'a> {
             );
         }
         self.check_unused()?;
+        // A volume has one archive section, which an earlier archive keeps until it is deleted.
         if let Some(earlier) = &self.volume.status.archive {
             let name = self.volume.name();
             let repository = &earlier.repository;
@@ -248,12 +250,15 @@ pub fn start(
     let subject = ArchivedVolume::new(request.state, volume)?;
     let mut txn = subject.admit(wanted)?;
 
-    // Requests that were admitted on the earlier state of either object must be admitted again.
+    // The volume and its VM are written back unchanged. A concurrent request that saw no archive
+    // then fails to commit, and is admitted again.
     rewrite(&mut txn, request.state, Some(subject.project.uid), volume, volume, None)?;
     if let Some(owner) = subject.vm()? {
         vm::put_spec(&mut txn, request.state, &owner, owner.clone(), None)?;
     }
 
+    // A volume that is marked as unused may be created anew on another node, which must not happen
+    // once it has an archive.
     let marker = key::section(&subject.key, unused_volume::UNUSED);
     if request.state.get(&marker).is_some() {
         txn.deletes.push(Key::from(marker));
@@ -274,7 +279,7 @@ pub fn start(
     Ok(Admitted::task(txn, archive.id))
 }
 
-/// Recalls a volume, or ends an upload that is not complete.
+/// Brings a volume back from its archive into its pool, or ends an upload that is not complete.
 pub fn recall(
     request: &mut Request<'_>,
     volume: &Object<Volume>,
@@ -287,26 +292,31 @@ pub fn recall(
 
     let subject = ArchivedVolume::new(request.state, volume)?;
     let name = volume.name();
+    // An archive that is being discarded no longer counts, because the pool has the data.
     let archive =
         volume.status.archive.as_ref().filter(|archive| archive.phase != ArchivePhase::Discarding);
     let archive =
         archive.ok_or_else(|| Error::conflict(format!("volume \"{name}\" is not archived")))?;
 
     let task = task::start(request, &mut txn, Action::Recall, volume, 0)?;
-    let salvage = if body.skip_damaged { Some(task) } else { None };
+    let salvage_task = if body.skip_damaged { Some(task) } else { None };
+    // The phase is what the control plane has decided, and the step what the node has done.
     let step = volume.status.archive_report().map(|progress| progress.step);
     match (archive.phase, step) {
         // Before the commit point, the pool still has the data.
         (ArchivePhase::Uploading, _) => subject.put(&mut txn, archive, ArchivePhase::Discarding)?,
+        // The node has deleted the pool's copy, so the volume can be created again.
         (ArchivePhase::Archived, Some(ArchiveStep::Released)) => {
-            subject.recall(&mut txn, archive, salvage)?;
+            subject.recall(&mut txn, archive, salvage_task)?;
         }
+        // An unfinished recall starts over, this time skipping damaged data.
         (ArchivePhase::Recalling, _)
             if body.skip_damaged && volume.status.unfinished_restore().is_some() =>
         {
             subject.reset_recall(&mut txn)?;
-            subject.recall(&mut txn, archive, salvage)?;
+            subject.recall(&mut txn, archive, salvage_task)?;
         }
+        // Clearing the error makes the node try again at once.
         (ArchivePhase::Recalling, _) if recall_error(volume).is_some() => {
             subject.clear_recall_error(&mut txn)?;
         }
@@ -315,7 +325,7 @@ pub fn recall(
             let message = format!("the node of volume \"{name}\" has not finished archiving it");
             return Err(Error::conflict(message).hint("try again when its task is done"));
         }
-        // A recall is under way, so the caller joins it and `txn` is dropped.
+        // A recall is under way, so the caller joins it. Dropping `txn` discards the new task.
         _ => return task::find_or_start(request, volume, Action::Recall),
     }
     Ok(Admitted::task(txn, task))
@@ -396,31 +406,37 @@ pub(super) fn reassign(
     Ok(txn)
 }
 
-/// The next step of a volume's archive, if one is due.
+/// The next change to a volume's archive; `None` if none is due. The archive's phase is what the
+/// control plane has decided, and its step is what the volume's node reports to have done.
 pub(crate) fn plan(state: &Snapshot, volume: &Object<Volume>, now: Time) -> Result<Option<Txn>> {
     let Some(archive) = &volume.status.archive else { return Ok(None) };
     let subject = ArchivedVolume::new(state, volume)?;
     let mut txn = Txn::new();
     let step = volume.status.archive_report().map(|progress| progress.step);
-    let is_wanted = subject.is_wanted(archive)?;
+    let is_needed_by_vm = subject.is_wanted(archive)?;
 
     match (archive.phase, step) {
-        (ArchivePhase::Uploading, _) if is_wanted || step.is_some() => {
+        // The node reports a step only when the upload has ended, with or without success.
+        (ArchivePhase::Uploading, _) if is_needed_by_vm || step.is_some() => {
             // The commit lets the node delete the pool's copy. If the upload has failed, or the
             // volume was used or changed meanwhile, the archive is discarded instead.
             if step == Some(ArchiveStep::Stored)
-                && !is_wanted
+                && !is_needed_by_vm
                 && let Ok(committed) = subject.commit(archive)
             {
                 return Ok(Some(committed));
             }
             subject.put(&mut txn, archive, ArchivePhase::Discarding)?;
         }
-        (ArchivePhase::Archived, Some(ArchiveStep::Released)) if is_wanted => {
+        // A recall waits until the node has deleted the pool's copy, or that deletion could remove
+        // the recalled file.
+        (ArchivePhase::Archived, Some(ArchiveStep::Released)) if is_needed_by_vm => {
             subject.recall(&mut txn, archive, None)?;
         }
+        // The `restoring` section is removed when the recall is complete.
         (ArchivePhase::Recalling, _) if volume.status.restoring.is_none() => {
-            // The damaged archive may still be repaired from a replica.
+            // If the recall has skipped damaged data, the archive stays in its repository, where it
+            // may still be repaired from a replica.
             if has_lost_data(state, &subject.key, volume) {
                 mark_data_kept(state, &mut txn, Some(subject.project.uid), &archive.key, now)?;
                 subject.forget(&mut txn);
@@ -429,7 +445,8 @@ pub(crate) fn plan(state: &Snapshot, volume: &Object<Volume>, now: Time) -> Resu
             }
         }
         (ArchivePhase::Discarding, Some(ArchiveStep::Discarded)) => subject.forget(&mut txn),
-        // Otherwise a VM that has given the volume up could never be renamed.
+        // The volume was attached or detached. Writing the same phase updates the index row by
+        // which it waits for its VM; a stale row would keep that VM from being renamed.
         (ArchivePhase::Archived, _)
             if subject.watches_a_vm() != volume.status.attachment.is_some() =>
         {

@@ -23,7 +23,8 @@ pub(crate) fn require_version(state: &Snapshot, is_used: bool, field: &str) -> R
     Ok(())
 }
 
-/// Fills in whether a new volume is encrypted. `path` is the spec's field path in the request.
+/// Fills in whether a new volume is encrypted, from the defaults of its pool and project, and
+/// refuses to encrypt a raw one. `path` is the spec's field path in the request.
 pub(super) fn resolve(
     state: &Snapshot,
     project: &ProjectRef,
@@ -39,13 +40,14 @@ pub(super) fn resolve(
 
     let pool = object::get::<Pool>(state, None, spec.pool.as_str())?;
     let project = object::get::<Project>(state, None, project.name.as_str())?;
-    let is_default = pool.as_ref().is_some_and(|pool| pool.spec.encrypt_volumes)
+    let encrypts_by_default = pool.as_ref().is_some_and(|pool| pool.spec.encrypt_volumes)
         || project.is_some_and(|project| project.spec.encrypt_volumes);
 
-    // A copy of a raw volume is raw, so the default does not apply.
+    // A copy of a raw volume must be raw, so the default does not apply. Any other raw volume is
+    // refused below, and not left unencrypted silently.
     let is_raw = spec.format == DiskFormat::Raw;
     let is_raw_copy = is_raw && spec.source.is_some();
-    let is_implied = is_default && spec.encrypted.is_none() && !is_raw_copy;
+    let is_implied = encrypts_by_default && spec.encrypted.is_none() && !is_raw_copy;
     if is_implied {
         spec.encrypted = Some(true);
     }

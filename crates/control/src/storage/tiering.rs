@@ -149,8 +149,9 @@ fn move_section(entry: &TieringMove) -> String {
     format!("moves/{}", entry.number)
 }
 
-/// Queues the moves of a plan, unless the policy may not run them now. `policy` is the object
-/// that the plan was computed from.
+/// Queues the moves of a plan. `policy` is the object that the plan was computed from. The plan is
+/// dropped, and the transaction is empty, if the policy only recommends moves, is outside its time
+/// windows, or still has unfinished moves.
 pub fn queue(
     state: &Snapshot,
     policy: &Object<TieringPolicy>,
@@ -177,7 +178,8 @@ pub fn queue(
     }
     object::put_section(&mut txn, state, &policy_key, LAST_NUMBER, &number, Vec::new())?;
 
-    // Recent moves stay even beyond the limit, because later plans take them into account.
+    // The history is trimmed to `MOVES_KEPT`. Recent moves stay even beyond that, because they
+    // count for the daily budget and for a volume's minimum stay on its tier.
     let excess = (status.moves.len() + moves.len()).saturating_sub(MOVES_KEPT);
     let expired = status.moves.iter().filter(|entry| !policy.spec.is_recent(entry, now));
     for old in expired.take(excess) {

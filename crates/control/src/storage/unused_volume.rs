@@ -48,8 +48,11 @@ pub(crate) fn is_movable(state: &Snapshot, volume_key: &str, volume: &Object<Vol
         && state.indexed(index::COPIES, &volume.meta.uid.to_string(), "").is_empty()
 }
 
-/// Ends the unused state of the volumes of a VM that is on `node`, or is being placed there. Moves
-/// those that are in a local pool of another node.
+/// Removes the `UNUSED` marker from the volumes of a VM that is on `node`, or is being placed
+/// there.
+///
+/// A marked volume has never been written to. If it is in a local pool of another node, nothing is
+/// copied: `node` creates it anew, and the previous node is asked to delete its file.
 pub(crate) fn bind_to_node(
     txn: &mut Txn,
     state: &Snapshot,
@@ -68,6 +71,7 @@ pub(crate) fn bind_to_node(
 
         require_unchanged_record(txn, state, &marker);
         let marker = Key::from(marker);
+        // Attaching the volume in the same transaction deletes the marker too.
         if !txn.deletes.contains(&marker) {
             txn.deletes.push(marker);
         }

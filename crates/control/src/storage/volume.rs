@@ -74,6 +74,7 @@ impl Resource for Volume {
         new.spec.cluster_size = new.spec.cluster_size.or(old.spec.cluster_size);
         check_immutable(old, &new)?;
 
+        // Besides the size, only the I/O limits of the spec can differ at this point.
         let mut txn = Txn::new();
         if old.spec.size != new.spec.size {
             check_new_size(old, new.spec.size)?;
@@ -100,7 +101,7 @@ impl Resource for Volume {
     }
 
     /// Starts the deletion of a volume. Repeating it with `force` leaves the volume's archive in
-    /// its repository, so that the deletion can end although that is lost.
+    /// its repository, so that the deletion can end even if the repository is unreachable.
     fn delete(
         request: &mut Request<'_>,
         old: &Object<Self>,
@@ -109,6 +110,8 @@ impl Resource for Volume {
         if old.meta.deleting.is_some() {
             let mut admitted = task::find_or_start(request, old, Action::Delete)?;
             if options.force {
+                // The archive is the only complete copy of the data. Marking its backup key keeps
+                // that key from being deleted before it has been exported.
                 if let Some(archive) = old.status.needed_archive() {
                     let txn = &mut admitted.txn;
                     let scope = request.scope::<Self>();
@@ -136,7 +139,9 @@ impl Resource for Volume {
         Ok(Admitted::task(txn, task))
     }
 
-    /// Fills in why the volume has not been created yet.
+    /// Fills in `status.reason` for a reader: what the search for the volume after a state restore
+    /// waits for, or why the volume has not been created yet. The reason is only informative, so a
+    /// failed look-up leaves it empty.
     fn complete(state: &Snapshot, volume: &mut Object<Self>) {
         let status = &volume.status;
         if status.is_being_searched() && volume.meta.deleting.is_none() {
@@ -147,6 +152,8 @@ impl Resource for Volume {
             return;
         }
 
+        // A volume gets a node only once its source is ready, but its image may still be on the
+        // way.
         if let Some(location) = &status.location {
             let project = ProjectRef::of(state, volume);
             let transfer = project.and_then(|project| {
@@ -166,8 +173,9 @@ impl Resource for Volume {
     }
 }
 
-/// Validates a new volume's spec, fills in its size, and returns its index rows. `path` is the
-/// spec's field path in the request.
+/// Validates a new volume's spec, fills in its format, encryption, size and qcow2 cluster size, and
+/// returns its index rows. A size of zero means that none was given. `path` is the spec's field
+/// path in the request.
 pub(crate) fn resolve_spec(
     request: &Request<'_>,
     txn: &mut Txn,
@@ -191,7 +199,7 @@ pub(crate) fn resolve_spec(
         let image = reference::ready_or_pending_image(request, txn, project, name, &field)?;
         rows.push(row(index::IMAGE, &image.meta.uid));
         if is_awaited(&image) {
-            // The planner fills in a missing size after the import.
+            // The image is still being imported. The planner fills in a missing size afterwards.
             is_size_known = spec.size != Bytes(0);
         } else {
             spec.size = size_from(&image, spec, path)?;
@@ -277,7 +285,8 @@ fn check_new_size(old: &Object<Volume>, size: Bytes) -> Result<()> {
     check_size(size, "spec")
 }
 
-/// The size of a volume made from an image: the image's unless a larger one is asked for.
+/// The size of a volume made from an image: the requested size or, if that is zero, the size of the
+/// image's disk. Fails if the image has no such disk, or the requested size is too small for it.
 pub(crate) fn size_from(image: &Object<Image>, spec: &VolumeSpec, path: &str) -> Result<Bytes> {
     let name = image.name();
     let requested = spec.size;
@@ -370,7 +379,8 @@ pub(crate) fn can_use_pool(pool: &Object<Pool>, node: &Name) -> bool {
     }
 }
 
-/// Checks that a volume can be used on the node of a VM, and reassigns one in a shared pool.
+/// Makes a volume usable on the node of the VM that attaches it, or explains why it cannot be. A
+/// replicated, archived or shared volume is reassigned to that node; no data moves.
 pub(crate) fn assign_to_vm_node(
     txn: &mut Txn,
     state: &Snapshot,
@@ -379,6 +389,7 @@ pub(crate) fn assign_to_vm_node(
     (vm, node): (&str, &Name),
     now: Time,
 ) -> Result<()> {
+    // A volume without a node is later created on that of its VM.
     let Some(Location { node: current }) = &volume.status.location else { return Ok(()) };
     if current == node {
         return Ok(());
@@ -427,7 +438,8 @@ pub(crate) fn assign_to_vm_node(
         return storage_placement::relocate(txn, state, volume_key, node);
     }
 
-    // An unused volume has no data to lose, so it can be created anew on the VM's node.
+    // An unused volume has no data to lose. The caller has it created anew on the VM's node, with
+    // `unused_volume::bind_to_node`.
     if unused_volume::is_movable(state, volume_key, volume) {
         return Ok(());
     }
@@ -460,9 +472,11 @@ fn plan_lifecycle(
     volume: &Object<Volume>,
     now: Time,
 ) -> Result<Plan> {
-    // A restored state may be older than the storage, so all other work waits for the search.
+    // After a restore, the cluster's state may be older than the storage. All other work waits
+    // until the volume's node has searched its pools for the data.
     if volume.status.search_requested_at.is_some() {
         let plan = volume_search::plan(state, volume_key, volume, now)?;
+        // A node that was removed or has lost the pool cannot search, so another may take over.
         if plan.txn.is_none()
             && let Some(location) = &volume.status.location
             && let Some(txn) = reassign(state, volume, volume_key, location)?
@@ -495,6 +509,7 @@ fn plan_lifecycle(
     if let Some(txn) = volume_copy::finish(volume_key, volume) {
         return Ok(Plan::commit(txn));
     }
+    // With nothing else to do, an unattached volume leaves a node that can no longer serve it.
     let txn = reassign(state, volume, volume_key, location)?;
     Ok(txn.map(Plan::commit).unwrap_or_default())
 }
@@ -544,6 +559,8 @@ fn reassign(
 
 /// Chooses a volume's node: its VM's node (the scheduler places both if neither has one), else the
 /// node of its copy source, else the node of its image, else the emptiest node.
+///
+/// Returns `None` if the volume must wait: its VM or source has no node yet, or no node qualifies.
 fn node_for(state: &Snapshot, volume: &Object<Volume>) -> Result<Option<Name>> {
     let project = ProjectRef::of(state, volume)?;
     if let Some(attachment) = &volume.status.attachment {
@@ -557,11 +574,13 @@ fn node_for(state: &Snapshot, volume: &Object<Volume>) -> Result<Option<Name>> {
         return Ok(source.status.location.map(|location| location.node));
     }
 
+    // `pool` is `None` if every node can use it, so that access needs no check.
     let pool = storage_placement::restricted(state, &volume.spec.pool)?;
     let image = match &volume.spec.image {
         Some(image) => object::get::<Image>(state, Some(project.uid), image.as_str())?,
         None => None,
     };
+    // The image's node is only a preference, which saves a transfer of the image.
     if let Some(Location { node }) = image.and_then(|image| image.status.location) {
         let has_access =
             pool.as_ref().is_none_or(|pool| storage_placement::can_access(pool, node.as_str()));

@@ -23,7 +23,8 @@ pub fn check(state: &Snapshot, volume: &Object<Volume>, wanted: &MoveRequest) ->
     admit::resolve(state, volume, wanted).map(drop)
 }
 
-/// Starts a move. `request` is in the volume's project.
+/// Starts the move of a volume to another pool, which the volume's node then carries out. `request`
+/// is in the volume's project.
 pub fn start(
     request: &mut Request<'_>,
     volume: &Object<Volume>,
@@ -34,6 +35,7 @@ pub fn start(
     let (planned, mut txn) = admit::resolve(state, volume, wanted)?;
     let volume_key = key::object::<Volume>(Some(project.uid), volume.name());
     reference::pool(state, &mut txn, &wanted.pool, "pool")?;
+    // The move was checked against the volume's present node and replicas.
     for section in [LOCATION, replication::PLACEMENT] {
         require_unchanged_record(&mut txn, state, &key::section(&volume_key, section));
     }
@@ -43,10 +45,13 @@ pub fn start(
     if let Some(vm) = volume_copy::attached_vm(state, &project, volume)? {
         rewrite(&mut txn, state, Some(project.uid), &vm, &vm, None)?;
     }
+    // A volume that is marked as unused may be created anew on another node, which must not happen
+    // during a move.
     txn = txn.delete(key::section(&volume_key, unused_volume::UNUSED));
 
     let task = task::start(request, &mut txn, Action::Move, volume, 0)?;
     let moving = VolumeMove { task, ..planned };
+    // The index rows keep the target pool from being deleted.
     object::put_section(&mut txn, state, &volume_key, MOVING, &moving, rows(&moving, &moving.to))?;
     Ok(Admitted::task(txn, task))
 }
@@ -91,7 +96,8 @@ pub(crate) fn cancel(
     object::put_section(txn, request.state, &volume_key, MOVING, &moving, rows(&moving, &moving.to))
 }
 
-/// The next step of a move; `None` while its node works on it.
+/// The next step of a volume's move to another pool; `None` while its node works on it. The move
+/// ends when the node has deleted the copy that is no longer needed, or has been removed.
 pub(crate) fn plan(
     state: &Snapshot,
     volume_key: &str,
@@ -115,15 +121,18 @@ pub(crate) fn plan(
         return Ok(None);
     };
 
+    // The decision rests on the request (`MOVING`) and on the node's report (`MOVED`).
     for section in [MOVING, MOVED] {
         require_unchanged_record(&mut txn, state, &key::section(volume_key, section));
     }
-    // A full store must not keep a guest from starting.
+    // `frees` lets this commit even if the store is full. An unfinished move would keep the
+    // volume's guest from starting.
     txn.frees = true;
     Ok(Some(txn))
 }
 
-/// Makes the spec describe the target.
+/// Makes the volume's spec describe its complete copy in the target pool. The move stays open,
+/// because the node has yet to delete the source.
 fn switch_pool(
     state: &Snapshot,
     project: &ProjectRef,
@@ -149,9 +158,11 @@ fn switch_pool(
 
     let mut txn = Txn::new();
     rewrite(&mut txn, state, Some(project.uid), volume, &moved, Some(spec_rows))?;
+    // The move itself is unchanged, but its index rows now keep the source pool from being deleted.
     object::put_section(&mut txn, state, &volume_key, MOVING, moving, rows(moving, &moving.from))?;
     if !object::expect::<Pool>(state, None, moving.to.as_str())?.spec.survives_node_loss() {
-        // The source may be shared, and may have followed its VM to another node.
+        // The target is local to the node that copied it. A shared source may have followed its VM
+        // to another node since, so the volume is assigned back.
         storage_placement::relocate(&mut txn, state, &volume_key, &moving.node)?;
     }
 
@@ -184,11 +195,13 @@ pub(super) fn end_move(
     } else if moving.cancelled {
         (TaskState::Cancelled, None)
     } else {
+        // A failed move without a reported error has ended because its node was removed.
         let reported = volume.status.moved.as_ref().and_then(|report| report.error.clone());
         let removed = || Error::unavailable(format!("node \"{}\" was removed", moving.node));
         (TaskState::Failed, Some(reported.unwrap_or_else(removed)))
     };
 
+    // A task that is gone or already has an outcome is left alone.
     let task_key = key::object::<Task>(Some(project.uid), &moving.task.to_string());
     let open =
         object::by_key::<Task>(state, &task_key)?.filter(|task| task.status.outcome.is_none());

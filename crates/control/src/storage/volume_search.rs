@@ -72,7 +72,8 @@ fn missing_dependency(
     None
 }
 
-/// Applies the result of a search. A deletion ends the search, and leaves an archive alone.
+/// Applies the result of a node's search for a volume's data, which follows a restore of the
+/// cluster's state. Deleting the volume ends the search, and leaves its archive in the repository.
 pub(super) fn plan(
     state: &Snapshot,
     volume_key: &str,
@@ -89,6 +90,8 @@ pub(super) fn plan(
     if volume.meta.deleting.is_some() {
         archive::abandon(state, &mut txn, volume)?;
     } else if let Some(found) = found(volume) {
+        // The restored state lacks the data's pool, repository or backup key, which a user must
+        // add.
         if missing_dependency(state, volume, found).is_some() {
             return Ok(Plan::wake(now.plus(RETRY_DELAY)));
         }
@@ -103,14 +106,16 @@ pub(super) fn plan(
         }
         note_difference(&mut txn, volume, found, now)?;
     } else if status.search_result.is_none() {
+        // The node has not reported yet.
         return Ok(Plan::default());
     } else if status.search_error().is_some() {
-        // The node keeps searching, and only a move is ended.
+        // The node keeps searching, so the request stays. Only an unfinished move is ended.
         let cancelled = cancel_move(state, &mut txn, &project, volume, now)?;
         return Ok(if cancelled { Plan::commit(txn) } else { Plan::default() });
     }
 
-    // The search is over: the volume is being deleted, was found, or has no data yet.
+    // The search is over: the volume is being deleted, was found, or has no data yet. A move is
+    // never resumed; its task succeeds if `updated` is in the target pool.
     cancel_move(state, &mut txn, &project, &updated, now)?;
     delete_section(&mut txn, state, volume_key, REQUESTED_AT);
     delete_section(&mut txn, state, volume_key, RESULT);
@@ -138,7 +143,8 @@ fn delete_section(txn: &mut Txn, state: &Snapshot, volume_key: &str, section: &s
     }
 }
 
-/// Makes the spec describe what was found, both in `volume` and in the store.
+/// Makes the spec describe the data that the node has found after a restore of the cluster's state,
+/// both in `volume` and in the store.
 fn adopt_spec(
     state: &Snapshot,
     txn: &mut Txn,
@@ -150,12 +156,17 @@ fn adopt_spec(
     let old = volume.clone();
     volume.spec.pool = found.pool.clone();
     volume.spec.format = found.format;
+    // The volume may have become raw, and only qcow2 has a cluster size.
     if volume.spec.qcow2_cluster_size().is_none() {
         volume.spec.cluster_size = None;
     }
+    // A size is reported only if the volume has grown. A quota must not keep the volume from being
+    // found, so if the growth exceeds one, the spec stays smaller than the data.
     if let Some(size) = found.size.filter(|size| fits_quota(state, project, &old, *size, now)) {
         volume.spec.size = volume.spec.size.max(size);
     }
+    // The content now comes from an archive or a backup, and not from the volume it was copied
+    // from.
     if found.archive.is_some() || found.restore.is_some() {
         volume.spec.source = None;
     }
@@ -191,7 +202,8 @@ fn fits_quota(
         && quota::charge(state, &mut txn, now).is_ok()
 }
 
-/// Replaces the restore and the archive of the restored state with those that were found.
+/// Makes a volume's status name the archive and the unfinished restore from a backup that its node
+/// has found, in place of those in the restored cluster state. No data is deleted.
 fn adopt_content(
     state: &Snapshot,
     txn: &mut Txn,
@@ -204,12 +216,14 @@ fn adopt_content(
         None => delete_section(txn, state, volume_key, ARCHIVE),
     }
 
-    // Such a volume was complete once, so it no longer holds on to the source of its copy.
+    // A volume that was archived or restored since is no longer being copied from another volume.
     if found.archive.is_some() || found.restore.is_some() {
         delete_section(txn, state, volume_key, super::volume_copy::COPYING);
     }
 
-    // An archived or half-copied volume must not count as ready, whatever the old state says.
+    // The `data` section is the node's earlier report on the volume's file. It is dropped for an
+    // archived or half-restored volume, which must not count as ready, and if it only describes a
+    // creation that had not succeeded.
     let is_unusable = match &found.restore {
         Some(restore) => restore.mode == RestoreMode::Copy,
         None => found.archive.is_some(),
@@ -224,6 +238,7 @@ fn adopt_content(
         return Ok(());
     };
 
+    // The restore continues. Its index row keeps the backup from being deleted meanwhile.
     let rows = vec![row(index::COPIES, &restore.backup_uid)];
     object::put_section(txn, state, volume_key, RESTORING, restore, rows)?;
     let progress =
@@ -231,7 +246,8 @@ fn adopt_content(
     object::put_section(txn, state, volume_key, "restored", &progress, Vec::new())
 }
 
-/// Records an event if the volume is not as the restored state described it, or may be incomplete.
+/// Records an event if the volume was not found as the restored cluster state describes it, or may
+/// be incomplete. `found.unconfirmed` means that the pool has no record of the data being complete.
 fn note_difference(
     txn: &mut Txn,
     volume: &Object<Volume>,
@@ -247,6 +263,7 @@ fn note_difference(
         (_, _, Some(stored)) if !status.is_archived() => {
             (Level::Info, format!("was found in repository \"{}\"", stored.repository))
         }
+        // The state has an unfinished restore, but the pool cannot show whether it has ended.
         (Some(restore), _, None) if found.unconfirmed || restore.mode == RestoreMode::InPlace => {
             let source = status.describe_source(restore);
             let text = format!("is left as it is; check whether its restore from {source} ended");

@@ -33,8 +33,10 @@ pub(super) fn plan(state: &Snapshot, policy_key: &str, now: Time) -> Result<Plan
     let Some(mut entry) = next.cloned() else { return Ok(Plan::default()) };
 
     let mut txn = Txn::new();
-    if entry.task.is_some() {
+    let has_started = entry.task.is_some();
+    if has_started {
         match outcome(state, &entry) {
+            // The task is still running.
             None => return Ok(Plan::default()),
             Some(Ok(())) => finish(&mut entry, TieringMoveState::Succeeded, None, now),
             Some(Err(error)) => finish(&mut entry, TieringMoveState::Failed, Some(&error), now),
@@ -52,6 +54,7 @@ pub(super) fn plan(state: &Snapshot, policy_key: &str, now: Time) -> Result<Plan
         }
     }
 
+    // This index row runs the planner again when the task of a running move changes.
     let mut rows = Vec::new();
     if entry.finished.is_none()
         && let Some(task) = task_key(state, &entry)
@@ -121,7 +124,8 @@ fn start(
         return Err(Error::conflict(format!("the volume is no longer in pool \"{}\"", entry.from)));
     }
 
-    // Planners may not use randomness, so UIDs are derived from the volume and the move's number.
+    // Planners may not use randomness, so the ten random bytes of each UID are derived: the last
+    // eight from the volume and the move's number, while the second counts the UIDs handed out.
     let mut tail = [0; 10];
     tail[2..].copy_from_slice(&(volume.meta.uid.as_u64_pair().1 ^ entry.number).to_be_bytes());
     let mut fresh_uid = || {
@@ -138,7 +142,7 @@ fn start(
         volume_move::start(&mut request, &volume, &wanted)?
     };
 
-    // The reason can name other tenants' volumes, so it is only in the policy.
+    // The event omits the reason for the move, which can name other tenants' volumes.
     let text = format!("a tiering policy moves volume \"{}\" to \"{}\"", volume.name(), entry.to);
     request.record_event(&mut admitted.txn, "volume.tiering", &entry.volume, text)?;
     Ok(admitted)

@@ -12,6 +12,8 @@ use crate::storage::storage_placement::is_block;
 
 /// Validates the source of a new volume and fills omitted fields from it. `path` is the spec's
 /// field path in the request; `temporary` is a snapshot created in the same transaction.
+///
+/// Returns the UIDs of the volume and the snapshot to copy from; `None` if the spec has no source.
 pub(crate) fn resolve_source(
     request: &Request<'_>,
     txn: &mut Txn,
@@ -22,36 +24,41 @@ pub(crate) fn resolve_source(
 ) -> Result<Option<Copying>> {
     let Some(source) = spec.source.clone() else { return Ok(None) };
     let field = format!("{path}.source.volume");
-    let found = object::get::<Volume>(request.state, Some(project.uid), source.volume.as_str())?;
-    let found = found.ok_or_else(|| {
+    let source_volume =
+        object::get::<Volume>(request.state, Some(project.uid), source.volume.as_str())?;
+    let source_volume = source_volume.ok_or_else(|| {
         Error::invalid(&field, format!("volume \"{}\" does not exist", source.volume))
             .hint("list volumes with `novacron volume list`")
     })?;
 
     let operation =
         if source.snapshot.is_some() { Operation::CloneSnapshot } else { Operation::CloneVolume };
-    let no_conflict = conflict::admit_volume(request.state, operation, &found);
+    let no_conflict = conflict::admit_volume(request.state, operation, &source_volume);
     txn.merge(no_conflict.map_err(|error| error.at(&field))?);
-    if let Some(error) = failure(&found) {
+    if let Some(error) = failure(&source_volume) {
         return Err(error.at(field));
     }
 
     let snapshot_uid = match (&source.snapshot, temporary) {
+        // That snapshot is not stored yet, so only the volume's support for snapshots is checked.
         (_, Some(temporary)) => {
-            check_format(request, &found, &field)
+            check_format(request, &source_volume, &field)
                 .map_err(|error| error.hint("stop its VM, then clone the VM"))?;
             Some(temporary.meta.uid)
         }
-        (Some(_), None) => Some(resolve_snapshot(request, txn, project, &found, &source, path)?),
+        (Some(_), None) => {
+            Some(resolve_snapshot(request, txn, project, &source_volume, &source, path)?)
+        }
         (None, None) => None,
     };
 
-    inherit_from_source(&found, spec, path)?;
-    Ok(Some(Copying { volume_uid: found.meta.uid, snapshot_uid }))
+    inherit_from_source(&source_volume, spec, path)?;
+    Ok(Some(Copying { volume_uid: source_volume.meta.uid, snapshot_uid }))
 }
 
-/// Fills a copy's omitted fields from its source. It must have the same pool, format and image, and
-/// at least the same size.
+/// Fills a copy's omitted fields from its source; a size of zero counts as omitted. The copy must
+/// have the same pool, format and image, and at least the same size. Its encryption and qcow2
+/// cluster size may differ.
 fn inherit_from_source(source: &Object<Volume>, spec: &mut VolumeSpec, path: &str) -> Result<()> {
     let name = source.name();
     let original = &source.spec;
@@ -94,7 +101,8 @@ fn inherit_from_source(source: &Object<Volume>, spec: &mut VolumeSpec, path: &st
     Ok(())
 }
 
-/// Validates the snapshot to copy from and returns its uid.
+/// Checks that the snapshot named in `source` is ready and includes `volume`, and returns its UID.
+/// Snapshots belong to VMs, so it is looked up as `VM.SNAPSHOT` for the VM that has the volume.
 fn resolve_snapshot(
     request: &Request<'_>,
     txn: &mut Txn,
@@ -126,7 +134,8 @@ fn resolve_snapshot(
         return Err(Error::conflict(message).at(field));
     }
 
-    // A deletion that is committed first would not see this copy.
+    // A deletion of the snapshot that commits first cannot know of this copy, so the request must
+    // then be admitted again.
     require_unchanged(txn, Some(project.uid), &snapshot);
     Ok(snapshot.meta.uid)
 }

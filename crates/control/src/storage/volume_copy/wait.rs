@@ -29,7 +29,8 @@ pub(crate) fn source_state(
     snapshot_state(state, project, volume, &from).map(Some)
 }
 
-/// The availability of the source snapshot, if the copy has one.
+/// Whether the snapshot of `from` that `volume` is copied from can be read. A copy that uses no
+/// snapshot has nothing to wait for, and is `Ready`.
 fn snapshot_state(
     state: &StateSnapshot,
     project: &ProjectRef,
@@ -40,6 +41,8 @@ fn snapshot_state(
     let uid = volume.status.copying.as_ref().and_then(|copying| copying.snapshot_uid);
     let Some(uid) = uid else { return Ok(SourceState::Ready) };
 
+    // The name starts with that of the source's VM. If the source was detached, the name is empty
+    // and matches nothing. The UID tells the snapshot from a later one with its name.
     let name = snapshot_name(from, source).unwrap_or_default();
     let found = object::get::<Snapshot>(state, Some(project.uid), &name)?;
     let Some(snapshot) = found.filter(|found| found.meta.uid == uid) else {

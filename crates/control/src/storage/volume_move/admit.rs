@@ -20,7 +20,8 @@ use crate::storage::{cluster_size, volume_copy};
 const BANDWIDTH_MIN: Bytes = Bytes::mib(1);
 const BANDWIDTH_MAX: Bytes = Bytes::gib(1 << 10);
 
-/// The move that a request results in, without its task, and its preconditions.
+/// Checks that a volume can move to the requested pool. Returns the move, whose `task` the caller
+/// fills in, and a transaction with the preconditions that exclude conflicting operations.
 pub(super) fn resolve(
     state: &StateSnapshot,
     volume: &Object<Volume>,
@@ -39,6 +40,7 @@ pub(super) fn resolve(
     let from = object::expect::<Pool>(state, None, volume.spec.pool.as_str())?;
     check_no_replicas(volume, &to)?;
 
+    // One snapshot that includes the volume is enough to restrict the move, and to name in errors.
     let owner = volume_copy::attached_vm(state, &project, volume)?;
     let snapshot = match &owner {
         Some(owner) => {
@@ -60,6 +62,7 @@ pub(super) fn resolve(
     let backed = is_backed(&from, from_format) && is_backed(&to, to_format);
     let is_flattened = is_backed(&from, from_format) && !backed;
 
+    // Snapshots survive only if the qcow2 file that contains them is copied as it is.
     if let Some(snapshot) = &snapshot {
         let is_file_copied = is_qcow2_file(&from, from_format) && is_qcow2_file(&to, to_format);
         check_snapshots_move(volume, snapshot, is_file_copied, is_flattened)?;
@@ -67,11 +70,11 @@ pub(super) fn resolve(
 
     // The mirror of a live move writes the holes of a raw or flattened source as zeros, which a
     // thin pool stores.
-    let is_thick = to.spec.kind == PoolKind::Lvm
+    let needs_full_size = to.spec.kind == PoolKind::Lvm
         && owner.is_some_and(|owner| !vm::is_stopped(&owner))
         && (is_flattened || from_format == DiskFormat::Raw);
     let used = volume.status.data.as_ref().map(|data| data.used).unwrap_or_default();
-    check_space(&to, node, if is_thick { volume.spec.size } else { used })?;
+    check_space(&to, node, if needs_full_size { volume.spec.size } else { used })?;
 
     let to_cluster_size =
         target_cluster_size(state, volume, wanted, to_format, snapshot.as_deref())?;
