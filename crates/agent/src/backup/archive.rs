@@ -38,7 +38,8 @@ pub(super) fn is_archive(manifest: &Manifest) -> bool {
     manifest.metadata.get(MARKER).is_some()
 }
 
-/// Completes `found` with the description of an archive, as a backup with one disk.
+/// Completes `found` with the description of an archived volume, as a backup with one disk. Returns
+/// `None` if the manifest lacks a valid ID, name, time or disk; the scan then omits the archive.
 pub(super) fn describe(manifest: &Manifest, mut found: FoundBackup) -> Option<FoundBackup> {
     let id = found.id()?;
     let volume_uid = manifest.source_id.parse().ok()?;
@@ -48,6 +49,7 @@ pub(super) fn describe(manifest: &Manifest, mut found: FoundBackup) -> Option<Fo
         volume_uid,
         size: Bytes(manifest.disks.first()?.size),
         format,
+        // The manifest does not record the volume's pool, limits or cluster size.
         pool: Name::new(pool::DEFAULT).ok()?,
         limits: None,
         encrypted: manifest.metadata[ENCRYPTED] == true,
@@ -87,18 +89,19 @@ pub(crate) fn pending(volume: &Object<Volume>) -> Option<&VolumeArchive> {
     })
 }
 
-/// Takes the [`pending`] step. After an error, the caller must try again.
+/// Performs the [`pending`] step of archiving a volume, and reports its result. A failed upload is
+/// such a result. After any other error, the caller must try again.
 pub(crate) async fn run(node: &Node, key: &Key, volume: &Object<Volume>) -> Result<()> {
     let Some(archive) = pending(volume) else { return Ok(()) };
     let uid = volume.meta.uid;
-    // An upload counts as failed unless it replaces this step.
-    let first = ArchiveProgress {
+    // Only a successful upload replaces `Failed`, so a failed one adds just its error.
+    let initial = ArchiveProgress {
         id: archive.id,
         step: ArchiveStep::Failed,
         stored: Bytes(0),
         error: None,
     };
-    let mut progress = volume.status.archive_report().cloned().unwrap_or(first);
+    let mut progress = volume.status.archive_report().cloned().unwrap_or(initial);
     let mut mismatch = None;
 
     match archive.phase {
@@ -107,6 +110,7 @@ pub(crate) async fn run(node: &Node, key: &Key, volume: &Object<Volume>) -> Resu
             let result = Box::pin(upload(node, key, volume, archive)).await;
             node.progress.clear(uid);
             match result {
+                // The upload was cancelled, or is left to the next daemon.
                 Ok(None) => return Ok(()),
                 Ok(Some(stored)) => {
                     info!(stored_bytes = stored.0, "stored and verified the volume's archive");
@@ -134,6 +138,7 @@ pub(crate) async fn run(node: &Node, key: &Key, volume: &Object<Volume>) -> Resu
             if mismatch.is_none() {
                 discard(node, key, volume).await?;
             }
+            // The step also ends if the archive was kept. An event then reports the mismatch.
             progress.step = ArchiveStep::Discarded;
         }
     }
@@ -162,7 +167,7 @@ async fn report_progress(
     if progress.step == ArchiveStep::Discarded
         && let Some(mut data) = volume.status.data.clone()
     {
-        // A recall fills the volume after its first report.
+        // A recall fills the volume after its used space was first reported, so measure it again.
         let pool = node.pool(&state, volume.spec.pool.as_str()).await?;
         data.used = pool.volumes().volume_used(volume.meta.uid).await?;
         object::put_section(&mut txn, &state, key.as_str(), DATA, &data, Vec::new())?;
@@ -171,7 +176,8 @@ async fn report_progress(
     commit(node, &state, key, txn).await
 }
 
-/// Deletes the volume's copy in the pool. Returns `false` if that is no longer this node's job.
+/// Deletes an archived volume's copy in the pool. Returns `false`, and deletes nothing, if the
+/// volume or its archive has changed so that this is no longer this node's job.
 async fn delete_from_pool(
     node: &Node,
     key: &Key,
@@ -195,7 +201,8 @@ async fn delete_from_pool(
     let txn = txn.require(report::unchanged(&state, &key::section(key.as_str(), ARCHIVE)));
     commit(node, &state, key, txn).await?;
 
-    // A restored state finds the archive through this record.
+    // This record in the pool leads to the archive if an older cluster state is restored, so it
+    // precedes the deletion. Only a pool that is too full for it may do without for now.
     let content = Content::Archived(archive.clone());
     let recorded = volume_record::write(node, volume, content.clone()).await;
     volume_record::unless_full(recorded.clone())?;
@@ -217,7 +224,11 @@ fn archived_disk(manifest: &Manifest) -> DiskInfo {
     DiskInfo { size, is_encrypted, accepts_key: is_encrypted, ..DiskInfo::default() }
 }
 
-/// Why a recalled volume cannot take the place of its archive, if it cannot.
+/// Compares the size and encryption of a volume that was restored from its archive with the
+/// archive's manifest.
+///
+/// Returns why the archive must be kept, or `None` if it may be deleted. `Err` means that the
+/// comparison could not be made, and must be repeated.
 async fn compare_recalled(
     node: &Node,
     key: &Key,
@@ -228,7 +239,7 @@ async fn compare_recalled(
         let namespace =
             repository::open_namespace(node, key, &archive.repository, &archive.key).await?;
         let manifest = match namespace.manifest(&archive.id.to_string()).await {
-            // An earlier attempt has deleted it.
+            // An earlier attempt has already deleted the archive.
             Err(novacron_backup::Error::NotFound(_)) => return Ok(None),
             Err(error @ novacron_backup::Error::Damaged(_)) => {
                 return Ok(Some(engine_error(error)));
@@ -240,6 +251,7 @@ async fn compare_recalled(
         Ok(archived_disk(&manifest).check_copy(&recalled).err())
     };
 
+    // Only the agent's shutdown interrupts the check.
     let result = run_while(node, |_| true, Box::pin(check)).await;
     result.ok_or_else(|| Error::unavailable("the node is shutting down"))?
 }
@@ -260,10 +272,12 @@ pub(crate) async fn discard(node: &Node, key: &Key, volume: &Object<Volume>) -> 
             other => other.map_err(engine_error),
         }
     };
+    // Only the agent's shutdown interrupts the deletion.
     let result = run_while(node, |_| true, delete).await;
     let result = result.ok_or_else(|| Error::unavailable("the node is shutting down"))?;
 
-    // An unfinished upload has usually stored nothing, often because its repository is down.
+    // An unfinished upload has usually stored nothing, often because its repository is down. A
+    // failed deletion must not hold up the volume then.
     let progress = volume.status.archive_report();
     let was_uploaded = progress.is_some_and(|progress| progress.error.is_none());
     if !was_uploaded && let Err(error) = &result {
@@ -306,7 +320,8 @@ async fn upload(
     let layers = disks::layers_of(node, &node.store.snapshot(), key, volume).await?;
     let original = volume_info::read(node, key, volume).await?;
     let disks = vec![CaptureDisk { layers, size: original.size, base_bitmap: None }];
-    // Each volume needs its own export directory, so its UID stands for that of a VM.
+    // The driver exports disks by VM. Each volume needs its own export directory, so its UID stands
+    // for that of a VM. No guest has the volume open, and no dirty bitmap is created.
     let capture =
         Capture { vm: uid, handle: None, disks, new_bitmap: String::new(), scratch_limit: None };
     let export = driver(node)?.export(&capture).await?.pop();
@@ -314,6 +329,7 @@ async fn upload(
     let streams = disks::Exports { view: export.view, bitmap: None, current: export.current };
 
     let store = async {
+        // The whole disk is read. The reason for that is not stored, so it is empty.
         let input = disks::connect(&Name::new(DISK)?, Base::Rescan(""), streams).await;
         let mut request =
             BackupRequest::new(&archive.id.to_string(), &uid.to_string(), volume.name());

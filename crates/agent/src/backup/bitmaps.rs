@@ -67,8 +67,9 @@ impl Bitmaps<'_> {
         Ok(own)
     }
 
-    /// Chooses the newest bitmap that continues a backup in this repository. Without one, or with a
-    /// `rescan_reason`, the whole disk is read.
+    /// Chooses the base of an incremental backup: the disk's newest dirty bitmap that has recorded
+    /// all writes since a backup in this repository. Without one, or with a `rescan_reason`, it
+    /// returns `Base::Rescan`, and the whole disk is read.
     pub async fn choose_base(
         &self,
         namespace: &Namespace,

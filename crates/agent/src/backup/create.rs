@@ -26,6 +26,9 @@ use crate::storage::volume_lock::VolumeLockGuard;
 const ATTEMPTS_MAX: usize = 5;
 
 /// Creates the backup and reports its data, or why it has failed.
+///
+/// A failed backup is a result, and returns `Ok`. After an `Err`, the actor runs this again, which
+/// finds a backup that is already in the repository.
 pub(super) async fn run(node: &Node, key: &Key, backup: &Object<Backup>) -> Result<()> {
     let uid = backup.meta.uid;
     info!(vm = %backup.spec.vm, repository = %backup.spec.repository, "starting a backup");
@@ -48,6 +51,8 @@ pub(super) async fn run(node: &Node, key: &Key, backup: &Object<Backup>) -> Resu
             warn!(%error, "the backup has failed");
             report::section(&state, key, "error", &error)?
         }
+        // Nothing is reported. The next daemon or the backup's new node takes over, and the
+        // deletion of a backup removes what it has stored.
         _ => {
             let reason = if is_wanted { "shutdown" } else { "deleted or reassigned" };
             info!(reason, "stopped the backup");
@@ -113,7 +118,8 @@ async fn create(
     let vm_key = Key::from(key::object::<Vm>(Some(project_of(key)?), spec.vm.as_str()));
     let mut rescan_reason = if spec.rescan { Some("a rescan was requested") } else { None };
     for _ in 0..ATTEMPTS_MAX {
-        // An earlier attempt may have reached the commit point before it was interrupted.
+        // Storing the manifest completes a backup. An earlier attempt may have got that far before
+        // it was interrupted.
         if let Some(manifest) = find_manifest(&namespace, uid).await? {
             return describe(&namespace, &manifest).await.map(Some);
         }

@@ -23,6 +23,7 @@ pub(super) async fn run(node: &Node, key: &Key, backup: &Object<Backup>) -> Resu
     if report::is_cleaned(&node.store.snapshot(), key) {
         return Ok(());
     }
+    // An interrupted backup may have left its capture in the guest's process.
     if backup.status.is_unfinished() {
         create::release_guest(node, backup).await?;
     }
@@ -34,17 +35,20 @@ pub(super) async fn run(node: &Node, key: &Key, backup: &Object<Backup>) -> Resu
     let state = node.store.snapshot();
     match result {
         Ok(Deletion::Deleted) => {}
-        // The controller cancels the deletion of a backup that turns out to be pinned.
+        // The controller cancels the deletion of a backup that turns out to be pinned. This node
+        // only has to report the pin, once.
         Ok(Deletion::Pinned) if backup.status.is_pin_stored() => return Ok(()),
         Ok(Deletion::Pinned) => {
             info!("kept a backup that is pinned in its repository");
             return pin::store(node, key, &BackupPin { stored: true, error: None }).await;
         }
-        // A backup without data has usually stored nothing, often because its repository is down.
+        // A backup that never completed has usually stored nothing, often because its repository is
+        // down. Its object is removed despite the error.
         Err(error) if backup.status.stored_id().is_none() => {
             warn!(%error, "cannot delete what an unfinished backup may have stored");
         }
         Err(error) => {
+            // The actor keeps retrying, so the error is stored only when it changes.
             if backup.status.delete_error.as_ref() != Some(&error) {
                 let txn = report::section(&state, key, DELETE_ERROR, &error)?;
                 commit(node, &state, key, txn).await?;

@@ -24,8 +24,8 @@ pub(super) struct SourceDisk {
     pub layers: DiskLayers,
 }
 
-/// The disks that a backup of the VM stores: all but attached backups and the `excluded` ones.
-/// Fails if one of them is incomplete.
+/// The disks that a backup of the VM stores: all but the `excluded` ones and the read-only ones,
+/// which show another backup. Fails if a disk to be stored is incomplete.
 pub(super) async fn of_vm(
     node: &Node,
     state: &Snapshot,
@@ -34,6 +34,7 @@ pub(super) async fn of_vm(
     excluded: &[Name],
 ) -> Result<Vec<SourceDisk>> {
     let mut disks = Vec::new();
+    // `machine::volumes` returns one volume for each disk, in the same order.
     for (disk, volume) in vm.spec.disks.iter().zip(machine::volumes(state, key, &vm.spec.disks)?) {
         let status = &volume.status;
         if status.is_read_only() || excluded.contains(&disk.name) {
@@ -41,6 +42,7 @@ pub(super) async fn of_vm(
         }
 
         let is_ready = status.data.as_ref().is_some_and(|data| data.ready.is_some());
+        // A search is pending from a restore of the cluster's state until the volume is found.
         let may_lack_data =
             status.unfinished_restore().is_some() || status.search_requested_at.is_some();
         if !is_ready || may_lack_data {

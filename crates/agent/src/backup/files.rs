@@ -71,7 +71,8 @@ pub(crate) async fn list(
     }
 }
 
-/// Streams a file or directory. Also returns whether the content is the tar archive of a directory.
+/// Streams a file or directory out of a backup. Also returns whether the content is the tar archive
+/// of a directory.
 pub(crate) async fn download(
     node: &Arc<Node>,
     backup: &Object<Backup>,
@@ -87,7 +88,8 @@ pub(crate) async fn download(
             return Ok(None);
         }
 
-        // The reader is untrusted: it must make progress, and stay within the size that it named.
+        // The reader process parses a guest's file system, so it is untrusted: it must make
+        // progress, and stay within the size that it announced.
         let (_, bytes) = reader.next().await?;
         let length = bytes.len() as u64;
         if length == 0 || length > left {
@@ -96,6 +98,7 @@ pub(crate) async fn download(
         Ok(Some((bytes.into(), (reader, left - length))))
     });
 
+    // A response that has begun cannot carry an error, so a failure is also stored as an event.
     let node = node.clone();
     let backup = backup.clone();
     let bytes = bytes.or_else(move |error| report_failure(node.clone(), backup.clone(), error));
@@ -135,7 +138,8 @@ struct BackupReader {
 }
 
 impl BackupReader {
-    /// Starts a reader process on the disk that the first part of `path` names.
+    /// Starts a process that parses the file systems of the backup's disk that the first part of
+    /// `path` names. Fails at once if the project or the node has too many such readers.
     async fn start(
         node: &Node,
         backup: &Object<Backup>,

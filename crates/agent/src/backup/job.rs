@@ -46,6 +46,7 @@ pub(super) async fn run(node: &Node, state: &Snapshot, key: &Key) -> Result<()> 
     let is_wanted = |state: &Snapshot| current::<BackupJob>(node, state, key, uid).is_some();
     let outcome = run_while(node, is_wanted, Box::pin(run.perform())).await;
 
+    // There is no outcome if the job was deleted or reassigned, or the agent is shutting down.
     if let Some(outcome) = outcome {
         run.report_result(outcome).await?;
     }
@@ -55,7 +56,7 @@ pub(super) async fn run(node: &Node, state: &Snapshot, key: &Key) -> Result<()> 
     if !node.shutdown.is_cancelled()
         && let Some(journal) = scrub_journal(node, uid)
     {
-        // Most jobs have none.
+        // Only a verification of a whole namespace (a scrub) writes one, so it is usually absent.
         let _ = std::fs::remove_file(journal);
     }
     Ok(())
@@ -84,6 +85,7 @@ impl JobRun<'_> {
                     self.verify(namespace).await?;
                 }
             }
+            // `copy_from` has done the repair.
             BackupOperation::Repair => {}
             BackupOperation::Prune => {
                 for (key, namespace) in &namespaces {
@@ -93,7 +95,8 @@ impl JobRun<'_> {
             }
         }
 
-        // The controller takes a backup that this list lacks for lost, so it is never truncated.
+        // A job on the whole repository also lists its backups. The controller takes a backup that
+        // the list lacks for lost, so a list that is too long to store is omitted, not truncated.
         if self.job.spec.backup.is_none() {
             let mut ids = Vec::new();
             for (_, namespace) in &namespaces {
@@ -161,7 +164,8 @@ impl JobRun<'_> {
         let uid = self.job.meta.uid;
         let single_backup = spec.backup.as_ref().map(|name| self.id_of(name)).transpose()?;
 
-        // A repair scrubs twice, and must see what it has changed, so it has no journal.
+        // The journal lets a restarted job skip what it has already read. A repair changes the
+        // data, and must read it again, so it has no journal.
         let can_resume = spec.operation == BackupOperation::Verify;
         let journal = if can_resume { scrub_journal(node, uid) } else { None };
         let transfer = transfer(spec.bandwidth);
@@ -194,7 +198,8 @@ impl JobRun<'_> {
         let ids = report.affected_backups.iter().filter_map(|id| Uuid::parse_str(id).ok());
         result.damaged_backups.extend(ids);
 
-        // One backup can be intact although another copy of its data is not.
+        // A backup can be intact although a duplicate of its data is damaged. A job that verifies
+        // only that backup does not report such files.
         if single_backup.is_none() || !report.affected_backups.is_empty() {
             result.damaged_files.extend(report.damaged_objects);
         }

@@ -58,7 +58,9 @@ impl JobRun<'_> {
                 Err(error) => error,
             };
 
-            // Backups may have been deleted on purpose since they were read from the store.
+            // Backups may have been deleted on purpose since they were read from the store. Give
+            // this node's copy of the store time to show that, and retry if it explains all missing
+            // ones.
             if let EngineError::Unlisted(ids) = &error {
                 tokio::time::sleep(VIEW_DELAY).await;
                 let known = read_known()?;

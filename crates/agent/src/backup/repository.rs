@@ -13,17 +13,18 @@ use super::{commit, current, engine_error, run_while};
 use crate::node::{Node, project_of};
 use crate::report;
 
-/// Checks a repository that is not ready, or whose periodic check is due.
+/// Checks a repository that is not ready, or whose periodic check is due, and stores the result.
 ///
-/// Only this creates a repository, and only once. A node on which its directory is not mounted
-/// therefore fails, instead of filling its own disk with backups that no other node can see.
+/// A repository is created only by such a check, and never once one has succeeded. A node on which
+/// its directory is not mounted therefore fails, instead of filling its own disk with backups that
+/// no other node can see.
 pub(super) async fn check(node: &Node, state: &Snapshot, key: &Key) -> Result<()> {
-    let is_periodic = version::active(state.state()) >= version::REPOSITORY_CHECKS;
+    let has_periodic_checks = version::active(state.state()) >= version::REPOSITORY_CHECKS;
     let repository = object::by_key::<RepositoryKind>(state, key.as_str())?;
     let Some(repository) = repository else { return Ok(()) };
 
     let is_ready = repository.status.state == RepositoryState::Ready;
-    let is_due = is_periodic && !was_checked_recently(node, &repository);
+    let is_due = has_periodic_checks && !was_checked_recently(node, &repository);
     if is_ready && !is_due {
         return Ok(());
     }
@@ -36,14 +37,14 @@ pub(super) async fn check(node: &Node, state: &Snapshot, key: &Key) -> Result<()
     let work = probe(node, key, &repository);
     let Some(result) = run_while(node, is_wanted, work).await else { return Ok(()) };
 
-    let check = build_check(node, &repository, result, is_periodic);
+    let check = build_check(node, &repository, result, has_periodic_checks);
     if repository.status.check.as_ref() != Some(&check) {
         let mut txn = report::section(state, key, "check", &check)?;
         txn.preconditions.push(report::unchanged(state, key.as_str()));
         commit(node, state, key, txn).await?;
     }
 
-    // An error has the actor repeat the check.
+    // Returning the stored error makes the actor repeat the check after a back-off.
     match check.error {
         Some(error) => Err(error),
         None => Ok(()),
@@ -58,7 +59,9 @@ fn was_checked_recently(node: &Node, repository: &Object<RepositoryKind>) -> boo
     !is_future(time, node.now()) && node.now().since(time) / 1000 < CHECK_INTERVAL.0 / 2
 }
 
-/// The report of a check. One that has failed keeps what earlier checks have found.
+/// Builds the report of a repository's check. After a failure, it keeps the ID, the format and the
+/// time of success from earlier checks. `is_periodic` says that the cluster's version has periodic
+/// checks.
 fn build_check(
     node: &Node,
     repository: &Object<RepositoryKind>,
@@ -114,7 +117,11 @@ struct ProbeResult {
     upgrade_error: Option<Error>,
 }
 
-/// Opens, reads and lists a repository, and upgrades it if its spec says so.
+/// Opens or creates a repository, checks its identity, tests writing and listing, and upgrades its
+/// format if the spec says so.
+///
+/// A failed write or upgrade is returned in the result, not as `Err`, because such a repository
+/// still serves restores.
 async fn probe(node: &Node, key: &Key, repository: &Object<RepositoryKind>) -> Result<ProbeResult> {
     let location = location(node, key, repository).await?;
     let last = repository.status.check.as_ref();
@@ -137,7 +144,8 @@ async fn probe(node: &Node, key: &Key, repository: &Object<RepositoryKind>) -> R
     let mut opened = opened.map_err(engine_error)?;
 
     // Once the cluster expects an ID, a repository without one may be another repository. It then
-    // gets the ID only if the spec says so.
+    // gets the ID only if the spec says so. A failure to store the ID is left to `check_id`, which
+    // fails if one is expected.
     let may_assign_id = repository.spec.id.is_some() || repository.expected_id().is_none();
     if may_assign_id && let Err(error) = opened.assign_id(repository.expected_id()).await {
         tracing::debug!(%error, "cannot store the ID of a repository");
@@ -145,7 +153,8 @@ async fn probe(node: &Node, key: &Key, repository: &Object<RepositoryKind>) -> R
     let mut opened =
         check_id(opened, repository).map_err(|error| Error::new(error.code, error.with_hint()))?;
 
-    // A bucket that keeps versions would collect one with each periodic write.
+    // A test write that has succeeded is not repeated: a bucket with versioning would keep one more
+    // version with each periodic check.
     let is_known_writable = repository.status.state == RepositoryState::Ready
         && last.is_some_and(|last| last.write_error.is_none() && last.succeeded_at.is_some());
     let written = if is_known_writable { Ok(()) } else { opened.check_writing().await };

@@ -96,7 +96,10 @@ impl Restore<'_> {
         repository::open_namespace(self.node, self.key, &source.repository, &source.key).await
     }
 
-    /// Verifies the backup unless an earlier attempt has got past that, and writes the volume.
+    /// Restores the volume in place. After an error, the caller tries again.
+    ///
+    /// No disk of the VM changes until the whole backup is verified. The restore's first volume
+    /// does that, and the others wait for its report. A retry normally skips the verification.
     async fn overwrite(&self) -> Result<()> {
         let progress = self.volume.status.restore_progress(self.source.request);
         let has_failed = progress.is_some_and(|progress| progress.error.is_some());
@@ -227,6 +230,7 @@ impl Restore<'_> {
         let Self { node, key, volume, source } = *self;
         let id = source.id.to_string();
         let namespace = self.namespace().await?;
+        // With `skip_damaged`, these damaged ranges read as zeros. Otherwise there are none.
         let lost = salvage::find_lost(node, key, volume, &namespace, source).await?;
         let reader = namespace.open_disk_without(&id, source.disk.as_str(), &lost).await;
         let reader = reader.map_err(engine_error)?;
@@ -236,6 +240,7 @@ impl Restore<'_> {
         let disk = Arc::new(PaddedDisk::new(reader, size, source.bandwidth));
         let layers = disks::layers_of(node, &node.store.snapshot(), key, volume).await?;
         let pool = node.pool(&node.store.snapshot(), volume.spec.pool.as_str()).await?;
+        // If an error skips the release below, the pool frees the space once the volume is idle.
         pool.volumes().reserve(volume.meta.uid, Bytes(total)).await?;
 
         // A new volume counts as empty even on a second attempt, which writes the same blocks. An
@@ -255,6 +260,8 @@ impl Restore<'_> {
         );
         let writer = driver(node)?.write_disk(&layers, is_empty).await?;
         let copy = async {
+            // Only the writer's result counts. It sees a failed read as a plain I/O error, which
+            // `root_cause` replaces with the repository's error. "" is NBD's default export.
             let (written, _) = tokio::join!(writer.done, serve(writer.stream, "", disk.clone()));
             written
         };
@@ -299,7 +306,8 @@ impl Restore<'_> {
     }
 
     /// Restores the VM's UEFI variables and TPM state, if the restore and the backup include them.
-    /// The first volume does that for the whole VM.
+    /// Each volume of a restore calls this, but only the first one acts, and only while it is
+    /// attached to a VM.
     async fn write_firmware(&self, namespace: &Namespace, id: &str) -> Result<()> {
         let node = self.node;
         if !self.source.machine_state || !self.is_first() {

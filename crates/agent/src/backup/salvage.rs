@@ -47,7 +47,9 @@ pub(super) async fn report_lost_firmware(
     commit(node, &state, key, txn).await
 }
 
-/// Reads the whole disk, and returns the ranges to skip once the volume lists them.
+/// Reads the backup's whole disk, records its damaged byte ranges in the volume's status, and
+/// returns them, to be restored as zeros. Without `skip_damaged`, it reads nothing and returns no
+/// ranges, so that damage fails the restore.
 pub(super) async fn find_lost(
     node: &Node,
     key: &Key,
@@ -64,6 +66,8 @@ pub(super) async fn find_lost(
     let disk = namespace.open_disk(&source.id.to_string(), source.disk.as_str()).await;
     let ranges = disk.map_err(engine_error)?.find_damage().await.map_err(engine_error)?;
 
+    // An earlier attempt may have reported already. Its flag for lost firmware state is kept,
+    // because this search covers only the disk.
     let known = stored_report(node, key, source);
     let firmware_state = known.as_ref().is_some_and(|lost| lost.firmware_state);
     let lost = LostData { firmware_state, ..LostData::new(source.request, &ranges) };

@@ -38,21 +38,22 @@ impl JobRun<'_> {
         let outdated = outdated_archives(&entries);
 
         let mut found = Vec::new();
-        let mut bytes = 0;
+        let mut batch_bytes = 0;
         for (id, entry) in entries {
             if let Some(mut backup) = self.read_entry(id, &entry).await? {
                 if outdated.contains(&id) {
-                    // The last twelve digits of the id tell the archives of a volume apart.
+                    // Only a volume's newest archive keeps the plain name. Older ones get the last
+                    // twelve digits of their id, with the name cut to stay within 63 characters.
                     let suffix = &id.simple().to_string()[20..];
                     backup.name = Name::new(format!("{:.50}-{suffix}", backup.name.as_str()))?;
                 }
-                bytes += serde_json::to_vec(&backup).map_or(0, |json| json.len());
+                batch_bytes += serde_json::to_vec(&backup).map_or(0, |json| json.len());
                 found.push(backup);
             }
 
-            if bytes >= FOUND_BYTES {
+            if batch_bytes >= FOUND_BYTES {
                 self.report_found(std::mem::take(&mut found)).await?;
-                bytes = 0;
+                batch_bytes = 0;
             }
         }
 
@@ -62,8 +63,9 @@ impl JobRun<'_> {
     }
 
     /// Describes one backup or archive; `None` for what the cluster cannot list. One unreadable
-    /// backup must not hide the others, so damage is no error.
+    /// backup must not hide the others, so damage is added to the job's result and is no error.
     async fn read_entry(&mut self, id: Uuid, entry: &Entry<'_>) -> Result<Option<FoundBackup>> {
+        // Before this version, the cluster can list neither pins, archives nor unreadable backups.
         let has_integrity_version = self.node.has_version(BACKUP_INTEGRITY);
 
         // This is what the cluster lists if nothing more can be read.
@@ -91,18 +93,22 @@ impl JobRun<'_> {
                 )
                 .await
             }
+            // The listing has found the manifest damaged.
             None => Err(engine_error(novacron_backup::Error::Damaged(id.to_string()))),
         };
 
         match read {
             Ok(backup) => Ok(Some(backup)),
+            // An outage of the repository says nothing about the backup.
             Err(error) if error.code == Code::Unavailable => Err(error),
+            // The backup was deleted during the scan.
             Err(_) if is_gone(entry.namespace, id).await => Ok(None),
             Err(error) => {
                 warn!(backup = %id, %error, "the scan cannot read a backup");
                 self.result.damaged_backups.push(id);
 
-                // A backup of a newer version is not damaged, and does not stop a prune.
+                // A damaged backup stops a prune, so the placeholder lets the user repair or delete
+                // it. A backup of a newer version stops no prune, and needs none.
                 if !has_integrity_version || error.code == Code::Unsupported {
                     return Ok(None);
                 }

@@ -59,6 +59,7 @@ async fn handshake(stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> Result
     read_bytes(stream, VERSION.len()).await?;
     stream.write_all(VERSION).await?;
 
+    // The offered types are skipped, because only "none" is supported. The result 0 accepts it.
     let security_types = stream.read_u8().await?;
     read_bytes(stream, security_types.into()).await?;
     stream.write_u8(SECURITY_NONE).await?;
@@ -96,7 +97,8 @@ impl Frame {
         Ok(Self { width, height, pixels: vec![0; usize::from(width) * usize::from(height)] })
     }
 
-    /// Requests the whole screen. Returns `false` if the response was not a complete frame.
+    /// Requests the whole screen over RFB, and reads one response into the frame. Returns `false`
+    /// if that did not fill the frame; the caller then asks again.
     async fn read_update(
         &mut self,
         stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
@@ -144,6 +146,7 @@ impl Frame {
                 _ => return Err(Error::other("the screen sent an invalid rectangle")),
             }
         }
+        // A pixel is one byte.
         Ok(received >= self.pixels.len())
     }
 

@@ -55,7 +55,9 @@ pub(crate) async fn backing(
     Ok(Some((server.source, DiskFormat::Raw)))
 }
 
-/// Serves a volume until it is complete or changes. After an error, the caller must try again.
+/// Keeps an NBD server running that provides a backup as the volume's backing image. Ends when an
+/// instant restore has copied all data into the volume, or the volume changes. After an error, the
+/// caller must try again.
 pub(crate) async fn run(
     node: &Node,
     key: &Key,
@@ -75,8 +77,10 @@ pub(crate) async fn run(
     };
 
     match run_while(node, is_wanted, Box::pin(served.serve())).await {
+        // The server is a process of its own, and keeps serving the guest after an interruption.
         None => Ok(()),
-        // The lock keeps a guest from starting on top of a server that would not be restarted.
+        // The volume stays locked until `Done` is stored. A guest that started before that would
+        // still use the server, which nothing restarts any more.
         Some(Ok(_locks)) => {
             volume_record::write(node, volume, Content::Complete).await?;
             served.report(RestorePhase::Done, None).await?;
@@ -106,7 +110,8 @@ impl Served<'_> {
         let vm = self.volume.status.attachment.as_ref().map(|attachment| attachment.vm_uid);
 
         if source.skip_damaged && !salvage::is_reported(self.node, self.key, source) {
-            // The server of an earlier attempt fails at the damage.
+            // The damage has not been searched for yet, so a running server is from an earlier
+            // attempt. It would fail at the damage instead of returning zeros.
             driver.forget_server(uid).await?;
         }
         if let Some(server) = driver.find_server(uid, vm).await? {
@@ -120,7 +125,7 @@ impl Served<'_> {
         let (location, key) =
             repository::decrypt(self.node, self.key, &source.repository, &source.key).await?;
 
-        // A server that gives up root can only read the cache.
+        // The server may drop root, and can then only read the cache of the repository's index.
         namespace.update_cache().await.map_err(engine_error)?;
         let cache_dir = repository::cache_dir(self.node, &source.repository, &key)?;
 
@@ -176,7 +181,8 @@ impl Served<'_> {
             let guest = self.guest().await?;
             let filled = self.fill_live(guest.as_ref(), &layers).await?;
 
-            // A guest that has started since then has the backup as its backing image again.
+            // The lock keeps a guest from starting. One that has started before it was taken has
+            // the backup as its backing image again, so the copy is repeated in that process.
             let locks = node.volume_locks.lock(vec![self.volume.meta.uid]).await;
             if self.guest().await? != guest {
                 continue;
@@ -185,7 +191,9 @@ impl Served<'_> {
             match filled {
                 Fill::Complete => return Ok(locks),
                 Fill::NotOpen => {
-                    // This copy holds the lock, so it gives way to a VM that wants to start.
+                    // No guest has the disk open, so a disk tool copies. It holds the lock, so it
+                    // is interrupted (`None`) for a VM that wants to start. The next round
+                    // continues.
                     let is_unused = |state: &Snapshot| self.is_vm_at_rest(state);
                     let filled = run_while(node, is_unused, driver.fill_stopped(&layers)).await;
                     if filled.transpose()?.is_some() {

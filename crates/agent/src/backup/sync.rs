@@ -22,7 +22,8 @@ struct Pair<'a> {
 }
 
 impl JobRun<'_> {
-    /// Syncs or repairs the job's repository from the repository `from`, one key at a time.
+    /// Syncs or repairs the job's repository from the repository `from`. Each of the job's
+    /// encryption keys has its own namespace of backups. Fails if `from` has none of them.
     pub(super) async fn copy_from(&mut self, from: &Name) -> Result<()> {
         let node = self.node;
         let spec = &self.job.spec;

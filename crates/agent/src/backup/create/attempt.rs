@@ -74,10 +74,11 @@ impl Attempt<'_> {
         let result = self.store(&bitmaps, &disks, &mut closers).await;
         join_all(closers).await;
 
-        // This cannot fail the backup: the caller releases the guest again, and a bitmap that is
-        // left over is trusted only if it matches a stored attempt.
-        let is_stored = matches!(&result, Ok(Outcome::Stored(outcome)) if outcome.created);
-        if let Err(error) = self.clean_up(&bitmaps, &disks, is_stored).await {
+        // A failed clean-up does not fail the backup: the caller releases the guest again, and a
+        // bitmap that is left over is trusted only if it matches a stored attempt.
+        let is_stored_by_this_attempt =
+            matches!(&result, Ok(Outcome::Stored(outcome)) if outcome.created);
+        if let Err(error) = self.clean_up(&bitmaps, &disks, is_stored_by_this_attempt).await {
             warn!(%error, "cannot clean up after a backup attempt");
         }
 
@@ -86,6 +87,7 @@ impl Attempt<'_> {
             Err(error) if self.handle.is_none() => Err(error),
             Err(error) => {
                 // A guest that exits takes its exports with it, which calls for another attempt.
+                // Its process can outlive the exports briefly, hence the delay.
                 tokio::time::sleep(EXIT_DELAY).await;
                 let has_exited =
                     node.config.hypervisor.find(self.vm.meta.uid).await? != self.handle;
@@ -147,6 +149,7 @@ impl Attempt<'_> {
 
         let capture = self.capture_request(bitmaps.new, disks, &bases);
         let captured = self.capture(&capture).await?;
+        // The driver exports in the order of the request, so `disks`, `bases` and `streams` match.
         let mut streams = Vec::new();
         for export in self.driver.export(&capture).await? {
             closers.push(export.close);
@@ -191,8 +194,8 @@ impl Attempt<'_> {
         }
     }
 
-    /// Fixes the content of the disks and the firmware state, with the guest's file systems frozen
-    /// if possible. A freeze that fails only makes the backup crash-consistent.
+    /// Takes a point-in-time view of the disks and reads the firmware state, with the guest's file
+    /// systems frozen if possible. A freeze that fails only makes the backup crash-consistent.
     async fn capture(&self, capture: &Capture) -> Result<Captured> {
         let node = self.node;
         node.progress.step(self.backup.meta.uid, step::CAPTURE_DISKS);
@@ -200,20 +203,22 @@ impl Attempt<'_> {
         // The slow part comes before the freeze.
         self.driver.prepare(capture).await?;
 
-        let instant = async {
+        let capture_now = async {
             self.driver.capture(capture).await?;
             let time = node.now();
             let state = node.store.snapshot();
-            let firmware = firmware::for_export(node, &state, self.vm_key, self.vm, None);
+            let from_snapshot = None;
+            let firmware = firmware::for_export(node, &state, self.vm_key, self.vm, from_snapshot);
             Ok::<_, Error>((time, firmware.await?))
         };
         let (result, consistent) = if let Some(handle) = &self.handle {
             let time_limit = self.vm.spec.effective_freeze_timeout();
             info!(timeout_seconds = time_limit.as_secs(), "freezing the guest's file systems");
-            while_frozen(&*node.config.hypervisor, handle, time_limit, instant).await
+            while_frozen(&*node.config.hypervisor, handle, time_limit, capture_now).await
         } else {
+            // The file systems of a stopped VM are consistent only after a clean shutdown.
             let runtime = self.vm.status.runtime.clone().unwrap_or_default();
-            (instant.await, snapshot::check_clean_shutdown(&runtime))
+            (capture_now.await, snapshot::check_clean_shutdown(&runtime))
         };
         let (time, firmware) = result?;
 
@@ -263,6 +268,9 @@ impl Attempt<'_> {
     }
 
     /// Builds the engine's request, with everything that another cluster needs to restore the VM.
+    ///
+    /// `described` is the disks' metadata, and `disks` their content. The ID `attempt` is stored so
+    /// that a later backup can tell which dirty bitmap continues from this one.
     async fn request(
         &self,
         attempt: Uuid,
@@ -325,7 +333,7 @@ impl Attempt<'_> {
     /// The VM as a restore creates it: with only the stored disks, and without its passwords.
     async fn definition(&self, disks: &[BackupDisk]) -> VmDefinition {
         let mut spec = self.vm.spec.clone();
-        // Attached backups and excluded disks are left out.
+        // The backup lacks excluded disks, and read-only disks that show another backup.
         for disk in &self.vm.spec.disks {
             if disks.iter().all(|stored| stored.name != disk.name) {
                 spec.disks.retain(|other| other.name != disk.name);
@@ -336,6 +344,7 @@ impl Attempt<'_> {
         if let Some(cloud_init) = &mut spec.cloud_init {
             cloud_init.password = None;
         }
+        // The answer file for Windows Setup is a secret too.
         spec.unattend = None;
 
         // A restore needs the image only for its kernel: the disks are in the backup. The name
