@@ -86,8 +86,8 @@ fn select_all<K: Kind>() -> Selection {
     Selection::Prefix(key::prefix::<K>(None))
 }
 
-/// Turns changes into wake-ups until a relist is due. Returns `None` when the agent or the store
-/// shuts down.
+/// Wakes the actor of each object that changes. Returns `Some` when the caller must list all
+/// objects again, and `None` when the agent shuts down or a watch ends with its store.
 async fn watch_assignments(node: &Arc<Node>, watches: &mut Watches) -> Option<()> {
     let relist = sleep(node.config.timing.relist);
     tokio::pin!(relist);
@@ -99,10 +99,12 @@ async fn watch_assignments(node: &Arc<Node>, watches: &mut Watches) -> Option<()
             changes = watches.assigned.next() => changes?,
             changes = watches.snapshots.next() => changes?,
             changes = watches.images.next() => changes?,
-            // VMs may be waiting for a member to rejoin or be removed.
+            // Any VM may be waiting for a member to rejoin or be removed, so all are relisted.
             changed = watches.members.next() => return changed.map(drop),
             changed = watches.own_node.next() => {
-                // The cluster may have fenced this node and continued without it.
+                // The cluster may have fenced this node and continued without it. The caller
+                // rejoins before it relists. A watch that has fallen behind may have missed the
+                // fence.
                 if changed?.is_err() || rejoin::is_fenced(node, &node.store.snapshot()) {
                     return Some(());
                 }
@@ -121,6 +123,7 @@ async fn watch_assignments(node: &Arc<Node>, watches: &mut Watches) -> Option<()
                 Change::Removed { key: object_key, .. } => {
                     node.actors.wake(&object_key);
                 }
+                // An entry of a stream changes no object.
                 Change::Entry { .. } => {}
             }
         }
@@ -157,6 +160,8 @@ fn work_for(object_key: &Key) -> AgentWork {
 }
 
 /// Wakes the actor that works on an object. An idle VM, volume or image gets no new actor.
+///
+/// `wake` starts an actor if there is none; `node.actors.wake` reaches only a running one.
 fn wake_if_needed(node: &Arc<Node>, object_key: &Key, records: &[&Record]) {
     let result = match work_for(object_key) {
         AgentWork::VmActor => object::assemble::<Vm>(records).map(|vm| {
@@ -272,6 +277,7 @@ pub(crate) fn wake(node: &Arc<Node>, object_key: &Key) {
         AgentWork::ImportActor => {
             spawn_for_object(node, object_key, import::run(node.clone(), slot));
         }
+        // These have no actor of their own: a snapshot's work is done by its VM's actor.
         AgentWork::VmSnapshot | AgentWork::None => drop::<ActorSlot>(slot),
     }
 }

@@ -107,12 +107,14 @@ enum Verdict {
 
 const GIVEN_AWAY: &str = "its VM is no longer on this node";
 
-/// Decides from the store alone whether a frozen guest may continue on this node.
+/// Decides from the store alone whether a guest that was frozen when the node's lease expired may
+/// continue here. A guest's epoch names the placement of its VM that it was started for.
 fn verdict(node: &Name, vm: &Object<Vm>, volumes: &[Object<Volume>], guest: &Handle) -> Verdict {
     let placement = vm.status.placement.clone().unwrap_or_default();
     let is_placed_here = placement.node.as_ref() == Some(node);
 
-    // Such a process runs no code of the guest unless the migration gives it the VM.
+    // The process receives a migration, or serves memory after one. It runs no code of the guest
+    // unless the migration gives it the VM.
     if !is_placed_here && is_part_of_migration(node, vm, guest) {
         return Verdict::Thaw;
     }
@@ -128,6 +130,7 @@ fn verdict(node: &Name, vm: &Object<Vm>, volumes: &[Object<Volume>], guest: &Han
         return Verdict::Kill(GIVEN_AWAY);
     }
 
+    // The location of a replicated volume is the node with its primary copy.
     let has_other_primary = |volume: &Object<Volume>| {
         let replication = volume.status.replication();
         let is_replicated =
@@ -205,6 +208,7 @@ impl FrozenGuest {
         // Read the lease before the state; the `lease` module explains why.
         let lease_number = match node.leases.now() {
             LeaseState::Leased(lease) => Some(lease.number),
+            // A node without peers gives its watchdogs a lease with the number 0.
             LeaseState::Alone => Some(0),
             LeaseState::Missing => None,
         };
@@ -213,6 +217,7 @@ impl FrozenGuest {
         let Some((vm_key, vm)) = find_vm(&node, &state, self.process.uid)? else {
             return self.kill(GIVEN_AWAY).await;
         };
+        // A process that has exited needs neither.
         let Some(guest) = node.driver(&vm).find(vm.meta.uid).await? else { return Ok(true) };
         let volumes = open_volumes(&state, &vm_key, &vm);
         match verdict(&node.config.node, &vm, &volumes, &guest) {
@@ -221,6 +226,7 @@ impl FrozenGuest {
             Verdict::Thaw => {}
         }
 
+        // Only a thaw needs a lease, so the kills above do not wait for one.
         let Some(lease_number) = lease_number else { return Ok(false) };
 
         // After a recovery or a fence, this state may not know who else runs the VM.
@@ -301,8 +307,8 @@ impl FrozenGuest {
         }))
     }
 
-    /// The transaction that permits a thaw. It commits only if the records behind the verdict are
-    /// unchanged.
+    /// Builds the transaction that permits a thaw. It writes only an event, and commits only if the
+    /// node has not been fenced and the records from which [`verdict`] has decided are unchanged.
     fn thaw_txn(
         &self,
         state: &Snapshot,
@@ -313,6 +319,7 @@ impl FrozenGuest {
         let mut records =
             Vec::from(["placement", "migration"].map(|name| key::section(vm_key.as_str(), name)));
         let placed_on = vm.status.placement.as_ref().and_then(|placement| placement.node.as_ref());
+        // The verdict depends on replicated volumes only for a VM that is placed here.
         if placed_on == Some(&self.node.config.node) {
             for volume in volumes.iter().filter(|volume| volume.status.replication().is_some()) {
                 let volume_key = object_key_of(state, volume)?;
@@ -321,7 +328,7 @@ impl FrozenGuest {
             }
         }
 
-        // A full disk must not keep a guest frozen.
+        // `freeing` admits the commit on a full disk, which must not keep a guest frozen.
         let mut txn = Txn::new().freeing().require(rejoin::unfenced(self.node.name(), state));
         txn.preconditions.extend(records.iter().map(|record| report::unchanged(state, record)));
 

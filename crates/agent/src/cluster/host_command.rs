@@ -100,6 +100,7 @@ async fn run_command(
         needs_reboot: false,
         error: None,
     };
+    // A power-off is not confirmed by a commit, because the cluster may have no quorum left.
     if request.action == HostAction::PowerOff {
         if !prepare_power_off(node, commands, request).await {
             return Ok(());
@@ -112,7 +113,9 @@ async fn run_command(
     let task = request.task;
     let command = request.action.setting();
     tracing::info!(%task, command, "running a command of the host");
-    let mut outcome = commands.run(task, request.action, is_same_boot).await;
+    // After a reboot, the result of the earlier run is read, and nothing is started.
+    let may_start = is_same_boot;
+    let mut outcome = commands.run(task, request.action, may_start).await;
     if outcome.is_ok() && request.action == HostAction::Update {
         outcome = test_drivers(node).await;
     }

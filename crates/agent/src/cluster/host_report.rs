@@ -53,7 +53,8 @@ struct HostState {
 }
 
 impl HostState {
-    /// Reads the host's links, addresses and operating system state.
+    /// Reads the host's links, addresses and operating system state. If the NICs cannot be read,
+    /// the result lists none.
     async fn read(node: &Node) -> Self {
         let network = &node.config.network;
         let nics = match network.uplinks() {
@@ -66,6 +67,8 @@ impl HostState {
         let mut system = None;
         if let Some(commands) = &node.config.host_commands {
             zfs_arc = ArcLimits::read(Path::new("/"));
+            // The size of ZFS's cache (ARC) is stored only once the cluster's version has the
+            // field.
             let reported_arc = if node.has_version(ZFS_REPORTS) { zfs_arc } else { None };
             system = Some(HostSystem {
                 kernel: novacron_host::system::kernel_release(),
@@ -111,16 +114,17 @@ impl HostState {
 /// at most one.
 type UsageQueries = HashMap<Uuid, AbortOnDropHandle<Result<PoolUsage>>>;
 
-/// Reports the node once its object exists, and its pools periodically.
+/// Reports the node and its pools, periodically and whenever a node or pool changes. A failure is
+/// retried with a back-off; it is normal until the node's object exists.
 pub(crate) async fn run(node: Arc<Node>) {
     let started = node.now();
     let mut backoff = Backoff::new(Duration::from_millis(200), node.config.timing.usage);
     let mut subscriptions = watches(&node);
     let mut queries = UsageQueries::new();
-    let mut host = None;
+    let mut host_cache = None;
 
     while !node.shutdown.is_cancelled() {
-        let result = report(&node, started, &mut queries, &mut host).await;
+        let result = report(&node, started, &mut queries, &mut host_cache).await;
         let delay = match result {
             Ok(()) => {
                 backoff.reset();
@@ -168,7 +172,8 @@ async fn report(
     volume_usage::sample(node).await
 }
 
-/// Stores the node's report if it has changed.
+/// Stores the node's report if it has changed. `started` is the agent's start time. `cache` keeps
+/// the host's state between calls, because reading it runs a program.
 async fn report_node(node: &Node, started: Time, cache: &mut Option<HostState>) -> Result<()> {
     let state = node.store.snapshot();
     let own = object::expect::<NodeKind>(&state, None, node.name())?;
@@ -203,8 +208,11 @@ async fn report_node(node: &Node, started: Time, cache: &mut Option<HostState>) 
     commit(node, &key, txn).await
 }
 
-/// Publishes the node's address in its data network. It keeps one that is gone for the moment, so
-/// that bulk data does not move to the cluster's network whenever a link flaps.
+/// Stores the node's address in its data network in its `Member`, and adds a warning to `report` if
+/// it has none.
+///
+/// A stored address that is gone is kept until another one appears, so that bulk data does not move
+/// to the cluster's network whenever a link flaps.
 async fn report_data_address(node: &Node, state: &Snapshot, report: &mut NodeReport) -> Result<()> {
     let member = object::get::<Member>(state, None, node.name())?;
     let Some(member) = member else { return Ok(()) };
@@ -240,7 +248,8 @@ async fn report_data_address(node: &Node, state: &Snapshot, report: &mut NodeRep
     Ok(())
 }
 
-/// The part of the node's report that comes from its configuration and its drivers.
+/// The part of the node's report that comes from its configuration and its drivers. The caller
+/// fills in the fields that are left empty here. A field that the cluster's version lacks is unset.
 fn node_report(node: &Node, started: Time) -> NodeReport {
     let host = &node.config.host;
     let host_ports = if node.has_version(HOST_PORT_POLICY) { host.ports.clone() } else { None };
@@ -308,6 +317,7 @@ async fn report_pool(
     queries: &mut UsageQueries,
 ) -> Result<()> {
     let usage = query_usage(node, pool, queries).await;
+    // The paths to a SAN's LUN are read separately, so that a pool that fails reports them too.
     let paths = match node.pool_if_open(state, pool.name()).await {
         Some(open) => open.paths().await,
         None => Vec::new(),
@@ -317,7 +327,8 @@ async fn report_pool(
 
     let old = pool.status.on(node.name());
     let is_san = pool.spec.san.is_some();
-    // A login that fails slowly must not replace its last error with a timeout each time.
+    // A query that is still in `queries` has timed out. A login to a SAN that fails slowly must not
+    // replace its last error with that timeout each time.
     let is_logging_in = is_san && paths.is_empty() && queries.contains_key(&pool.meta.uid);
     if is_logging_in && old.is_some_and(|old| old.error.is_some()) {
         return Ok(());
@@ -329,6 +340,7 @@ async fn report_pool(
         paths,
         ..old.cloned().unwrap_or_default()
     });
+    // A field is stored only once the cluster's version has it.
     if let Some(mount) = &mut usage.mount
         && !node.has_version(ZFS_REPORTS)
     {
@@ -345,7 +357,8 @@ async fn report_pool(
     let section = format!("{}/{}", pool::NODES, node.name());
     let section_value = PoolNode { node: node.config.node.clone(), usage };
 
-    // The scheduler learns from this report that the node's disk is full.
+    // The scheduler learns from this report that the node's disk is full, so `freeing` admits the
+    // commit on a full disk.
     let txn = report::section(state, &key, &section, &section_value)?.freeing();
     commit(node, &key, txn).await?;
 
@@ -358,7 +371,8 @@ async fn report_pool(
     Ok(())
 }
 
-/// Asks a pool for its usage. A query that times out keeps running, and the next call waits for it.
+/// Asks a pool for its usage. A query that times out stays in `queries` and keeps running. The next
+/// call waits for it instead of starting another, so that queries do not pile up on a hung mount.
 async fn query_usage(
     node: &Arc<Node>,
     pool: &Object<PoolKind>,

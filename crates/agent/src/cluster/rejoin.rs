@@ -45,7 +45,8 @@ fn fence_key(node: &str) -> String {
     key::section(&key::object::<NodeKind>(None, node), "fence")
 }
 
-/// Kills guests whose VMs now belong to other nodes, then reports that this node is back.
+/// Kills guests whose VMs now belong to other nodes, then reports that this node is back. Does
+/// nothing unless the node was fenced, or the cluster was recovered without it and awaits it.
 pub(crate) async fn rejoin_cluster(node: &Node, state: &Snapshot) -> Result<()> {
     if is_fenced(node, state) {
         clear_fence(node, state).await?;

@@ -39,12 +39,14 @@ pub(crate) fn unchanged(node: &Node, state: &Snapshot) -> Precondition {
     report::unchanged(state, &key::section(&key::object::<NodeKind>(None, node.name()), SECTION))
 }
 
-/// Wakes all VMs whenever the hold changes.
+/// Wakes the actors of all VMs on this node whenever its hold changes. A hold is the stored request
+/// of `node stop-guests`; each actor applies it to its own guest.
 pub(crate) async fn watch_hold(node: Arc<Node>) {
     let key = key::object::<NodeKind>(None, node.name());
     loop {
         let state = node.store.snapshot();
         let mut watch = node.store.watch(Selection::Prefix(key.clone()), state.revision());
+        // The hold may have changed while no watch was running, so each new watch wakes all VMs.
         let mut known = active_hold(&node, &state);
         wake_all_vms(&node, &state);
 
@@ -54,6 +56,7 @@ pub(crate) async fn watch_hold(node: Arc<Node>) {
                 changes = watch.next() => changes,
             };
             match changes {
+                // The store has shut down.
                 None => return,
                 // The watch fell behind: read the state again and start a new watch.
                 Some(Err(_)) => break,

@@ -60,7 +60,9 @@ impl LeaseWriter<'_> {
         announced.map_err(|_| Error::unavailable("the commit timed out"))?
     }
 
-    /// Stores the absence, and then extends the lease over it. Does nothing without a lease.
+    /// Stores an absence, which tells the leader how long not to mark this node as lost, and then
+    /// extends the local lease by that time. In this order, no guest outlasts the leader's wait.
+    /// Does nothing without a lease.
     async fn extend(&self, absence: PlannedRestart) -> Result<()> {
         let LeaseState::Leased(lease) = self.node.leases.now() else { return Ok(()) };
         let now = self.leasing.watchdog.now();
@@ -68,17 +70,21 @@ impl LeaseWriter<'_> {
 
         // A restart is recorded even if the lease is long enough, since it suspends power fencing.
         let mut parts = self.parts.lock().await;
+        // An extension of an earlier lease does not count.
         let current = parts.extension.filter(|current| current.number == lease.number);
         let is_covered = current.is_some() && needed_until <= parts.needed_until + TOLERANCE;
         if is_covered && absence.is_suspension {
+            // Remember if the suspension was cut short, so that prolonging it is stored again.
             parts.needed_until = parts.needed_until.min(needed_until);
             return Ok(());
         }
         drop(parts);
 
-        // The new absence confirms a prolonged suspension, and must also cover the current lease.
-        let left = current.map_or(0, |current| current.until.saturating_sub(now).as_secs() + 1);
-        let seconds = absence.seconds.max(Seconds(left));
+        // The new absence confirms a prolonged suspension. It replaces the stored one, so it must
+        // also cover what is left of the current extension, rounded up.
+        let remaining_seconds =
+            current.map_or(0, |current| current.until.saturating_sub(now).as_secs() + 1);
+        let seconds = absence.seconds.max(Seconds(remaining_seconds));
         let extension = Lease::requested_at(lease.number, now, seconds);
         self.commit_absence(PlannedRestart { seconds, ..absence }).await?;
 
