@@ -28,7 +28,8 @@ pub(crate) use self::read_limits::ReadLimits;
 use crate::actors::ActorSlot;
 use crate::node::Node;
 
-/// Keeps one task running for each open job of the plan, until there is none.
+/// Runs the actor of an import plan: keeps one task for each job that the plan has given to this
+/// node and that has no result, until there is none. Returning aborts the remaining tasks.
 pub(crate) async fn run(node: Arc<Node>, mut slot: ActorSlot) {
     let mut running: BTreeMap<job::JobId, AbortOnDropHandle<()>> = BTreeMap::new();
     while !node.shutdown.is_cancelled() {
@@ -36,14 +37,15 @@ pub(crate) async fn run(node: Arc<Node>, mut slot: ActorSlot) {
         let wanted = match open_jobs(&node, slot.object_key()) {
             Ok(jobs) => jobs,
             Err(error) => {
-                // This withdraws no job: an interrupted conversion could not be repeated.
+                // The running jobs continue: an interrupted conversion could not be repeated.
                 tracing::warn!(%error, "cannot read the import plan");
                 node.shutdown.run_until_cancelled(slot.wait_for_wakeup()).await;
                 continue;
             }
         };
 
-        // A VM's next job must not overlap with the one before.
+        // A job that has stored its result counts as withdrawn too. Each task is awaited, because a
+        // VM's next job must not overlap with the one before.
         let is_withdrawn = |id: &job::JobId| wanted.iter().all(|job| job.id() != *id);
         let withdrawn: Vec<_> = running.extract_if(.., |id, _| is_withdrawn(id)).collect();
         for (id, task) in withdrawn {
@@ -63,6 +65,7 @@ pub(crate) async fn run(node: Arc<Node>, mut slot: ActorSlot) {
         }
 
         if running.is_empty() {
+            // The release fails if a wake-up has arrived during this pass.
             if slot.try_release() {
                 return;
             }

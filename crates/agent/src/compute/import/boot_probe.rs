@@ -21,7 +21,8 @@ const WRITTEN_MIN: u64 = 1 << 20;
 /// After its first writes, a guest gets this long to show more, and to fill its screen.
 const SETTLE_TIME: Seconds = Seconds(30);
 
-/// Waits until the guest shows that it is up, or the test times out.
+/// Waits until the guest of an imported VM shows that it has booted, or the test times out. The
+/// result of a timeout has no `signal`.
 ///
 /// Never returns for a guest that has exited; the controller ends such a test.
 pub(super) async fn run(job: &Job) -> Findings {
@@ -41,6 +42,7 @@ pub(super) async fn run(job: &Job) -> Findings {
             wrote_at = Some(now);
         }
 
+        // A guest that has begun to write gets `SETTLE_TIME` to give a clearer sign.
         let timeout = started.plus(job.spec.boot_timeout);
         let end = match wrote_at {
             Some(time) => time.plus(SETTLE_TIME).min(timeout),

@@ -73,6 +73,9 @@ impl<'a> DiskWriter<'a> {
     }
 
     /// Writes the blocks of `data` that the volume is not known to hold already.
+    ///
+    /// `content` is what the volume is expected to hold there. With `Content::Same`, the range is
+    /// read and compared first, and the bytes that had to be replaced are counted in `differing`.
     async fn write_over(&self, offset: u64, data: Chunk, content: Content) -> Result<()> {
         let range = offset..offset + data.len() as u64;
         let old = match content {

@@ -103,7 +103,8 @@ fn copied_bytes(checkpoints: &[DiskCheckpoint]) -> u64 {
 }
 
 impl Job {
-    /// The VM's job, if it is this node's and has no result.
+    /// The job that the plan has given to this node for the VM `entry`. Returns `None` if there is
+    /// no such job, it already has a result, or the VM's copy has not been created and has no UID.
     pub fn open(
         node: &Arc<Node>,
         key: &Key,
@@ -111,6 +112,7 @@ impl Job {
         entry: &ImportedVm,
     ) -> Option<Self> {
         let job = entry.job.as_ref().filter(|job| job.node == node.config.node)?;
+        // The report carries what earlier jobs have done, such as the disks' checkpoints.
         let report = match plan.status.report(entry) {
             Some(report) => report.clone(),
             None => ImportReport::new(entry.name.clone(), entry.vm_uid?),
@@ -164,6 +166,7 @@ impl Job {
 
     /// Repeats the job after transient errors, until it has made no progress for too long.
     async fn run_with_retries(&mut self) -> Result<Findings> {
+        // While the source is off, retries are downtime, so the job gives up sooner.
         let is_source_down =
             matches!(self.entry.step, Step::ShutDown | Step::FinalCopy | Step::Convert);
         let timeout = if is_source_down { RETRY_TIMEOUT_WHILE_DOWN } else { RETRY_TIMEOUT };
@@ -177,11 +180,13 @@ impl Job {
                 other => return other,
             };
 
+            // A changed checkpoint of a disk is progress.
             if self.report.disks != before {
                 backoff.reset();
                 failing_since = None;
             }
-            // Every snapshot gives the complete disks a new change ID, so only lengths count here.
+            // Each snapshot stuns the source, so those that bring no progress are limited too. A
+            // snapshot alone gives the complete disks a new change ID, so only lengths count here.
             if copied_bytes(&self.report.disks) != copied_bytes(&before) {
                 self.snapshots_taken = 0;
             }
@@ -197,6 +202,8 @@ impl Job {
         }
     }
 
+    /// Makes one attempt at the job's step. Each step but the boot test connects to the source's
+    /// hypervisor.
     async fn attempt(&mut self) -> Result<Findings> {
         if self.entry.step == Step::Test {
             return Ok(boot_probe::run(self).await);
@@ -213,9 +220,12 @@ impl Job {
             Step::Convert => Box::pin(pass::convert(self, &connection)).await.map(done),
             Step::ShutDown => power::shut_down(self, &connection).await.map(done),
             Step::StartSource => power::start_source(self, &connection).await.map(done),
+            // This is `Step::CleanUp`; the remaining steps give a node no job.
             _ => pass::clean_up(self, &connection).await.map(done),
         };
 
+        // Repeated failed logins lock the account. `connect` therefore returns this error for a
+        // while, unless the hypervisor's settings change.
         if let Err(error) = &result
             && error.code == Code::Unauthenticated
         {

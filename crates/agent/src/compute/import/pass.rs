@@ -37,7 +37,12 @@ const LOCK_CONFIRMATION_DELAY: Duration = Duration::from_secs(2);
 /// Shorter passes say little about the rate.
 const RATE_SAMPLE_MIN: u64 = 16 << 20;
 
-/// Copies the disks under a snapshot. For a cold import, it only checks the source.
+/// Makes one pass over a source VM that may be running: takes a snapshot, copies what the volumes
+/// lack, and removes the snapshot. A cold import copies only after the source's shutdown, so for it
+/// this only checks the source.
+///
+/// An error may leave the snapshot behind. The job's report records that, and the next pass or
+/// clean-up job removes it.
 pub(super) async fn while_running(job: &mut Job, connection: &Connection) -> Result<Findings> {
     clean_up(job, connection).await?;
     job.show(step::PREPARE_SOURCE);
@@ -223,19 +228,24 @@ fn source_started_error() -> Error {
     Error::conflict("the source was started during its cutover")
 }
 
-/// The source, if its disks can be read and are those of the copy.
+/// Reads the source VM's description, and fails unless its disks can be read and are those that the
+/// import began with. In the job's report, it also resets the checkpoints of disks that have grown,
+/// and notes changed settings.
 async fn inspect(job: &mut Job, connection: &Connection) -> Result<SourceVm> {
     let source = match connection.export()?.inspect(&job.entry.source_id).await {
         Ok(source) if source.uuid == job.entry.source_uuid => source,
         inspected => {
-            // A source that is gone explains the failure best, so that error goes first.
+            // The inspection has failed, or another VM has got the source's ID. A source that is
+            // gone explains either best, so that error goes first.
             job.source(connection).await?;
             inspected?;
             return Err(source_changed_error());
         }
     };
 
-    if let Some(obstacle) = source.obstacles(!job.entry.cold, None).into_iter().next() {
+    let warm = !job.entry.cold;
+    let allowed_snapshot = None;
+    if let Some(obstacle) = source.obstacles(warm, allowed_snapshot).into_iter().next() {
         return Err(obstacle);
     }
 
@@ -291,7 +301,8 @@ struct TargetDisk {
     layers: DiskLayers,
 }
 
-/// Waits until the copy's volumes exist here at their full size, and locks them.
+/// Waits until the volumes of the imported VM exist here at their full size, and locks them.
+/// Returns them in the order of the job's disks. Fails if a guest may be using them.
 async fn lock_volumes(job: &Job) -> Result<Volumes> {
     loop {
         let state = job.node.store.snapshot();
@@ -376,7 +387,8 @@ impl PassDisk<'_> {
 }
 
 impl<'a> Pass<'a> {
-    /// Opens the source's flat files, and finds the ranges that the copy lacks of each.
+    /// Opens the source's disks, and finds the ranges that each volume lacks. `volumes` is in the
+    /// order of the job's disks.
     async fn open(
         job: &Job,
         export: &'a dyn RemoteExport,
@@ -393,6 +405,8 @@ impl<'a> Pass<'a> {
                 .find(|disk| disk.key == known.key)
                 .ok_or_else(source_changed_error)?;
 
+            // Only a flat file can be read in ranges. Any other disk gets no `file`, and is later
+            // exported as a whole.
             let mut file = None;
             let mut change_id = None;
             if disk.access == DiskAccess::FlatFile {
@@ -445,7 +459,8 @@ impl<'a> Pass<'a> {
         Ok(())
     }
 
-    /// Brings one volume up to date with its source disk, and stores its checkpoint.
+    /// Brings one volume up to date with its source disk, and stores its checkpoint: how many of
+    /// its first bytes equal the source's, as of which change ID.
     async fn copy_disk(&self, job: &mut Job, meter: &mut Meter, disk: &PassDisk<'_>) -> Result<()> {
         let name = &disk.known.name;
         info!(vm = %job.entry.name, disk = %name, bytes = disk.bytes_to_read(), "copying a disk");
@@ -453,12 +468,14 @@ impl<'a> Pass<'a> {
         // A volume without a checkpoint is taken to hold zeros, so it gets one before any write.
         // An export overwrites the whole volume, and cannot be resumed.
         let is_new = job.report.disks.iter().all(|checkpoint| checkpoint.name != *name);
-        if is_new || disk.file.is_none() {
+        let is_exported = disk.file.is_none();
+        if is_new || is_exported {
             reset_checkpoint(job, name);
             job.save().await?;
         }
 
         let TargetDisk { uid, pool, layers } = disk.target;
+        // If an error skips the release below, the pool frees the space once the volume is idle.
         pool.volumes().reserve(*uid, Bytes(disk.bytes_to_read())).await?;
         let target = open_for_writing(job, layers).await?;
         let content = if is_new { Content::Zeros } else { Content::Unknown };
@@ -470,7 +487,8 @@ impl<'a> Pass<'a> {
             }
             None => self.export(job, meter, disk, &writer).await?,
         }
-        // Another disk, which was larger, may have had this one's key.
+        // The source's disk may have replaced a larger one with the same device key, whose data
+        // must not stay in the rest of the volume.
         writer.clear(disk.size..target.size().max(disk.size)).await?;
 
         // Later passes skip what the checkpoint covers, so the data must be durable first.
@@ -496,7 +514,8 @@ impl<'a> Pass<'a> {
             Some(CopyPass { incremental, transferred: Bytes(bytes), duration_ms, corrected: None });
     }
 
-    /// Reads every byte of the source again, without trusting what it reports as changed or empty.
+    /// Compares every byte of the source with the volumes, without trusting what the source reports
+    /// as changed or empty. Differences are corrected and counted in the report; they are no error.
     async fn compare(&mut self, job: &mut Job) -> Result<()> {
         let mut meter =
             self.meter(job, step::COMPARE_DISKS, self.disks.iter().map(|disk| disk.size).sum());
@@ -508,7 +527,9 @@ impl<'a> Pass<'a> {
             match &disk.file {
                 Some((remote, _)) => {
                     let all = Delta::everything(disk.size);
-                    copy_ranges(job, &mut meter, remote.as_ref(), &writer, &all, None).await?;
+                    let checkpoint_name = None;
+                    copy_ranges(job, &mut meter, remote.as_ref(), &writer, &all, checkpoint_name)
+                        .await?;
                 }
                 None => self.export(job, &mut meter, disk, &writer).await?,
             }

@@ -26,7 +26,7 @@ pub(super) async fn shut_down(job: &mut Job, connection: &Connection) -> Result<
     }
 
     // Stored before the request, so that a rollback knows that it has to start the source.
-    let was_asked = std::mem::replace(&mut job.report.stopped_source, true);
+    let was_asked_before = std::mem::replace(&mut job.report.stopped_source, true);
     job.save().await?;
 
     let id = &job.entry.source_id;
@@ -34,8 +34,9 @@ pub(super) async fn shut_down(job: &mut Job, connection: &Connection) -> Result<
     info!(vm = %job.entry.name, timeout_s = timeout, "shutting the source down");
     let refusal = match connection.0.power(id, PowerAction::Shutdown).await {
         Err(error) if is_transient(&error) => return Err(error),
-        // A guest that is shutting down has already stopped its VMware Tools.
-        Err(_) if was_asked => None,
+        // A guest that is obeying an earlier attempt has already stopped its VMware Tools, so this
+        // error is no refusal.
+        Err(_) if was_asked_before => None,
         result => result.err(),
     };
 
@@ -66,7 +67,8 @@ pub(super) async fn shut_down(job: &mut Job, connection: &Connection) -> Result<
     Err(Error::conflict(message).hint("shut it down by hand, or set --force-shutdown"))
 }
 
-/// Starts a source that a cutover has shut down, or whose copy has replaced it.
+/// Starts the source VM again if a cutover has shut it down, or if a rollback undoes a cutover
+/// whose copy may have run. A template is never started.
 pub(super) async fn start_source(job: &mut Job, connection: &Connection) -> Result<()> {
     job.show(step::START_SOURCE);
     if job.entry.start_failed {
@@ -79,16 +81,18 @@ pub(super) async fn start_source(job: &mut Job, connection: &Connection) -> Resu
     let source = job.source(connection).await?;
     let should_run = (job.report.stopped_source || is_replaced) && !source.template;
     if should_run && source.power != PowerState::Running {
+        // This fails if the job has been withdrawn, and the source then stays off.
         job.save().await?;
         info!(vm = %job.entry.name, "starting the source again");
         connection.0.power(&source.id, PowerAction::On).await?;
     }
 
-    // A guest that was too slow to shut down may still do so, and must then be started.
+    // A guest that was too slow to shut down may still do so, and a later rollback must then start
+    // it. Only in that case does `stopped_source` stay set.
     let may_stop = source.power == PowerState::Running && job.entry.source_stopped_at.is_none();
     job.report.stopped_source &= may_stop && !is_rollback;
 
-    // The controller asks again for a snapshot that is left.
+    // This does not fail the job: the controller asks again to remove a snapshot that is left.
     if let Err(error) = pass::clean_up(job, connection).await {
         warn!(%error, vm = %job.entry.name, "cannot remove the source's snapshot");
     }

@@ -52,9 +52,11 @@ pub(super) struct Delta {
 }
 
 impl Delta {
-    /// The ranges in which a volume at `checkpoint` may differ from the source.
+    /// Finds the ranges in which a volume at `checkpoint` may differ from the source.
     ///
-    /// Without `tracking_trusted`, all that the checkpoint does not cover is read.
+    /// A checkpoint says that the volume's first bytes equal the source's as of a change ID. Of
+    /// these `kept` bytes, only later changes are copied. Of the rest, allocated ranges are copied
+    /// and the gaps are zeroed. Without `tracking_trusted`, all of the rest counts as allocated.
     pub async fn since(
         source: &dyn RemoteDisk,
         checkpoint: Option<&DiskCheckpoint>,
@@ -64,7 +66,7 @@ impl Delta {
             Some(change_id) => source.changed_since(change_id).await?,
             None => None,
         };
-        // A checkpoint is useless once the source no longer knows the changes since.
+        // `changed` is `None` if the changes are unknown, which makes the checkpoint useless.
         let kept = match checkpoint {
             Some(checkpoint) if changed.is_some() => checkpoint.copied.0.min(source.size()),
             _ => 0,
@@ -183,7 +185,10 @@ impl TransferJob for Job {
     }
 }
 
-/// Copies a delta. With `disk`, it stores checkpoints under that name.
+/// Copies or zeroes the ranges of `delta`, several at once, within the meter's bandwidth limit.
+///
+/// With `disk`, it periodically stores a checkpoint under that name, from which an interrupted copy
+/// continues. The final flush and checkpoint are left to the caller.
 pub(super) async fn copy_ranges(
     job: &mut dyn TransferJob,
     meter: &mut Meter,
@@ -205,11 +210,12 @@ pub(super) async fn copy_ranges(
         {
             let is_copied = matches!(action, RangeAction::Copy);
             let length = if is_copied { piece.end - piece.start } else { 0 };
-            let start = meter.admit(job, length);
+            let read_at = meter.admit(job, length);
             let permits = meter.permits.clone();
             in_flight.push_back(async move {
                 if is_copied {
-                    sleep_until(start).await;
+                    sleep_until(read_at).await;
+                    // The permits limit the concurrent reads from the source's host.
                     let permit = permits.acquire().await;
                     let data = read(source, &piece).await?;
                     drop(permit);
@@ -225,12 +231,13 @@ pub(super) async fn copy_ranges(
         meter.done += length;
         job.refresh_meter(meter);
 
-        // A checkpoint before `kept` would cover less of the disk than the stored one.
+        // The stored checkpoint covers `delta.kept` bytes, and a new one must not cover fewer.
         if let Some(disk) = disk
             && end >= delta.kept
             && Instant::now() >= next_checkpoint
         {
-            // During a slow flush, unfinished pieces would keep the host's permits from other plans.
+            // Finish the pieces in flight first. They are not polled during the flush, and would
+            // keep the host's permits from other plans for that long.
             is_draining = !in_flight.is_empty();
             if is_draining {
                 continue;
