@@ -166,17 +166,25 @@ struct TransferGuard {
 }
 
 impl TransferGuard {
-    /// Registers a transfer in place of the VM's previous one.
+    /// Registers a transfer in place of the VM's previous one. It is active until the returned
+    /// guard is dropped.
+    ///
+    /// The previous transfer is not cancelled, because several disk files may arrive at once. Its
+    /// own guard cancels its token when it ends.
     fn start(node: &Node, vm: Uuid, key: &Key) -> Self {
         let stop = node.shutdown.child_token();
 
         let mut entries = node.transfers.lock();
         let previous = entries.remove(&vm).unwrap_or_default();
+        // A guard updates the entry only while their numbers match, so an earlier transfer that
+        // ends later cannot overwrite this one's state.
         let number = previous.number + 1;
         let entry = TransferEntry {
             number,
             stop: stop.clone(),
             active: true,
+            // This counts the files that earlier transfers are still receiving. They keep the VM's
+            // transfer active, so that the clean-up after a rollback waits for them.
             incoming_files: previous.incoming_files,
             ..TransferEntry::default()
         };
@@ -383,7 +391,10 @@ fn unknown_migration() -> Error {
     Error::unavailable("this node has not seen the migration yet")
 }
 
-/// The VM that node `from` is sending; an error unless this node expects it.
+/// Returns the VM that node `from` is sending. Fails unless the stored migration names both nodes
+/// and the request's task, and its step allows this kind of stream.
+///
+/// It waits for a step that is still to come, so the caller must limit the time.
 async fn expected_vm(node: &Node, from: &Name, request: &StreamRequest) -> Result<Object<Vm>> {
     let refused = || Error::conflict(format!("node \"{}\" expects no such guest", node.name()));
     loop {

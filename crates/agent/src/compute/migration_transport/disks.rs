@@ -78,7 +78,8 @@ impl Mirrors {
         }
     }
 
-    /// Waits until all mirrors are in sync and returns the transfer statistics.
+    /// Waits until all disk mirrors are in sync, and returns their statistics. The mirrors keep
+    /// running. There is no time limit here: the migration is rolled back at its deadline.
     pub async fn wait_in_sync(
         &mut self,
         hypervisor: &dyn Hypervisor,
@@ -219,7 +220,8 @@ async fn export_disk(
     capability.export_disk(&incoming_process(node, vm).await?, &source).await
 }
 
-/// Receives a disk file from node `from`, if its VM is expected.
+/// Receives the file of the volume `disk` from node `from`, if its VM is expected. A refusal or a
+/// failure to store the file is sent to the source, and is not returned.
 pub(super) async fn receive_file(
     node: &Node,
     from: &Name,
@@ -233,7 +235,8 @@ pub(super) async fn receive_file(
     let span = request.span(node);
     span.in_scope(|| info!(peer = %from, volume = %disk, "receiving a disk file"));
 
-    // Registering the transfer makes the cleanup of a rolled-back migration wait for it.
+    // Registering the transfer makes the cleanup of a rolled-back migration wait for it. The next
+    // file's guard replaces this one, so each file is also counted by itself.
     let _guard = TransferGuard::start(node, vm.meta.uid, &request.vm);
     let _file = node.transfers.hold_for_file(vm.meta.uid);
 
@@ -243,8 +246,9 @@ pub(super) async fn receive_file(
     let content = content.map(move |chunk| chunk.map_err(broken)).boxed();
 
     let receive = async {
-        // A process opens the file once the source has reported it as sent, and never during a
-        // transfer.
+        // Once the source has reported the files as sent, the incoming process may open them, and a
+        // late stream must not overwrite one. That process never starts during a transfer, so the
+        // report is read again now that this one is registered.
         let departure = expected_vm(node, from, request).await?.status.departure;
         let is_reported_sent = departure
             .is_some_and(|report| report.task == request.task && report.state != SideState::Ready);

@@ -101,7 +101,8 @@ impl GuestSender {
         Self { guard, hypervisor, target, handle, closed: Notify::new() }
     }
 
-    /// Mirrors the disks until they are in sync, then sends the memory.
+    /// Mirrors the disks until they are in sync, then sends the memory. Returns the total
+    /// statistics, including `seeded`, those of the files that were sent ahead for their snapshots.
     async fn send_guest(
         &self,
         params: &MigrationParams,
@@ -190,8 +191,9 @@ impl GuestSender {
         }
     }
 
-    /// Reports progress to the target until the transfer is complete. `disk_stats` is the result
-    /// of the disk transfer.
+    /// Sends the target three messages on the control connection: that the guest has halted, up to
+    /// `history_bytes` of its serial output, and the final statistics, which it also returns. The
+    /// statistics include `disk_stats`, those of the disk transfer.
     async fn report_progress(
         &self,
         mut control: Box<dyn Duplex>,
@@ -201,6 +203,7 @@ impl GuestSender {
         // The transfer leaves `Active` when the guest has halted. The target waits for this notice
         // before it switches over.
         let mut transfer = self.wait_for_change(&mut control, TransferState::Active).await?;
+        // For a post-copy, this daemon starts counting the downtime earlier than the hypervisor.
         let halted_ms = self.halted_at().map_or(0, millis_since);
         transfer.passage.downtime_ms = transfer.passage.downtime_ms.max(halted_ms);
         write_json(&mut control, &transfer.passage.after(disk_stats))
@@ -208,6 +211,7 @@ impl GuestSender {
             .map_err(transfer_error)?;
         info!(peer = %self.target.to, "the guest has halted for the switchover");
 
+        // A history that cannot be read is no reason to fail the migration.
         let history = match self.hypervisor.serial() {
             Some(serial) => serial.tail(self.handle.uid, history_bytes).await.unwrap_or_default(),
             None => Vec::new(),
@@ -226,7 +230,8 @@ impl GuestSender {
         Ok(statistics)
     }
 
-    /// Waits until the transfer has left `state`. Fails if it breaks, or stalls after the halt.
+    /// Waits until the hypervisor's transfer has left `state`, and returns its progress. Fails if
+    /// the transfer breaks, or stalls after the guest has halted.
     async fn wait_for_change(
         &self,
         control: &mut Box<dyn Duplex>,
@@ -250,7 +255,7 @@ impl GuestSender {
                 TransferState::PostCopy { broken: true } => {
                     return Err(transfer_error("its stream broke"));
                 }
-                now if *now != state => return Ok(transfer),
+                current if *current != state => return Ok(transfer),
                 // While the guest runs here, only the migration's deadline limits a stall.
                 TransferState::Active if self.halted_at().is_none() => {}
                 _ if last_progress.elapsed() > STALL_TIMEOUT => {
@@ -259,9 +264,11 @@ impl GuestSender {
                 _ => {}
             }
 
-            // The target sends nothing on the control connection, so a read ends only with it.
+            // The target sends nothing on the control connection, so a read returns only when the
+            // connection ends.
             tokio::select! {
                 _ = control.read_u8() => return Err(transfer_error("the connection broke")),
+                // A memory stream has closed, which happens just before the transfer ends.
                 () = self.closed.notified() => delay = FAST_POLL_INTERVAL,
                 Some(_) = events.next() => {}
                 () = sleep(delay) => delay = (delay * 2).min(POLL_INTERVAL),
@@ -280,7 +287,10 @@ impl GuestSender {
     }
 }
 
-/// Makes the incoming process listen for the guest, then reads the control connection.
+/// Makes the incoming process listen for the guest, then passes the source's messages on the
+/// control connection to the VM's actor. Returning drops the guard, which ends the memory streams.
+///
+/// A refusal is sent to the source. Neither that nor a cancelled transfer is an error here.
 pub(super) async fn receive_control(
     node: &Node,
     from: &Name,
@@ -309,7 +319,8 @@ pub(super) async fn receive_control(
             tracing::warn!(vm = %request.vm, %error, "serial console history was lost");
         }
 
-        // The downtime stays that of the notice, because `HaltNotice::until_now` adds the rest.
+        // Keep the downtime of the first message: `HaltNotice::until_now` adds the time since then,
+        // which would otherwise count twice.
         let totals: MigrationStats = read_json(&mut control).await?;
         let statistics = MigrationStats { downtime_ms: halted.downtime_ms, ..totals };
         guard.record_halt(HaltNotice { passage: statistics, ..halt_notice });

@@ -22,7 +22,10 @@ const BUFFER_BYTES: usize = 1 << 20;
 /// A connection to the other node: a plain socket on a trusted network, or else an encrypted one.
 pub(super) type PeerStream = Either<TcpStream, Box<dyn Duplex>>;
 
-/// Relays both directions until each has ended.
+/// Relays a memory stream between the hypervisor and the other node until both directions have
+/// ended. Errors are only logged, because both hypervisors see how the stream ended.
+///
+/// On either side, `Either::Left` is a plain socket.
 pub(super) async fn relay(hypervisor: MemoryStream, peer: PeerStream) {
     if let Either::Left(socket) = &hypervisor {
         // Best effort: the default size is only slower.
@@ -41,6 +44,7 @@ pub(super) async fn relay(hypervisor: MemoryStream, peer: PeerStream) {
                 splice_all(&peer, incoming, &hypervisor)
             )
         }
+        // An encrypted stream is copied through a buffer, as is any if no pipes can be created.
         (hypervisor, peer) => {
             let (from_hypervisor, to_hypervisor) = io::split(hypervisor);
             let (from_peer, to_peer) = io::split(peer);

@@ -32,26 +32,29 @@ const FAST_POLL_INTERVAL: Duration = Duration::from_millis(2);
 pub fn decide(view: &View<'_>) -> Option<Decision> {
     let status = &view.vm.status;
     let is_this_node = |name: &Name| name.as_str() == view.node;
-    let is_local = view.is_placed_here();
+    let is_placed_here = view.is_placed_here();
 
     // The placement changes at the switchover, after which only a post-copy needs both sides.
+    // `split` says that the migration has entered post-copy.
     match &status.migration {
         Some(migration) if is_serving_memory(view) => {
             Some(post_copy::source(&Reporter::new(view, migration, Side::Source)))
         }
-        Some(migration) if is_local && is_this_node(&migration.to) && migration.split => {
+        Some(migration) if is_placed_here && is_this_node(&migration.to) && migration.split => {
             post_copy::target(&Reporter::new(view, migration, Side::Target))
         }
-        Some(migration) if !is_local && is_this_node(&migration.to) => {
+        Some(migration) if !is_placed_here && is_this_node(&migration.to) => {
             Some(target(view, migration))
         }
-        Some(migration) if is_local && is_this_node(&migration.from) => {
+        Some(migration) if is_placed_here && is_this_node(&migration.from) => {
             Some(source(view, migration))
         }
-        _ if !is_local && status.left.iter().any(|left| is_this_node(&left.node)) => {
+        // `left` lists the nodes that still have to clean up after a migration.
+        _ if !is_placed_here && status.left.iter().any(|left| is_this_node(&left.node)) => {
             Some(clean_up_source(view))
         }
-        None if is_local => recover_stranded_guest(view),
+        // A migration may have ended while this node was lost, and left its guest halted.
+        None if is_placed_here => recover_stranded_guest(view),
         _ => None,
     }
 }
@@ -133,7 +136,10 @@ pub fn progress(migration: &Migration, guest: Option<&Guest>, file_progress: (u6
     }
 }
 
-/// Decides on the source, while the VM is still placed there.
+/// Decides on the source of a migration, while the VM is still placed there.
+///
+/// A rollback has two steps. In `Undo`, the target removes its process. In `Release`, the source
+/// resumes its guest and reports `Back`.
 fn source(view: &View<'_>, migration: &Migration) -> Decision {
     let reporter = Reporter::new(view, migration, Side::Source);
 
@@ -146,7 +152,8 @@ fn source(view: &View<'_>, migration: &Migration) -> Decision {
     if let Some(error) = reporter.local_error() {
         return reporter.report_failure(error);
     }
-    if migration.still {
+    let is_offline = migration.still;
+    if is_offline {
         return offline::source(view, &reporter);
     }
 
@@ -164,6 +171,7 @@ fn source(view: &View<'_>, migration: &Migration) -> Decision {
         {
             roll_back(view, guest)
         }
+        // The post-copy has lost the guest, so the rollback ends with an error.
         (MigrationStep::Release, None) if migration.split => {
             reporter.report_with(SideState::Back, Some(guest_exited()), None)
         }
@@ -219,10 +227,11 @@ fn send(view: &View<'_>, guest: &Guest, reporter: &Reporter<'_>) -> Decision {
             post_copy::before_halt(reporter, statistics)
         }
         _ if is_transferring => unchanged(view, Step::Wait(Some(POLL_INTERVAL))),
+        // No transfer is running in this daemon: it has failed, has not begun, or was interrupted.
         current => match (reporter.failure(), current) {
             (Some(error), _) => reporter.report_failure(error),
             (None, None) => unchanged(view, Step::Do(Effect::SendGuest)),
-            // The previous daemon died, which broke the stream.
+            // Only the hypervisor knows the transfer, so the daemon that relayed it has died.
             (None, Some(_)) => {
                 let message = format!("the stream to node \"{to}\" broke");
                 reporter.report_failure(Error::unavailable(message))
@@ -244,7 +253,11 @@ fn needs_rollback(guest: &Guest, transfer: Option<&MigrationProgress>) -> bool {
         || transfer.is_some_and(active)
 }
 
-/// Decides on the target, until the VM is placed there.
+/// Decides on the target of a migration, until the VM is placed there. `view.guest` is the incoming
+/// process.
+///
+/// `Undo` and `Release` are the steps of a rollback. Each side reports `Seeded` when it has done
+/// its part for the disk files that are sent ahead with their snapshots.
 fn target(view: &View<'_>, migration: &Migration) -> Decision {
     let reporter = Reporter::new(view, migration, Side::Target);
     if let Some(error) = reporter.local_error() {
@@ -256,7 +269,8 @@ fn target(view: &View<'_>, migration: &Migration) -> Decision {
     let rolled_back = matches!(migration.step, MigrationStep::Undo | MigrationStep::Release);
     let has_only_files =
         migration.step == MigrationStep::Prepare || (rolled_back && view.guest.is_none());
-    if migration.still || (migration.has_snapshots() && has_only_files) {
+    let is_offline = migration.still;
+    if is_offline || (migration.has_snapshots() && has_only_files) {
         return offline::target(view, &reporter);
     }
 
@@ -277,6 +291,7 @@ fn target(view: &View<'_>, migration: &Migration) -> Decision {
         (MigrationStep::Snapshots, None) if !reporter.has_reported(SideState::Seeded) => {
             start_incoming(view, &reporter)
         }
+        // Without a report, the process is still to be started. After one, it must have exited.
         (_, None) if reporter.report.is_none() => start_incoming(view, &reporter),
         (_, None) => reporter.report_failure(Error::unavailable(format!(
             "the incoming process on node \"{}\" has exited",
@@ -291,7 +306,7 @@ fn target(view: &View<'_>, migration: &Migration) -> Decision {
 fn receive(view: &View<'_>, guest: &Guest, reporter: &Reporter<'_>) -> Decision {
     let migration_state = &view.local_state.migration;
     let task = reporter.migration.task;
-    let halted = migration_state.halt_notice.is_some_and(|notice| notice.task == task);
+    let source_has_halted = migration_state.halt_notice.is_some_and(|notice| notice.task == task);
     if let Some(error) = post_copy::page_timeout_error(reporter) {
         return reporter.report_failure(error);
     }
@@ -299,25 +314,30 @@ fn receive(view: &View<'_>, guest: &Guest, reporter: &Reporter<'_>) -> Decision 
     if guest.observed.phase == Phase::Incoming {
         let ready = reporter.report_state(SideState::Ready);
         // No event signals that the device state of a post-copy has arrived, so poll.
-        let interval =
-            if halted && migration_state.transferring { FAST_POLL_INTERVAL } else { POLL_INTERVAL };
+        let interval = if source_has_halted && migration_state.transferring {
+            FAST_POLL_INTERVAL
+        } else {
+            POLL_INTERVAL
+        };
         return if guest.observed.partial { cap_wait(ready, interval) } else { ready };
     }
 
     // Committing the prepared switchover here gives the shortest downtime. It is tried once.
-    if halted && migration_state.tried != Some(task) {
+    if source_has_halted && migration_state.tried != Some(task) {
+        // The switchover resumes the guest, so it waits for a lease if the guest needs one.
         let may_run = !view.lease.needed || view.lease.held.is_some();
         let then =
             if may_run { Step::Do(Effect::SwitchOver) } else { Step::Wait(Some(POLL_INTERVAL)) };
         return unchanged(view, then);
     }
 
-    if migration_state.transferring && !halted {
+    if migration_state.transferring && !source_has_halted {
         // The control connection will report whether the source is done too.
         return unchanged(view, Step::Wait(Some(POLL_INTERVAL)));
     }
 
-    // The planner commits the switchover once both sides have reported this.
+    // The attempt above has failed, or the source's notice of the halt was lost. The planner
+    // commits the switchover instead, once both sides have reported `Done`.
     reporter.report_state(SideState::Done)
 }
 

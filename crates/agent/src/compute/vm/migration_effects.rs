@@ -27,9 +27,11 @@ const NEGLIGIBLE_DIRTY_DIVISOR: u64 = 8;
 /// The guest is paused for as long as the target prepares its disks.
 const PREPARE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Starts the incoming process that receives the guest.
+/// Creates the disks that the migration copies, and starts the incoming process that receives the
+/// guest. An error makes the migration roll back, which removes both.
 pub(super) async fn start_incoming(context: EffectContext<'_>) -> Result<Handle> {
     let EffectContext { node, state, key, vm, lease, .. } = context;
+    // Fail before anything is created if the driver cannot migrate.
     migration_capability(node)?;
     storage_migration::create_disks(node, state, key, migration(vm)?).await?;
 
@@ -49,7 +51,8 @@ pub(super) async fn start_incoming(context: EffectContext<'_>) -> Result<Handle>
     let mut machine = machine::with_slots(machine, hardware);
     machine.cdroms.extend(super::unattend::drive(context, hardware).await?);
 
-    // The claims stay the source's, because the migration may still be rolled back.
+    // A claim records next to a disk which placement of the VM may open it. The claims are only
+    // checked, and stay the source's, because the migration may still be rolled back.
     claim::check(node, state, key, &incoming).await?;
     context.firmware().prepare_incoming().await?;
 
@@ -86,7 +89,7 @@ pub(super) async fn measure(context: EffectContext<'_>) -> Result<()> {
     let EffectContext { node, state, key, vm, .. } = context;
     let migration = migration(vm)?;
 
-    let (rates, error) = match storage_migration::files(node, state, key, migration).await {
+    let (rates, disk_error) = match storage_migration::files(node, state, key, migration).await {
         Ok(files) => (measure_rates(context, &files).await, None),
         Err(error) => (Err(error.clone()), Some(error)),
     };
@@ -104,7 +107,7 @@ pub(super) async fn measure(context: EffectContext<'_>) -> Result<()> {
     let side_report = MigrationSide {
         task: migration.task,
         state: SideState::Ready,
-        error,
+        error: disk_error,
         passage: None,
         pace: rates.ok(),
     };
@@ -116,16 +119,19 @@ async fn measure_rates(context: EffectContext<'_>, files: &[DiskFile]) -> Result
     let EffectContext { node, key, vm, .. } = context;
     let migration = migration(vm)?;
 
-    // A file that is sent ahead for its snapshots is sent at most twice.
+    // A mirror carries no snapshots, so a file that has some is sent ahead and then mirrored. It
+    // counts twice, as an upper bound.
     let sent = files.iter().chain(files.iter().filter(|file| file.snapshots));
     let disks = Bytes(sent.map(|file| file.used.0).sum());
     let throughput = migration_transport::measure_throughput(node, key, migration).await?;
-    if migration.still {
+    let is_offline = migration.still;
+    if is_offline {
         return Ok(MigrationRates { memory: Bytes(0), changes: Bytes(0), line: throughput, disks });
     }
 
     let handle = live_handle(context)?;
     let bandwidth = migration.bandwidth.map_or(throughput, |limit| limit.min(throughput));
+    // The sampling ends early at a dirty rate this low, which hardly delays the migration.
     let negligible = Bytes(bandwidth.0 / NEGLIGIBLE_DIRTY_DIVISOR);
     let dirty_rate = migration_capability(node)?.measure_dirty_rate(handle, negligible).await?;
 
@@ -138,7 +144,8 @@ async fn measure_rates(context: EffectContext<'_>, files: &[DiskFile]) -> Result
     Ok(MigrationRates { memory, changes: dirty_rate, line: throughput, disks })
 }
 
-/// Starts sending the guest in the background.
+/// Starts sending the guest in the background. The end of the transfer wakes the VM's actor, which
+/// finds the result in `node.transfers`.
 pub(super) async fn send(context: EffectContext<'_>) -> Result<()> {
     let EffectContext { node, state, key, vm, .. } = context;
     let migration = migration(vm)?;
@@ -157,12 +164,14 @@ pub(super) async fn send(context: EffectContext<'_>) -> Result<()> {
         id: migration.task,
         downtime: Duration::from_millis(pause),
         max_downtime: Duration::from_millis(max_pause_ms),
+        // Throttling is needless if the copy converges by itself (`calm`), or ends in a post-copy.
         auto_converge: !migration.calm && !migration.method.post_copy,
         method: migration.method,
         bandwidth: migration.bandwidth,
     };
 
     let handle = live_handle(context)?.clone();
+    // The source's last report has the statistics of the files sent ahead for their snapshots.
     let departure = vm.status.departure.as_ref();
     let seeded = departure.and_then(|side_report| side_report.passage).unwrap_or_default();
     migration_transport::send_memory(node, key, migration, handle, params, disks, seeded);
@@ -200,12 +209,14 @@ pub(super) fn resume_post_copy(context: EffectContext<'_>) -> Result<()> {
 pub(super) async fn switch_over(context: EffectContext<'_>) -> Result<()> {
     let EffectContext { node, state, key, vm, .. } = context;
     let migration = migration(vm)?;
+    // The planner has stored the transaction in advance, so that the downtime includes no planning.
     let prepared = state.get(&key::section(key.as_str(), SWITCH));
     let prepared = prepared.ok_or_else(|| Error::conflict("the switchover was not prepared"))?;
     let switch: Txn = serde_json::from_str(prepared.value.get())
         .map_err(|error| Error::internal(format!("cannot read the switchover: {error}")))?;
 
-    // A daemon may have died after starting the process and before registering it.
+    // The fencing watchdogs must know the process before it runs. A daemon may have died after
+    // starting the process and before registering it.
     if context.lease.needed && !context.lease.guarded {
         context.guarded_guest(live_handle(context)?).register().await?;
     }
@@ -230,7 +241,8 @@ pub(super) async fn switch_over(context: EffectContext<'_>) -> Result<()> {
     };
     report_side(context, Side::Target, &side_report).await?;
 
-    // Claim the disks after the downtime: since the switchover, no other node may start the VM.
+    // Claim the disks after the downtime: since the switchover, no other node may start the VM. The
+    // actor claims them again in a later pass, which also covers an early return above.
     let arrived = incoming_vm(vm);
     let claimed = claim::record(node, state, key, &arrived, &arrived.spec.disks).await;
     if let Err(error) = claimed {
@@ -284,8 +296,11 @@ pub(super) async fn roll_back(context: EffectContext<'_>) -> Result<()> {
     migration_capability(context.node)?.roll_back(live_handle(context)?, paused).await
 }
 
-/// Reports this side's migration state. A target that reports `Back` has removed everything of the
-/// VM, except disks that it could not delete; those do not delay the guest's resumption.
+/// Stores this side's migration state for the planner. Fails with a conflict if the migration has
+/// ended.
+///
+/// Before a target reports `Back` (rolled back), this deletes the disks that it has received. A
+/// failure to do so goes into the report, so that it does not delay the guest's resumption.
 async fn report_side(
     context: EffectContext<'_>,
     side: Side,

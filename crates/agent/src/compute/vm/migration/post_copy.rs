@@ -41,8 +41,11 @@ pub(super) fn before_halt(reporter: &Reporter<'_>, statistics: MigrationStats) -
     }
 }
 
-/// Decides on the source once the guest can no longer resume there. Actions that need no leader
-/// come before reports.
+/// Decides on the source of a post-copy, once the guest can no longer resume there. Actions that
+/// need no leader come before reports.
+///
+/// It reports `Done` when the target may take the guest over, and `Whole` when the VM is placed
+/// there and all memory has been sent.
 pub(super) fn source(reporter: &Reporter<'_>) -> Decision {
     let Reporter { view, migration, .. } = *reporter;
     let Some(guest) = view.guest else {
@@ -56,9 +59,11 @@ pub(super) fn source(reporter: &Reporter<'_>) -> Decision {
         None | Some((TransferState::Failed(_), _)) => run_effect(Effect::Destroy),
         // The process has not released its disks yet.
         Some((TransferState::Active, _)) => unchanged(view, Step::Wait(Some(POLL_INTERVAL))),
+        // The target has accepted no new stream for too long, so it has given up or is gone.
         Some((TransferState::PostCopy { .. }, _)) if timed_out => run_effect(Effect::Destroy),
         // The lease exists to stop guests that could run, and this one cannot.
         _ if view.lease.guarded => run_effect(Effect::UnregisterFromWatchdog),
+        // The stream has broken or the daemon has restarted, and the target still needs memory.
         Some((TransferState::PostCopy { .. }, _)) if !view.local_state.migration.transferring => {
             run_effect(Effect::ResumePostCopy)
         }
@@ -69,18 +74,21 @@ pub(super) fn source(reporter: &Reporter<'_>) -> Decision {
     }
 }
 
-/// Decides on the target once it owns the VM; `None` when the normal VM decisions apply.
+/// Decides on the target of a post-copy once it owns the VM. It reports `Whole` when all memory has
+/// arrived, and from then on returns `None`, so that the normal VM decisions apply.
 pub(super) fn target(reporter: &Reporter<'_>) -> Option<Decision> {
     let view = reporter.view;
     let migration_state = &view.local_state.migration;
     if reporter.has_reported(SideState::Whole) {
         return None;
     }
+    // After a reported failure, the next step is the planner's.
     if reporter.report.is_some_and(|report| report.error.is_some()) {
         return Some(unchanged(view, Step::Wait(None)));
     }
 
     let Some(guest) = view.guest else {
+        // If `AbortPostCopy` has killed the guest, it has left its reason in `local_error`.
         let why = migration_state.local_error.clone().map_or_else(guest_exited, |(_, why)| why);
         return Some(reporter.report_failure(why));
     };
@@ -91,6 +99,8 @@ pub(super) fn target(reporter: &Reporter<'_>) -> Option<Decision> {
     if !guest.observed.partial && !migration_state.transferring {
         return Some(reporter.report_with(SideState::Whole, None, migration_stats(reporter)));
     }
+    // Memory is still arriving. A guest that responds is managed as usual meanwhile; one that is
+    // blocked on a missing page can only be polled.
     Some(match guest.observed.phase {
         Phase::Running | Phase::Paused => cap_wait(with_guest(view, guest), POLL_INTERVAL),
         _ => unchanged(view, Step::Wait(Some(POLL_INTERVAL))),
