@@ -81,7 +81,9 @@ impl AgentHandle {
         }
     }
 
-    /// Streams the hypervisor's own log. The driver only returns its tail, so following it polls.
+    /// Streams the last `tail` bytes of the hypervisor's own log and, with `follow`, what is added
+    /// later. The driver returns only the log's end, so following polls it, and misses output
+    /// beyond `LOG_WINDOW` bytes between two polls.
     async fn driver_log(&self, vm: &Object<Vm>, tail: u64, follow: bool) -> Result<ByteStream> {
         let uid = vm.meta.uid;
         let hypervisor = self.node.driver(vm).clone();
@@ -219,6 +221,7 @@ impl AgentHandle {
         let path = PathBuf::from(path);
         let (sender, receiver) = tokio::sync::oneshot::channel();
         self.node.spawn(async move {
+            // The capability was checked above; the task needs its own borrow of it.
             let Some(agent) = hypervisor.guest_agent() else { return };
             let result = agent.pull(&handle, &path, &mut to).await.map(drop);
             // The reader may have gone.
@@ -232,6 +235,7 @@ impl AgentHandle {
         };
 
         let mut chunks = read_stream(from);
+        // Without any data, the result tells an empty file from a failure.
         let Some(first) = chunks.next().await else {
             let empty = result.await?;
             return Ok(futures::stream::iter([Ok(empty)]).boxed());

@@ -28,6 +28,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// Updates the guests' CPU affinity whenever a VM of this node changes.
 pub(crate) async fn run(node: Arc<Node>) {
     let Some(affinity) = node.config.hypervisor.affinity() else { return };
+    // The host reports no CPU topology.
     if all_cpus(&node.config.host.cells).is_empty() {
         return;
     }
@@ -35,7 +36,8 @@ pub(crate) async fn run(node: Arc<Node>) {
     let mut watch = AssignedWatch::new(&node);
     let mut wake = Wake::Relist;
     let mut relist_at = Instant::now();
-    // Decoding all VMs for every change would dominate the daemon's CPU time on a busy node.
+    // Decoding all VMs for every change would dominate the daemon's CPU time on a busy node. So
+    // they are cached, and a wake-up names the keys to read again: all of them for a relist.
     let mut vms: BTreeMap<Key, Box<Object<Vm>>> = BTreeMap::new();
     let mut applied = HashMap::new();
 
@@ -48,6 +50,7 @@ pub(crate) async fn run(node: Arc<Node>) {
         for key in wake.keys::<Vm>(&node, &state) {
             match object::by_key::<Vm>(&state, key.as_str()) {
                 Ok(Some(vm)) if uses_cpus(&vm) => vms.insert(key, Box::new(vm)),
+                // The VM is gone, cannot be decoded, or has neither a guest nor reserved CPUs.
                 _ => vms.remove(&key),
             };
         }
@@ -57,6 +60,7 @@ pub(crate) async fn run(node: Arc<Node>) {
 
         let Some(next) = watch.wait(&node, relist_at).await else { return };
         wake = next;
+        // This limits the rate of passes over all guests.
         sleep(PAUSE).await;
     }
 }
@@ -146,7 +150,9 @@ fn all_cpus(cells: &[Cell]) -> CpuSet {
 }
 
 /// The host CPUs for each thread of a guest. A pinned vCPU has its own, and all other threads share
-/// the unpinned CPUs of their cells.
+/// the unpinned CPUs of their NUMA cells. `pinned_cpus` are those of all VMs on the node.
+///
+/// No thread gets an empty set: it falls back to all unpinned CPUs, and then to all CPUs.
 fn cpu_affinity(cells: &[Cell], vm: &Object<Vm>, pinned_cpus: &CpuSet) -> CpuAffinity {
     let host_cpus = all_cpus(cells);
     let unpinned = non_empty_or(host_cpus.without(pinned_cpus), &host_cpus);
@@ -155,17 +161,19 @@ fn cpu_affinity(cells: &[Cell], vm: &Object<Vm>, pinned_cpus: &CpuSet) -> CpuAff
         non_empty_or(cell.map(|cell| cell.cpus.and(&unpinned)).unwrap_or_default(), &unpinned)
     };
 
+    // A share is the VM's reservation in one cell. `usage_per_share` keeps their order.
     let own_shares = shares(vm);
     let mut vcpus = Vec::new();
-    for (share, (count, _)) in own_shares.iter().zip(usage_per_share(&vm.spec, own_shares)) {
+    for (share, (vcpu_count, _)) in own_shares.iter().zip(usage_per_share(&vm.spec, own_shares)) {
         let mut dedicated = share.pinned.iter();
-        for _ in 0..count {
+        for _ in 0..vcpu_count {
             vcpus.push(match dedicated.next() {
                 Some(cpu) => CpuSet::one(cpu),
                 None => cell_cpus(share.cell),
             });
         }
     }
+    // The vCPUs of a VM without shares may run in any cell.
     vcpus.resize(vm.spec.cpus as usize, unpinned.clone());
 
     let emulator =

@@ -56,6 +56,7 @@ async fn run_script(
     let argv = ["/bin/sh", "-c", script, "sh", path, option].map(str::to_owned).into();
     let exec = Exec { argv, env: Vec::new(), user: None, stdin: Vec::new(), timeout: TIMEOUT };
     let output = match agent.exec(handle, &exec).await {
+        // The guest agent could not start `/bin/sh`.
         Err(error) if error.code == Code::Invalid => return Err(unsupported()),
         output => output?,
     };

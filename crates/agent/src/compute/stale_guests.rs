@@ -29,7 +29,8 @@ pub(crate) async fn kill_stale_guests(node: &Node) {
 /// Live guests whose VMs are now placed on another node.
 async fn unassigned_guests(node: &Node, state: &Snapshot) -> Result<Vec<Handle>> {
     let mut guests = Vec::new();
-    // Only guests that can be fenced fail over; the failure of another driver must not hide them.
+    // Only guests that can be fenced fail over. Other drivers are not asked, so that their errors
+    // cannot fail this search.
     for driver in node.drivers.enabled() {
         if driver.fencing().is_some() {
             guests.extend(driver.guests().await?);
@@ -45,7 +46,8 @@ async fn unassigned_guests(node: &Node, state: &Snapshot) -> Result<Vec<Handle>>
         return Ok(guests);
     }
 
-    // Only a later epoch proves that the VM has moved, so the guest of an unknown VM is spared.
+    // Each new placement raises the epoch. Only that proves that the VM has moved, so the guest of
+    // an unknown VM is spared.
     let all_vms = object::list::<Vm>(state, None);
     let has_moved = |guest: &Handle| {
         let vm = all_vms.iter().find(|vm| vm.meta.uid == guest.uid);

@@ -225,10 +225,12 @@ impl Actor {
         let predecessor = self.start_order.predecessor(&state, &key, &view);
         view.predecessor = predecessor.as_deref();
 
+        // A step that disrupts the guest waits until its load balancers have drained it.
         if let Some(time) = self.drain.remaining(&state, &key, &view) {
             return Ok(Next::Wait(Some(time)));
         }
         let Decision { runtime, then } = decide(&view);
+        // A stop's timeout must also run for a process that cannot take the power button's press.
         self.local_state.pressed = unresponsive::stop_timer(&view);
 
         // Only the node that owns the VM reports its status. The report precedes the effect, so
@@ -245,7 +247,9 @@ impl Actor {
 
         let Step::Do(effect) = then else {
             let has_guest = observations.guest.is_some();
-            // This follows any resume, so that it does not add to the migration's downtime.
+            // The disks of a guest that has migrated here may still be claimed by the source. They
+            // are claimed in a pass without an effect, after the resume, to keep the downtime
+            // short.
             if has_guest && self.is_claim_due {
                 self.is_claim_due = false;
                 claim::record_after_migration(&node, &state, &key, &vm).await;
@@ -309,13 +313,13 @@ impl Actor {
         vm: &Object<Vm>,
         lease_state: LeaseState,
     ) -> Result<Observations> {
-        let is_local = self.epoch.is_some();
+        let is_placed_here = self.epoch.is_some();
         let has_just_started = self.started_handle.is_some();
 
         // The stored handle may name another node's process, from before the guest came here.
         let placement = vm.status.placement.as_ref();
         let is_current = |handle: &Handle| {
-            is_local && placement.is_some_and(|placement| placement.owns_epoch(handle.epoch))
+            is_placed_here && placement.is_some_and(|placement| placement.owns_epoch(handle.epoch))
         };
         let stored = observe::handle(&self.runtime);
         let known = self.started_handle.take().or_else(|| stored.clone().filter(is_current));
@@ -323,12 +327,14 @@ impl Actor {
         let (guest, exit_message) = match process {
             ProcessState::Live(guest) => (Some(*guest), None),
             ProcessState::Unresponsive(handle) => {
+                // The decision about an unresponsive process uses no other observation.
                 return Ok(Observations { unresponsive: Some(handle), ..Observations::default() });
             }
             ProcessState::Gone { exit_message } => (None, exit_message),
         };
 
-        // The watchdog knows better than the driver why a process that it killed has exited.
+        // The watchdog knows better than the driver why a process that it killed has exited. It
+        // kills only after the lease has expired, and may leave the reason empty.
         let exited = if guest.is_none() { known.or(stored) } else { None };
         let kill_reason = self.unregister(exited).await?;
         let lease_expired = kill_reason.is_some();
@@ -348,7 +354,7 @@ impl Actor {
 
         let key = self.slot.object_key();
         let unready = self.unready_disks(state, vm, guest.is_some())?;
-        if is_local && vm.spec.driver.is_qemu() {
+        if is_placed_here && vm.spec.driver.is_qemu() {
             let firmware = Firmware { node: &self.node, state, key, vm };
             firmware.sync(guest.as_ref(), &mut self.firmware_due).await?;
         }
@@ -358,14 +364,14 @@ impl Actor {
             None => Vec::new(),
         };
 
-        let may_start = is_local && guest.is_none();
+        let may_start = is_placed_here && guest.is_none();
         let (cpu, platform) = if may_start { self.baseline(state, vm) } else { (None, None) };
-        if is_local && let Some(guest) = &guest {
+        if is_placed_here && let Some(guest) = &guest {
             self.record_hardware(vm, guest).await;
         }
 
-        let is_halted = |guest: &Guest| guest.observed.phase == Phase::PausedOnIoError;
-        let io_recovery = if is_local && guest.as_ref().is_some_and(is_halted) {
+        let is_paused_on_io_error = |guest: &Guest| guest.observed.phase == Phase::PausedOnIoError;
+        let io_recovery = if is_placed_here && guest.as_ref().is_some_and(is_paused_on_io_error) {
             io_recovery::observe(&self.node, state, self.slot.object_key(), vm).await?
         } else {
             IoRecovery::Manual
@@ -422,7 +428,8 @@ impl Actor {
         lease
     }
 
-    /// The disks and images that the guest has to wait for on this node.
+    /// The disks and images that the guest has to wait for on this node, if the VM is placed here
+    /// or migrates here. It also starts fetching the missing images.
     fn unready_disks(
         &self,
         state: &Snapshot,
@@ -430,10 +437,10 @@ impl Actor {
         has_guest: bool,
     ) -> Result<Vec<Unready>> {
         let key = self.slot.object_key();
-        let is_local = self.epoch.is_some();
+        let is_placed_here = self.epoch.is_some();
         let is_incoming = migration::is_incoming(&self.node.config.node, vm);
 
-        let mut unready = if is_local {
+        let mut unready = if is_placed_here {
             machine::unready(&self.node, state, key, vm)
         } else if is_incoming {
             machine::unready_copies(&self.node, state, key, vm)
@@ -441,7 +448,7 @@ impl Actor {
             Vec::new()
         };
 
-        if is_local || is_incoming {
+        if is_placed_here || is_incoming {
             for missing in replicate::missing(&self.node, state, key, vm)? {
                 // The image's actor wakes this one when the image arrives.
                 assignments::wake(&self.node, &missing.image);
@@ -449,7 +456,8 @@ impl Actor {
             }
         }
 
-        // This goes first, because the first entry decides whether the VM waits or fails.
+        // A fence or a cluster recovery blocks a start in the same way, so it is listed under the
+        // VM's name. It goes first, because the first entry decides whether the VM waits or fails.
         if !has_guest && let Some(reason) = rejoin::start_blocker(self.node.name(), state) {
             let disk = Name::new(vm.name())?;
             unready.insert(0, Unready { disk, state: Disks::Waiting(reason) });
@@ -563,7 +571,8 @@ impl Actor {
         }
     }
 
-    /// Points the guest agent's probe and the metrics at the guest's current process.
+    /// Points the guest agent's probe and the metrics at the guest's current process, logs a new
+    /// process, and copies what the guest agent has reported into the runtime status.
     fn track_guest(&mut self, guest: Option<&Guest>, has_just_started: bool) {
         let handle = guest.map(|guest| &guest.handle);
         let has_changed = self.probe.set_process(handle);
@@ -571,7 +580,8 @@ impl Actor {
             && let Some(handle) = handle
             && let Some(uid) = self.uid
         {
-            if !has_just_started && self.epoch.is_some() {
+            let is_placed_here = self.epoch.is_some();
+            if !has_just_started && is_placed_here {
                 tracing::info!(pid = handle.pid, epoch = handle.epoch, "adopted a guest process");
             }
             let text = match handle.process() {
@@ -585,6 +595,8 @@ impl Actor {
             self.node.metrics.set_process(uid, handle);
         }
 
+        // The last report stays while the guest agent is silent. The end of a run clears it along
+        // with `started`, and a process that lingers must not bring it back.
         let Some(guest) = guest else { return };
         if guest.observed.agent.is_some() && self.runtime.started.is_some() {
             self.runtime.agent.clone_from(&guest.observed.agent);
@@ -601,7 +613,8 @@ impl Actor {
         }
     }
 
-    /// Commits a changed runtime status, with the resulting events.
+    /// Commits a changed runtime status, with the resulting events. The caller takes the step
+    /// `then` only if this succeeds.
     async fn report(
         &self,
         state: &Snapshot,
@@ -609,8 +622,8 @@ impl Actor {
         runtime: &Runtime,
         then: &Step,
     ) -> Result<(), CommitError> {
-        // An unchanged status is committed too if the step depends on the preconditions. A kill
-        // does not wait for that.
+        // Before a risky step, an unchanged status is committed too: its preconditions prove that
+        // the step does not rest on outdated state. A kill does not wait for such a commit.
         let risk = StepRisk::of_step(then, runtime);
         let must_commit = risk.is_some_and(|risk| risk != StepRisk::Kill);
         let stored = vm.status.runtime.as_ref();
@@ -630,6 +643,7 @@ impl Actor {
             report::add_event(&mut txn, node, vm, *level, kind, text.clone())
                 .map_err(unwritable)?;
         }
+        // A stable state ends the work that tasks wait for, so they get its log.
         if step_of(runtime.state).is_none() {
             report::add_log(&mut txn, node, state, key, vm.meta.uid).map_err(unwritable)?;
         }
@@ -656,7 +670,9 @@ impl Actor {
         txn.preconditions.push(same_section("placement"));
 
         match risk {
+            // For a resume, the unchanged placement proves that no other node has started the VM.
             None | Some(StepRisk::Resume) => {}
+            // A halted guest must not resume here if its migration has advanced meanwhile.
             Some(StepRisk::RollBack) => txn.preconditions.push(same_section("migration")),
             // The stop may have been withdrawn while a slow hypervisor was queried.
             Some(StepRisk::Kill) => {
@@ -755,6 +771,7 @@ impl Actor {
             | Effect::MeasureMigration
             | Effect::ReportMigration(..)
             | Effect::Hotplug(_) => Next::BackOff,
+            // `outcome::after` has recorded the attempt, so the next decision can react at once.
             _ => Next::Again,
         }
     }

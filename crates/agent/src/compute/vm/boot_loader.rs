@@ -47,7 +47,9 @@ pub(super) async fn find(node: &Node, machine: &Machine) -> Option<String> {
     found.inspect_err(|error| tracing::warn!(%error, "cannot look for a boot loader")).ok()?
 }
 
-/// Searches the disks in boot order, and returns the first loader's path on its partition.
+/// Searches the disks in boot order, and returns the first UEFI loader's path on its partition.
+/// Returns `None` if there is no loader, or the first is at the fallback path, which the firmware
+/// finds without a boot entry.
 async fn search(node: &Node, machine: &Machine) -> Result<Option<String>> {
     let Some(disks) = node.config.hypervisor.offline_disks() else { return Ok(None) };
     let mut drives: Vec<_> = machine.drives.iter().collect();
@@ -63,12 +65,15 @@ async fn search(node: &Node, machine: &Machine) -> Result<Option<String>> {
         let writable = false;
         let disk = Arc::new(Disk(disks.open(machine.uid, &layers, writable).await?));
         let found = if disk.size() > 0 { disk.find_loader().await } else { None };
+        // Closing waits until the guest can open the disk. If a reader still has a reference, the
+        // disk is only dropped with it.
         if let Some(Disk(disk)) = Arc::into_inner(disk) {
             disk.close().await;
         }
 
         match found {
             Some(Loader::Fallback) => return Ok(None),
+            // The first two parts of the path name the disk and the partition.
             Some(Loader::At(path)) => return Ok(Some(format!("\\{}", path[2..].join("\\")))),
             None => {}
         }
@@ -87,7 +92,10 @@ struct Disk(Box<dyn OpenDisk>);
 impl Disk {
     /// Searches the `EFI` directory of each FAT partition: for the fallback loader, then for a
     /// vendor's, then for that of Windows.
+    ///
+    /// A directory that cannot be read counts as empty.
     async fn find_loader(self: &Arc<Self>) -> Option<Loader> {
+        // A path begins with a name for the disk, whose entries are its partitions.
         let root = vec!["disk".to_owned()];
         let is_fat = |entry: &FileEntry| {
             entry.file_system.as_ref().is_some_and(|name| name.to_ascii_lowercase().contains("fat"))

@@ -50,11 +50,12 @@ async fn observe_nics(
 
     let ports = ports(state, key, vm)?;
     let has_tap = |port: &NicPort| port.bridge.is_some() || port.namespace.is_some();
-    let uses_bridge = ports.iter().any(has_tap);
+    let uses_taps = ports.iter().any(has_tap);
+    // Each arm gives one link for each port, in the same order.
     let links = match node.driver(vm).bridges() {
-        Some(bridges) if uses_bridge => bridges.nic_links(handle, &ports).await?,
+        Some(bridges) if uses_taps => bridges.nic_links(handle, &ports).await?,
         // An earlier daemon had the privileges for bridges; this one does not.
-        None if uses_bridge && vm.spec.driver.is_qemu() => {
+        None if uses_taps && vm.spec.driver.is_qemu() => {
             let unprivileged_link = |port: &NicPort| {
                 if has_tap(port) {
                     NicLink::Unavailable(BRIDGES_NEED_ROOT.to_owned())
@@ -64,6 +65,7 @@ async fn observe_nics(
             };
             ports.iter().map(unprivileged_link).collect()
         }
+        // There is no tap that this node could check or attach again.
         _ => vec![NicLink::Attached; ports.len()],
     };
 

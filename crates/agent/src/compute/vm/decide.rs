@@ -19,12 +19,15 @@ use super::view::{Decision, Effect, Guest, Step, View};
 use super::{migration, policy, running, stopped, unresponsive};
 
 /// The status to report for a VM, and the one step to take after that.
+///
+/// Each placement of a VM has a higher epoch, and a process keeps the one that it was started for.
 pub fn decide(view: &View<'_>) -> Decision {
     if let Some(handle) = view.unresponsive {
         return unresponsive::decide(view, handle);
     }
 
-    // The VM may run elsewhere by now, and two guests must never share its disks.
+    // A process of an earlier placement is killed: the VM may run elsewhere by now, and two guests
+    // must never share its disks. The source of a post-copy is spared, as it only serves memory.
     let is_older = |guest: &Guest| is_superseded(view, &guest.handle);
     if view.guest.is_some_and(is_older) && !migration::is_serving_memory(view) {
         return unchanged(view, destroy());
@@ -36,6 +39,7 @@ pub fn decide(view: &View<'_>) -> Decision {
 
     let placement = view.vm.status.placement.clone().unwrap_or_default();
     match view.guest {
+        // The process is newer than the placement that this node sees, which cannot judge it.
         Some(guest) if guest.handle.epoch > placement.epoch => unchanged(view, Step::Leave),
         _ if !view.is_placed_here() => unchanged(view, Step::Leave),
         Some(_) if view.vm.meta.deleting.is_some() => unchanged(view, destroy()),
@@ -81,6 +85,7 @@ pub(super) fn with_guest(view: &View<'_>, guest: &Guest) -> Decision {
         return unchanged(view, destroy());
     }
 
+    // The status does not name this process yet, for example because it has just started.
     let mut runtime = view.runtime.clone();
     if !is_reported {
         adopt(&mut runtime, guest, view.now);
@@ -92,7 +97,8 @@ pub(super) fn with_guest(view: &View<'_>, guest: &Guest) -> Decision {
             let detail =
                 if cause == ExitCause::Crash { guest.observed.reason.clone() } else { None };
             if !is_reported && runtime.state == VmState::Starting && cause != ExitCause::Requested {
-                // It exited before it was seen running. That run has served the request to start.
+                // The guest exited before it was seen running. Its run still counts as the start
+                // that this generation of the spec has requested.
                 runtime.observed_generation = view.vm.meta.generation;
             }
             end_run(&mut runtime, view, cause, detail);

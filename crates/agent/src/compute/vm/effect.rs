@@ -58,7 +58,8 @@ pub(super) async fn perform_traced(
 async fn perform(context: EffectContext<'_>, effect: &Effect) -> Result<Option<Handle>> {
     let volume_locks = &context.node.volume_locks;
     let volumes = affected_volumes(context, effect)?;
-    // With a live guest, wait only briefly: a stop request may arrive meanwhile.
+    // Other work, such as a backup, may hold the locks for long. With a live guest, fail after a
+    // brief wait, so that the actor stays free to handle a stop request.
     let _locks = match context.handle {
         Some(_) => volume_locks.try_lock_briefly(volumes).await?,
         None => volume_locks.lock(volumes).await,
@@ -170,7 +171,8 @@ pub(super) async fn start(context: EffectContext<'_>, mode: StartMode) -> Result
     let EffectContext { node, key, vm, lease, runtime, .. } = context;
     let shutting_down = || Error::unavailable("the agent is shutting down");
 
-    // A container may wait long for its registry, so its driver limits its starts itself.
+    // The permit limits the node's concurrent starts. A container may wait long for its registry,
+    // so it returns the permit at once, and its driver limits its starts itself.
     let is_container = vm.spec.driver.is_container();
     let permit = node.starts.acquire().await.map_err(|_| shutting_down())?;
     let _permit = if is_container {
@@ -180,7 +182,8 @@ pub(super) async fn start(context: EffectContext<'_>, mode: StartMode) -> Result
         Some(permit)
     };
 
-    // The vCPUs must not run before the watchdog knows the process and `link_down` is applied.
+    // The vCPUs must not run before the watchdog knows the process and `link_down` is applied. Such
+    // a guest starts paused, and `register_and_resume` does both.
     let needs_preparation = lease.needed || vm.spec.nics.iter().flatten().any(|nic| nic.link_down);
 
     // A volume's limits may have changed while this actor waited for its lock.
@@ -200,7 +203,8 @@ pub(super) async fn start(context: EffectContext<'_>, mode: StartMode) -> Result
         check_ports(&machine)?;
     }
 
-    // The claim fails on a node that has lost the VM, before it can evict its successor's guest.
+    // The claim records the VM's epoch next to its disks, and fails if a later one is there. It
+    // goes first, so that a node that has lost the VM cannot evict its successor's guest.
     claim::record(node, state, key, vm, &vm.spec.disks).await?;
     claim::evict_earlier_guests(node, state, key, vm).await?;
 
@@ -210,6 +214,7 @@ pub(super) async fn start(context: EffectContext<'_>, mode: StartMode) -> Result
         machine.uefi_loader = Box::pin(super::boot_loader::find(node, &machine)).await;
     }
 
+    // The agent's shutdown interrupts only a container's start, which may be pulling an image.
     let handle = tokio::select! {
         biased;
         handle = node.driver(vm).ensure(&machine) => handle?,

@@ -13,7 +13,8 @@ use super::running::{StopReason, stop_wanted};
 use super::view::{Effect, View};
 use crate::storage::pool::IoRecovery;
 
-/// Writes the effect to the VM's log and to the daemon's. `is_retry` says that it has just failed.
+/// Writes the effect that is about to be performed to the VM's log and to the daemon's. `is_retry`
+/// says that the previous attempt at the same effect has failed.
 pub(super) fn log(context: EffectContext<'_>, view: &View<'_>, effect: &Effect, is_retry: bool) {
     let action = effect.to_string();
     context.node.vm_logs.write(context.vm.meta.uid, &action);

@@ -36,6 +36,7 @@ pub fn between(name: &str, old: &Runtime, new: &Runtime) -> Vec<RuntimeEvent> {
     new_events.extend(nic_events(name, old, new));
     new_events.extend(hotplug_events(name, old, new));
 
+    // A pause that a user has requested normally carries no reason, and gets no event here.
     let paused_by_itself = new.state == VmState::Paused && new.reason.is_some();
     if paused_by_itself && old.state != new.state {
         let reason = new.reason.as_deref().unwrap_or_default();

@@ -36,8 +36,11 @@ pub(super) struct Firmware<'a> {
 }
 
 impl Firmware<'_> {
-    /// Brings files and copy together, for a VM that is placed here. Without a guest this must
-    /// succeed before the VM starts or is reported as stopped. With one, it happens once `due`.
+    /// Synchronizes the local files that hold a VM's UEFI variables and TPM state with their copy
+    /// in the store. The VM must be placed here.
+    ///
+    /// Without a guest, this must succeed before the VM starts or is reported as stopped. With one,
+    /// the files are saved once `due` has passed, and a failure is only logged.
     pub async fn sync(self, guest: Option<&Guest>, due: &mut Instant) -> Result<()> {
         let vm = self.vm;
         if !vm.spec.has_firmware_state() || vm.meta.deleting.is_some() {
@@ -45,11 +48,13 @@ impl Firmware<'_> {
         }
 
         let saved = self.saved(self.key.as_str())?;
+        // A copy from an earlier placement overrides files that the VM may have left here before.
         let is_inherited = saved.as_ref().is_some_and(|saved| !self.owns_epoch(saved.epoch));
         let Some(guest) = guest else {
             if is_inherited || self.read_files().await?.is_none() {
                 self.install(saved.as_ref()).await?;
             }
+            // Saving gives the copy the current epoch, so that it is not installed again.
             return self.save().await.map(drop);
         };
 
@@ -61,6 +66,7 @@ impl Firmware<'_> {
                 tracing::warn!(vm = %self.key, %error, "cannot save the firmware state");
                 0
             });
+            // A larger save delays the next, which limits a guest's writes to the store.
             *due = Instant::now() + CHECK_INTERVAL + Duration::from_secs(written / SAVE_RATE);
         }
         Ok(())
@@ -72,7 +78,8 @@ impl Firmware<'_> {
         self.install(self.saved(self.key.as_str())?.as_ref()).await
     }
 
-    /// Gives a VM that has no state yet that of its image, which is an exported VM.
+    /// Gives a VM the UEFI variables and TPM state of its image, if the image is an exported VM
+    /// that has them. State that the VM already has is never overwritten.
     pub async fn seed_from_image(self) -> Result<()> {
         let Self { node, state, key, vm } = self;
         let Some(driver) = node.config.hypervisor.firmware_state() else { return Ok(()) };
@@ -139,7 +146,8 @@ impl Firmware<'_> {
         driver.write(self.vm.meta.uid, &self.open(saved).await?).await
     }
 
-    /// Saves the files if they differ from the copy, and returns the bytes written.
+    /// Stores an encrypted copy of the local firmware files, unless the store has the same content
+    /// from this placement. Returns the bytes written, which are 0 if nothing was stored.
     async fn save(self) -> Result<u64> {
         let Some(archive) = self.read_files().await? else { return Ok(0) };
         let saved = self.saved(self.key.as_str())?;
@@ -154,6 +162,7 @@ impl Firmware<'_> {
             return Ok(0);
         }
 
+        // Nothing is sealed while the cluster's version is too old to store firmware state.
         let Some(saved) = self.seal(&archive).await? else { return Ok(0) };
         let mut txn = report::section(self.state, self.key, SECTION, &saved)?;
         if lists_certificates && let Some(driver) = self.node.config.hypervisor.firmware_state() {

@@ -19,7 +19,7 @@ pub(super) fn volume(context: EffectContext<'_>, change: &LiveChange) -> Option<
     }
 }
 
-/// Applies the change through the VM's driver.
+/// Applies one hardware change to a live guest through the VM's driver.
 pub(super) async fn perform(context: EffectContext<'_>, change: &LiveChange) -> Result<()> {
     let EffectContext { node, state, key, vm, .. } = context;
     let driver = node.driver(vm);
@@ -36,10 +36,11 @@ pub(super) async fn perform(context: EffectContext<'_>, change: &LiveChange) -> 
             let drive = machine::cdrom(node, state, key, &vm.spec, cdrom).await?;
             hotplug?.change_medium(live_handle(context)?, &drive).await
         }
-        // These belong to the NIC's port, so the hypervisor has nothing to change.
+        // These belong to the NIC's port on its network, so the hypervisor has nothing to change.
         LiveChange::PortSettings { .. } => Ok(()),
         LiveChange::Ports { nic, to_remove, to_add, .. } => {
-            // The same holds for the forwards of a NIC that has a port.
+            // These are forwarded host ports. A network with its own namespace forwards them
+            // itself.
             let nics = bridges::ports(state, key, vm)?;
             if nics.get(*nic).is_some_and(|nic| nic.namespace.is_some()) {
                 return Ok(());
@@ -68,6 +69,7 @@ pub(super) async fn perform(context: EffectContext<'_>, change: &LiveChange) -> 
             passthrough.set_devices(live_handle(context)?, &devices).await
         }
         LiveChange::Nics(nics) => {
+            // NICs are added or removed only at the end, so the first `kept` stay plugged in.
             let hardware = context.runtime.hardware.as_ref();
             let kept = hardware.map_or(0, |hardware| hardware.nics.len()).min(nics.len());
             let machine = machine_after(context, change)?;
@@ -75,6 +77,7 @@ pub(super) async fn perform(context: EffectContext<'_>, change: &LiveChange) -> 
             // A guest gets a tap only once its port's rules are in effect.
             crate::network::data_path::prepare(node, vm, &machine).await?;
             hotplug?.set_nics(live_handle(context)?, &machine, kept).await?;
+            // QEMU creates every NIC connected, even one with `link_down`.
             disconnect_nics(context, nics).await
         }
     }

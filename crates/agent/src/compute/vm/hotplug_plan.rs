@@ -37,13 +37,17 @@ fn layout_mut(runtime: &mut Runtime) -> Option<&mut Layout> {
     runtime.hardware.as_mut()?.layout.as_mut()
 }
 
-/// Returns the next change and announces it in `runtime`.
+/// Chooses the next hot-plug change that brings the guest closer to its spec, and marks it as begun
+/// in `runtime`. It also updates the refused changes that `runtime` lists.
+///
+/// Returns `None` if the guest's hardware is unknown, or no change can be tried now.
 pub fn next_change(view: &View<'_>, runtime: &mut Runtime) -> Option<LiveChange> {
     let wanted = view.vm.spec.hardware();
     let changes = pending_changes(runtime, &wanted)?;
     runtime.refused.retain(|refused| changes.iter().any(|item| item.device() == refused.device));
     record_failed_disks(view, runtime, &changes);
 
+    // A failed attach may be half done, so it is undone first, once no retry delay is left.
     let rollback = rollback_change(view, runtime);
     if let Some((disk, Duration::ZERO)) = rollback {
         return Some(LiveChange::Detach(disk.clone()));
@@ -61,7 +65,9 @@ pub fn next_change(view: &View<'_>, runtime: &mut Runtime) -> Option<LiveChange>
     };
     let change = changes.into_iter().find(is_allowed)?;
 
-    // This is reported before the change, so that the next daemon knows what may be half done.
+    // This is reported before the change, so that the next daemon knows what may be half done. Each
+    // kind of change has its own marker: `plugging` for disks, the layout for CPUs, memory, NICs
+    // and host devices, and `begun` for media and port forwards.
     if let LiveChange::Attach(disk) = &change {
         runtime.plugging = Some(disk.clone());
     }
@@ -210,7 +216,8 @@ fn record_refusal(
     error: &Error,
 ) {
     let device = change.device();
-    // The driver has changed nothing, and will not before the next start.
+    // With `Unsupported`, the driver has changed nothing, and will not before the next start. After
+    // any other error, the device stays marked as possibly half changed.
     if error.code == Code::Unsupported
         && let Some(layout) = layout_mut(runtime)
     {

@@ -86,10 +86,11 @@ async fn is_lost(
         return Err(Error::unavailable("its volume is busy"));
     }
 
-    // The lock keeps other snapshots from changing the table meanwhile.
+    // The lock keeps other snapshots from changing the file's snapshot table meanwhile.
     let _lock = node.volume_locks.try_lock_briefly(vec![volume.meta.uid]).await?;
     let pool = node.pool(state, pool).await?;
-    let info = pool.volumes().inspect(volume.meta.uid, volume.spec.format, None).await?;
+    let encryption_key = None;
+    let info = pool.volumes().inspect(volume.meta.uid, volume.spec.format, encryption_key).await?;
     Ok(!info.snapshots.contains(&snapshot.meta.uid))
 }
 

@@ -113,12 +113,15 @@ fn readiness(
 
     if let Some(archive) = status.blocking_archive() {
         let reason = format!("volume \"{name}\" must be recalled from the archive");
-        // If it was archived from another VM, attaching it to this one has started the recall.
+        // `Archived` has the volume recalled when this VM starts. If it was archived from another
+        // VM, attaching it to this one has already started the recall.
         let is_own = archive.vm_uid == Some(vm.meta.uid);
         return if is_own { Disks::Archived(reason) } else { Disks::Waiting(reason) };
     }
 
     let Some(data) = &status.data else {
+        // The volume has not been created yet. A missing base image only improves the message, so a
+        // failure to look for one is ignored.
         let missing = replicate::missing_base(node, state, key, &volume.spec).ok().flatten();
         let waiting = || format!("waiting for volume \"{name}\"");
         return Disks::Waiting(missing.map_or_else(waiting, |missing| missing.reason));
@@ -130,7 +133,8 @@ fn readiness(
         return Disks::Failed(format!("volume \"{name}\" is stored on another node"));
     }
 
-    // A guest must not write while a restore, a move or a clone depends on the volume's content.
+    // A guest must not write while a restore, a move or a clone depends on the volume's content. A
+    // served restore is exempt: the guest reads what the volume lacks from the backup.
     if status.unfinished_restore().is_some() && status.served_restore().is_none() {
         return Disks::Waiting(format!("volume \"{name}\" is being restored from a backup"));
     }
@@ -181,7 +185,8 @@ pub(crate) async fn build(
     })
 }
 
-/// The part of a machine that does not depend on files.
+/// The part of a machine that does not depend on files. [`build`] adds the drives and the boot
+/// source, and its callers add what belongs to one start, such as the CPU model and hot-plug slots.
 pub(super) fn without_storage(
     node: &Node,
     state: &Snapshot,
@@ -223,7 +228,8 @@ pub(super) fn without_storage(
     })
 }
 
-/// Restricts the machine of a VM that an import plan controls.
+/// Restricts the machine of a VM that an import plan controls. It fails while the plan forbids a
+/// start. A boot test gets throwaway overlays on its disks, no network and no host devices.
 pub(super) fn for_import(
     mut machine: Machine,
     state: &Snapshot,
@@ -264,12 +270,15 @@ pub(super) fn with_slots(mut machine: Machine, hardware: Option<&Hardware>) -> M
     let Some(hardware) = hardware else { return machine };
     let Some(layout) = hardware.layout.clone() else { return machine };
 
+    // The machine keeps the size that the guest booted with. What was hot-plugged since is in
+    // `slots`.
     machine.cpus = layout.boot_cpus;
     machine.memory = layout.boot_memory;
     if let [only] = &mut machine.cells[..] {
         only.cpus = layout.boot_cpus;
         only.memory = layout.boot_memory;
     }
+    // A guest keeps its NUMA nodes even where they are not bound to the host's cells.
     if let Some(count) = layout.numa_nodes
         && machine.cells.len() < 2
     {
@@ -285,7 +294,9 @@ pub(super) fn with_slots(mut machine: Machine, hardware: Option<&Hardware>) -> M
     if let Boot::Kernel { cmdline, .. } = &mut machine.boot
         && max_memory > machine.memory
     {
-        // First, so that the image's own setting overrides it.
+        // Linux reserves 64 MiB for 32-bit DMA if memory can appear above 4 GiB, and virtual
+        // devices do not use it. The option goes first, so that the image's own setting overrides
+        // it.
         *cmdline = format!("{SMALL_BOUNCE_BUFFER} {cmdline}");
     }
 
@@ -371,6 +382,7 @@ pub(super) async fn drive(
     let format = volume.spec.format;
     let backing = match backing(node, state, key, &volume.spec).await? {
         Some(image) => Some((DiskSource::File(image.path), image.format)),
+        // An instant restore or an attached backup is backed by an NBD server, which this starts.
         None => crate::backup::served::backing(node, key, &volume).await?,
     };
     let stored_pool = object::get::<novacron_model::Pool>(state, None, volume.spec.pool.as_str())?;
@@ -430,11 +442,14 @@ async fn cidata(
 ) -> Result<Option<PathBuf>> {
     let Some(mut cloud_init) = vm.spec.cloud_init.clone() else { return Ok(None) };
 
+    // The default enables DHCP on the first NIC and on those of managed networks. Another network
+    // may have no DHCP server, and the boot would wait for one.
     if cloud_init.network_config.is_none() {
         let specs = vm.spec.nics.as_deref().unwrap_or_default();
         let project = Some(project_of(key)?);
         let is_managed = |index: usize| {
             let name = specs[index].network.as_ref().map_or(network::DEFAULT, Name::as_str);
+            // `nics` below fails first for a network that cannot be read.
             let found = object::get::<Network>(state, project, name).ok().flatten();
             found.is_some_and(|network| network.spec.subnet.is_some())
         };
