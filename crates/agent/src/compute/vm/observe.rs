@@ -49,8 +49,10 @@ pub(super) async fn guest(
 
 /// Asks the driver about one process. After a timeout it counts as unresponsive, never as gone.
 async fn process_state(node: &Node, vm: &Object<Vm>, handle: Handle) -> Result<ProcessState> {
-    // The driver has its own limits for a post-copy target, which waits for pages.
-    let is_incoming = vm.status.migration.as_ref().is_some_and(|migration| {
+    // The target of a pre-copy migration gets a short timeout: its hypervisor can deadlock while
+    // the source's guest is paused. All other processes have only the driver's own timeouts,
+    // including a post-copy target, which may be waiting for pages.
+    let is_pre_copy_target = vm.status.migration.as_ref().is_some_and(|migration| {
         migration.to == node.config.node
             && migration.step != MigrationStep::Resume
             && !migration.method.post_copy
@@ -59,7 +61,7 @@ async fn process_state(node: &Node, vm: &Object<Vm>, handle: Handle) -> Result<P
     let observed = tokio::select! {
         biased;
         observed = node.driver(vm).observe(&handle) => observed,
-        () = tokio::time::sleep(INCOMING_TIMEOUT), if is_incoming => {
+        () = tokio::time::sleep(INCOMING_TIMEOUT), if is_pre_copy_target => {
             return Ok(ProcessState::Unresponsive(handle.clone()));
         }
     };

@@ -7,8 +7,11 @@ use novacron_model::{Error, Reason};
 use super::view::{ActorState, Effect, Unpluggable, View};
 use super::{hotplug_plan, io_recovery, running, stopped};
 
-/// The runtime and actor memory after `effect`, which failed if there is an `error`. The actor
-/// observes again before its next decision.
+/// Returns the VM's runtime status and the actor's in-memory state after `effect`, which failed if
+/// there is an `error`. The actor observes the process again before its next decision.
+///
+/// `orders` counts the requests for each action, and `runtime.done` has the last one that was
+/// handled. A failed request counts as handled, so that it is not repeated.
 pub fn after(view: &View<'_>, effect: &Effect, error: Option<&Error>) -> (Runtime, ActorState) {
     let mut runtime = view.runtime.clone();
     let mut local_state = view.local_state.clone();
@@ -18,11 +21,13 @@ pub fn after(view: &View<'_>, effect: &Effect, error: Option<&Error>) -> (Runtim
 
     match effect {
         Effect::Start { .. } => {
+            // What the actor remembers concerns the previous process.
             local_state = ActorState::default();
             if let Some(error) = error {
                 runtime = stopped::start_failed(view, error);
             }
         }
+        // A failed press counts too, so that the shutdown timeout starts.
         Effect::PressPowerButton(_) => local_state.pressed = Some(running::pressed_now(view)),
         // The guest was resumed only so that it can react to the power button.
         Effect::Resume if running::stop_wanted(view).is_some() => {
@@ -31,6 +36,8 @@ pub fn after(view: &View<'_>, effect: &Effect, error: Option<&Error>) -> (Runtim
         // The hypervisor was not asked, so the guest resumes under the next lease.
         Effect::Resume if error.is_some_and(|error| error.reason == Some(Reason::LeaseLost)) => {}
         Effect::Pause | Effect::Resume => {
+            // A pause or resume is tried once for each generation of the spec. Since the spec
+            // requests it, its failure has the order number 0.
             local_state.tried = Some(view.vm.meta.generation);
             local_state.io_retry = io_recovery::attempt(view);
             let verb = if *effect == Effect::Pause { Action::Pause } else { Action::Resume };
@@ -68,7 +75,7 @@ pub fn after(view: &View<'_>, effect: &Effect, error: Option<&Error>) -> (Runtim
             local_state.migration.local_error = task.map(|task| (task, why.clone()));
         }
         Effect::SwitchOver => local_state.migration.tried = task,
-        // A snapshot may have failed to resume the guest.
+        // A snapshot may have left the guest paused, so another attempt to resume it is allowed.
         Effect::Snapshot(_) => local_state.tried = None,
         // The next observation shows whether these have worked.
         Effect::Destroy

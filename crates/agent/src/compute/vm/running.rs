@@ -34,10 +34,12 @@ pub enum StopReason {
     Hold,
 }
 
-/// Chooses the most urgent step: a stop, the lease, a reset, a pause or resume, and then the rest.
+/// Chooses the most urgent step for a live guest: a stop, its registration with the fencing
+/// watchdog, a reset, a pause or resume, and last the changes of devices and snapshots.
 pub fn decide(view: &View<'_>, guest: &Guest, mut runtime: Runtime) -> Decision {
     if let Some(why) = stop_wanted(view) {
-        // A restore that would be refused must not cost the guest its run.
+        // A snapshot restore is checked before the shutdown begins, so that the guest is not
+        // stopped for a restore that is then refused.
         let is_checked = view.local_state.checked_restore == view.vm.status.orders.restore;
         if why == StopReason::Restore && !is_checked && runtime.state != VmState::Stopping {
             return Decision { runtime, then: Step::Do(Effect::CheckRestore) };
@@ -54,12 +56,14 @@ pub fn decide(view: &View<'_>, guest: &Guest, mut runtime: Runtime) -> Decision 
         return Decision { runtime, then: Step::Do(Effect::Reset) };
     }
 
-    // The guest must not get the hardware of a restore that was refused. The planner undoes it.
+    // `before_restore` is set while the spec has the hardware of the snapshot. After a refused
+    // restore, nothing may be hot-plugged until the planner has reverted the spec.
     if orders.before_restore.is_some() && runtime.has_failed_restore() {
         return Decision { runtime, then: Step::Wait(None) };
     }
 
-    // The guest arrived without a lease that lets it resume; a new lease wakes this actor.
+    // A guest that can fail over may run only under the node's lease, but may have migrated here
+    // while the node had none. A new lease wakes this actor.
     let lacks_lease = view.lease.needed && view.lease.held.is_none();
     match pause_or_resume(view, guest) {
         Some(Effect::Resume) if lacks_lease => return Decision { runtime, then: Step::Wait(None) },
@@ -208,23 +212,24 @@ fn stop(view: &View<'_>, guest: &Guest, mut runtime: Runtime, why: StopReason) -
     // The timeout runs from the first press for this request. Earlier requests do not count.
     let stop_request = view.stop_request();
     let pressed = view.local_state.pressed.filter(|pressed| pressed.stop_request == stop_request);
-    let left = match pressed {
+    let time_left = match pressed {
         Some(pressed) => (pressed.first + timeout).saturating_sub(view.uptime),
         None => timeout,
     };
 
-    if left.is_zero() && stop_options.force {
+    if time_left.is_zero() && stop_options.force {
         let detail = "the power was cut".to_owned();
         end_run(&mut runtime, view, ExitCause::Requested, Some(detail));
         return Decision { runtime, then: Step::Do(Effect::Destroy) };
     }
-    // Even with a timeout of zero, the button is pressed once.
-    if left.is_zero() && pressed.is_some() {
+    // A stop without force presses the button at least once, even with a timeout of zero.
+    if time_left.is_zero() && pressed.is_some() {
         give_up(&mut runtime, view, guest, why, stop_options);
         return Decision { runtime, then: Step::Wait(None) };
     }
 
-    // A paused guest cannot react to the power button.
+    // A paused guest cannot react to the power button. The resume is tried once for each request,
+    // so that one that keeps failing cannot keep the timeout from starting.
     let needs_resume =
         guest.observed.phase != Phase::Running && view.local_state.woken != Some(stop_request);
     let then = match pressed {
@@ -235,7 +240,7 @@ fn stop(view: &View<'_>, guest: &Guest, mut runtime: Runtime, why: StopReason) -
             if next_press.is_zero() {
                 press_again(&runtime)
             } else {
-                Step::Wait(Some(next_press.min(left)))
+                Step::Wait(Some(next_press.min(time_left)))
             }
         }
     };

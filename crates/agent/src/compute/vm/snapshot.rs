@@ -56,6 +56,7 @@ pub(super) async fn perform(context: EffectContext<'_>, work: &SnapshotWork) -> 
         txn
     };
 
+    // `pause` keeps the work's log, which the next attempt reports if this commit fails.
     node.progress.pause(work.uid);
     node.commit(txn).await.map_err(|error| {
         report::warn(&snapshot_key, &error);
@@ -63,7 +64,8 @@ pub(super) async fn perform(context: EffectContext<'_>, work: &SnapshotWork) -> 
     })?;
     node.progress.clear(work.uid);
 
-    // A replicated device must grow ahead of the image, which the snapshot lets grow.
+    // A qcow2 image with a snapshot can outgrow its DRBD device, so the actor of each replicated
+    // volume checks the device's size now. Other volumes have no such actor.
     for name in disks(context).iter().filter_map(|disk| disk.volume.as_ref()) {
         let volume_key = key::object::<Volume>(Some(project_of(key)?), name.as_str());
         node.replicas.wake(&Key::from(volume_key));
@@ -149,6 +151,11 @@ async fn delete(context: EffectContext<'_>, tag: Uuid) -> Result<()> {
     SnapshotDisks::resolve(context, &disks).await?.delete(tag).await
 }
 
+/// Snapshots the VM's disks under the name `tag`, and saves the guest's memory to `memory_volume`
+/// if there is one.
+///
+/// An error in `consistent` is not a failure. It explains why the snapshot is only
+/// crash-consistent.
 async fn take(
     context: EffectContext<'_>,
     tag: Uuid,
@@ -160,7 +167,8 @@ async fn take(
     let mut memory = None;
     let consistent = if let Some(volume) = memory_volume {
         memory = Some(Box::pin(snapshot_memory::take(context, &covered, tag, volume)).await?);
-        // A guest that was frozen would be frozen again after each restore.
+        // The file systems are not frozen, because the saved memory would bring them back frozen
+        // after each restore.
         Err(Error::conflict("the guest's unwritten data is in the saved memory"))
     } else if let Some(handle) = context.handle {
         take_live(context, handle, &covered, tag).await?
@@ -169,6 +177,7 @@ async fn take(
         check_clean_shutdown(&context.vm.status.runtime.clone().unwrap_or_default())
     };
 
+    // The snapshot is usable even if its size is unknown.
     let size = covered.size(tag).await;
     if let Err(error) = &size {
         context.node.progress.write(tag, format!("not measured: {error}"));

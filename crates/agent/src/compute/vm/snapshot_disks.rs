@@ -55,11 +55,14 @@ impl<'a> SnapshotDisks<'a> {
     /// paused for them.
     pub async fn take(&self, tag: Uuid) -> Result<()> {
         let context = self.context;
+        // The driver snapshots all its disks with one command. Each disk whose pool takes its own
+        // snapshots (LVM, RBD) needs another.
         let commands = self.in_pools.len() + usize::from(!self.in_driver.is_empty());
         if commands <= 1 {
             return self.take_each(tag).await;
         }
 
+        // An earlier attempt may have left snapshots with this tag.
         if let Some(last) = self.in_pools.last() {
             // The disks are taken in order, so an attempt that reached the last one was complete.
             if last.snapshots()?.has_snapshot(last.uid, tag).await? {
@@ -69,6 +72,7 @@ impl<'a> SnapshotDisks<'a> {
             self.delete(tag).await?;
         }
 
+        // A VM that is stopped or already paused writes nothing, and must not be resumed.
         let Some(handle) = context.handle else {
             return self.take_each(tag).await;
         };

@@ -79,12 +79,14 @@ pub(super) async fn take(
     let handle = effect::live_handle(context)?;
     let driver = driver(context)?;
     let volume = MemoryVolume::open(context, volume).await?;
+    // The disk snapshots of an interrupted attempt would not match the memory that is saved now.
     disks.delete(tag).await?;
 
     let was_running =
         context.node.driver(context.vm).observe(handle).await?.phase == Phase::Running;
     tracing::info!("pausing the guest to save its memory");
     effect::control(context)?.pause(handle).await?;
+    // The block catches both errors, so that the guest is resumed after a failure too.
     let saved = async {
         disks.take(tag).await?;
         driver.save(handle, &volume.source, volume.capacity, was_running).await
@@ -92,7 +94,7 @@ pub(super) async fn take(
     let saved = saved.await;
 
     if was_running && let Err(error) = effect::resume(context).await {
-        // The actor tries again.
+        // This does not invalidate the snapshot, and the VM's actor tries the resume again.
         tracing::warn!(vm = %context.key, %error, "cannot resume the guest after a snapshot");
     }
     saved
@@ -122,11 +124,13 @@ pub(super) async fn open_verified<'a>(
 pub(super) async fn restore(context: EffectContext<'_>, name: &str) -> Result<Handle> {
     let EffectContext { node, state, key, vm, runtime, .. } = context;
     let snapshot = object::expect::<VmSnapshot>(state, Some(project_of(key)?), name)?;
+    // The decision to restore has set `runtime.hardware` to that of the saved guest.
     let Some(hardware) = &runtime.hardware else {
         return Err(Error::conflict(format!("snapshot \"{name}\" has no memory")));
     };
 
-    // The node reserves, and the network connects, what the spec asks for.
+    // CPUs and memory are reserved, and NICs connected, according to the spec. So the saved guest
+    // can run only if it matches the spec.
     let spec = &vm.spec;
     let matches_spec = hardware.cpus == spec.cpus
         && hardware.memory == spec.memory
@@ -141,6 +145,7 @@ pub(super) async fn restore(context: EffectContext<'_>, name: &str) -> Result<Ha
     let (volume, saved) = open_verified(context, &snapshot).await?;
     effect::restore(context, name).await?;
 
+    // The new process needs the same devices as the one whose memory it loads.
     let mut as_saved = vm.clone();
     as_saved.spec.cdroms.clone_from(&hardware.cdroms);
     as_saved.spec.revert_to(hardware);

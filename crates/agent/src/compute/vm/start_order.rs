@@ -45,6 +45,8 @@ pub(super) struct StartOrder {
 impl StartOrder {
     /// The name of the VM that has to start or stop before this one, if there is one.
     pub fn predecessor(&mut self, state: &Snapshot, key: &Key, view: &View<'_>) -> Option<String> {
+        // There is a direction only while the node starts or stops all its guests. The predecessors
+        // are listed once, when that begins.
         let direction = direction(view);
         if direction != self.direction {
             let predecessors =
@@ -58,6 +60,8 @@ impl StartOrder {
         }
         let direction = direction?;
 
+        // The list ends with the VM that goes first. One that is done, deleted or unreadable is
+        // dropped, and the time limit starts again for the next.
         while let Some(other_key) = self.predecessors.last() {
             let other = object::by_key::<Vm>(state, other_key.as_str()).ok().flatten();
             let balancers = memberships(state, other_key);
@@ -90,6 +94,7 @@ impl StartOrder {
         if !is_here {
             return false;
         }
+        // A VM without a runtime status has never run, so there is no guest to stop or bring back.
         let Some(runtime) = &other.status.runtime else { return false };
         if other.meta.deleting.is_some() || !precedes(other.spec.restart_order, view, direction) {
             return false;
@@ -101,12 +106,15 @@ impl StartOrder {
             Direction::Start if is_about_to_start(runtime, view.boot_id) => {
                 waited.as_secs() < START_LIMIT.0
             }
-            // The second limit holds even if the wall clock is set back.
+            // A guest that has started holds up the next ones for its start delay. `waited` is
+            // monotonic, and ends the wait even if the wall clock is set back.
             Direction::Start => {
                 let delay = start_delay(other, runtime);
                 runtime.started.is_some_and(|started| is_within(delay, started, view.now))
                     && waited.as_secs() < START_LIMIT.0 + delay.0
             }
+            // A hold is a numbered request to shut down all guests of the node. `done.hold` reaches
+            // that number once the other VM has stopped or given up.
             Direction::Stop(hold) => {
                 let timeout = view.hold.map_or(0, |hold| hold.stop_options(&other.spec).timeout.0);
                 let stop_limit = || Duration::from_secs(drain.0 + timeout) + STOP_MARGIN;
@@ -139,8 +147,11 @@ fn precedes(other_order: i32, view: &View<'_>, direction: Direction) -> bool {
     }
 }
 
-/// The project's VMs on this node that go before this one, with the first at the end. Reads only
-/// the order of each, because every VM of the node does this.
+/// The project's VMs on this node that start or stop before this one. The VM that goes first is at
+/// the end of the list.
+///
+/// Only `restart_order` is decoded, because every VM of the node reads all the others. A VM that
+/// cannot be decoded is left out, and so is not waited for.
 fn list_predecessors(
     state: &Snapshot,
     key: &Key,
@@ -157,6 +168,7 @@ fn list_predecessors(
         restart_order: i32,
     }
 
+    // A key is `vm/PROJECT/NAME`, so this prefix selects the VMs of the same project.
     let prefix = key.as_str().strip_suffix(view.vm.name()).unwrap_or_default();
     let with_order = |other: Key| {
         let record: Record = serde_json::from_str(state.get(other.as_str())?.value.get()).ok()?;
@@ -167,6 +179,7 @@ fn list_predecessors(
     let on_node = state.indexed(key::NODE_INDEX, view.node, "").into_iter();
     let in_project = on_node.filter(|other| other.as_str().starts_with(prefix));
     let mut ordered: Vec<(i32, Key)> = in_project.filter_map(with_order).collect();
+    // In either direction, the VM whose order is farthest from this one's goes first.
     ordered.sort_by_key(|(order, _)| order.abs_diff(view.vm.spec.restart_order));
     ordered.into_iter().map(|(_, other)| other).collect()
 }

@@ -16,6 +16,7 @@ use super::{running, start_order};
 /// Records that the process is gone, and chooses a restore, a snapshot, a start or none of them.
 pub fn decide(view: &View<'_>) -> Decision {
     let mut runtime = view.runtime.clone();
+    // Recording an exit clears `started`, so this exit has not been recorded yet.
     if runtime.started.is_some() {
         let (cause, detail) = unexpected_exit(view);
         end_run(&mut runtime, view, cause, detail);
@@ -34,14 +35,15 @@ pub fn decide(view: &View<'_>) -> Decision {
     // The next guest starts under the lease, if it needs one.
     runtime.leased = view.lease.needed;
 
-    // Snapshot work waits only for disks that are going to be ready, or it would never end.
-    let is_settled = view.unready.iter().all(|disk| disk.state.unusable_reason().is_some());
+    // Snapshots and restores wait for disks that are still being prepared. They do not wait for a
+    // failed or archived disk, because that wait would never end.
+    let are_disks_settled = view.unready.iter().all(|disk| disk.state.unusable_reason().is_some());
     let orders = &view.vm.status.orders;
-    if is_settled && orders.restore > runtime.done.restore {
+    if are_disks_settled && orders.restore > runtime.done.restore {
         return restore(view, runtime);
     }
     // Take pending snapshots before the guest writes again.
-    if is_settled && let Some(work) = view.snapshots.iter().find(|work| !work.delete) {
+    if are_disks_settled && let Some(work) = view.snapshots.iter().find(|work| !work.delete) {
         return Decision { runtime, then: Step::Do(Effect::Snapshot(work.clone())) };
     }
 
@@ -51,7 +53,7 @@ pub fn decide(view: &View<'_>) -> Decision {
 
     // Deletions of snapshots come last, so that one that keeps failing cannot prevent a start.
     match (&decision.then, view.snapshots.first()) {
-        (Step::Wait(_), Some(work)) if is_settled => {
+        (Step::Wait(_), Some(work)) if are_disks_settled => {
             Decision { then: Step::Do(Effect::Snapshot(work.clone())), ..decision }
         }
         _ => decision,
@@ -174,15 +176,17 @@ fn apply_restart_policy(view: &View<'_>, mut runtime: Runtime) -> Decision {
     }
 
     if let Some(due) = runtime.retry_at {
-        let left = policy::wait(due, view.now);
-        if left > 0 {
-            let then = Step::Wait(Some(Duration::from_millis(left)));
+        let left_ms = policy::wait(due, view.now);
+        if left_ms > 0 {
+            let then = Step::Wait(Some(Duration::from_millis(left_ms)));
             return Decision { runtime, then };
         }
         runtime.restarts = runtime.restarts.saturating_add(1);
         return start(view, runtime);
     }
 
+    // Unless its last exit keeps the VM down, this continues a start that had to wait, for example
+    // for its disks or its turn.
     if stays_down(view, &runtime) {
         return Decision { runtime, then: Step::Wait(None) };
     }
@@ -214,9 +218,11 @@ fn exit_reason(exit: &Exit) -> String {
 /// Starts the guest, or reports what it waits for: its node, its turn, disks, capacity or a lease.
 fn start(view: &View<'_>, mut runtime: Runtime) -> Decision {
     let now = view.now;
-    // The retry is due; if the field stayed set, every pass would count it again.
+    // This start replaces any pending retry, which each later pass would count as another restart.
     runtime.retry_at = None;
 
+    // A hold is a request to keep all guests of the node shut down. `held` makes the guest start
+    // once the hold or the predecessor is gone, whatever its restart policy.
     runtime.held = view.hold.is_some() || view.predecessor.is_some();
     if let Some(hold) = view.hold {
         runtime.done.hold = hold.number;
@@ -231,12 +237,14 @@ fn start(view: &View<'_>, mut runtime: Runtime) -> Decision {
         return Decision { runtime, then: Step::Wait(None) };
     }
 
+    // A stopped VM has released its CPUs and memory, and must get them back before it starts.
     let is_released = view.vm.status.placement.as_ref().is_some_and(|placed| placed.released);
     match view.disks() {
         Disks::Waiting(reason) | Disks::Archived(reason) => {
             enter(&mut runtime, VmState::Creating, Some(reason.clone()), now);
             Decision { runtime, then: Step::Wait(None) }
         }
+        // Waiting does not repair a failed disk, so the request to start counts as handled.
         Disks::Failed(reason) => {
             enter(&mut runtime, VmState::Failed, Some(reason.clone()), now);
             runtime.observed_generation = view.vm.meta.generation;

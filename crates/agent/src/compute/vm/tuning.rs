@@ -9,8 +9,9 @@ use crate::node::Node;
 
 const OVERRIDDEN: &str = "the VM has its own value";
 
-/// Records the driver's report and the placement options. Returns `false` if the driver must be
-/// asked again later.
+/// Sets `runtime.tuning` to the state of each tuning option: those that the driver reports, then
+/// CPU pinning and NUMA placement. Returns `false`, and changes nothing, if the driver's query
+/// fails; the caller then tries again later.
 pub(super) async fn record(
     node: &Node,
     vm: &Object<Vm>,
@@ -22,7 +23,8 @@ pub(super) async fn record(
     };
     let Ok(mut states) = node.driver(vm).tuning(&guest.handle).await else { return false };
 
-    // An option has a reason only if it is not in effect.
+    // `reason` says why an option is not in effect. Placement follows the VM's spec, which can
+    // override what `tuning` asks for.
     if tuning.pinned || vm.spec.pinned {
         let reason = if vm.spec.pinned { None } else { Some(OVERRIDDEN) };
         states.push(TuningState::new("pinned", "pinned CPUs", reason));

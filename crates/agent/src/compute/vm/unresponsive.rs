@@ -21,8 +21,11 @@ const HINT: &str = "check the storage of the VM's disks, or stop it with force";
 /// The delay can be short, because each query waits for its own timeout.
 const ASK_AGAIN: Step = Step::Wait(Some(Duration::from_millis(100)));
 
-/// Kills the process if nothing needs it any more or a forced stop is due, and otherwise waits.
+/// Decides for a hypervisor process that does not answer: kills it if nothing needs it any more or
+/// a forced stop is due. Otherwise it is left alone, since it may only be waiting for its storage.
 pub fn decide(view: &View<'_>, handle: &Handle) -> Decision {
+    // The VM has been placed again since this process started. Only the source of a post-copy
+    // migration is then still needed, for the pages that the target lacks.
     if is_superseded(view, handle) && !is_serving_memory(view) {
         return unchanged(view, destroy());
     }
@@ -31,6 +34,7 @@ pub fn decide(view: &View<'_>, handle: &Handle) -> Decision {
         return unchanged(view, then);
     }
 
+    // A status with this handle but no start time means that the guest's exit is already recorded.
     let is_reported = observe::handle(view.runtime).as_ref() == Some(handle);
     let run_is_over = is_reported && view.runtime.started.is_none();
     if run_is_over || view.vm.meta.deleting.is_some() {
@@ -43,17 +47,20 @@ pub fn decide(view: &View<'_>, handle: &Handle) -> Decision {
 
     // The process gets as long to recover as the guest would get to shut down.
     let options = effective_stop_options(view, why);
+    // No button is pressed here; `first` is when this stop request was first acted on.
     let waited = view.uptime.saturating_sub(pressed_now(view).first);
     if waited < Duration::from_secs(options.timeout.0) {
         return Decision { runtime, then: ASK_AGAIN };
     }
 
-    // A restore cuts the power only after its checks.
+    // A restore may kill the guest only after its snapshot has been checked, which is not done
+    // here.
     if options.force && why != StopReason::Restore {
         end_run(&mut runtime, view, ExitCause::Requested, Some(REASON.to_owned()));
         return Decision { runtime, then: destroy() };
     }
 
+    // The request fails, and the VM counts as running again because its process still exists.
     fail(&mut runtime, view, why, Error::new(Code::Timeout, REASON).hint(HINT));
     if runtime.state == VmState::Stopping {
         enter(&mut runtime, VmState::Running, Some(REASON.to_owned()), view.now);
