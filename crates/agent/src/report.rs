@@ -79,8 +79,8 @@ pub(crate) fn add_event<K: Kind>(
     events::append(txn, &event)
 }
 
-/// Adds the log of the work that ends with this report to the object's open tasks. The caller
-/// clears the progress tracker once the report is stored.
+/// Adds writes to `txn` that append the progress log of the object `target` to each task that waits
+/// on it. `key` is that object's key. The caller clears the progress tracker once `txn` is stored.
 pub(crate) fn add_log(
     txn: &mut Txn,
     node: &Node,
@@ -95,6 +95,8 @@ pub(crate) fn add_log(
 
     for waiter in state.indexed(key::WAITS_ON, key.as_str(), "") {
         let task_key = Key::new(waiter.object_key());
+        // A task that cannot be read must not fail the report. One that waits on this key on behalf
+        // of another object does not get the log.
         let Ok(Some(task)) = object::by_key::<Task>(state, task_key.as_str()) else { continue };
         if task.spec.target.uid != target {
             continue;
@@ -106,6 +108,7 @@ pub(crate) fn add_log(
         let excess = lines.len().saturating_sub(LOG_LINES);
         lines.drain(..excess);
 
+        // The write must not recreate part of a task that was deleted meanwhile.
         txn.preconditions.push(Precondition::Present(task_key.clone()));
         object::put_section(txn, state, task_key.as_str(), "log", &lines, Vec::new())?;
     }

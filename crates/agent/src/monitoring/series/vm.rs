@@ -29,6 +29,7 @@ pub(super) async fn write_all(node: &Node, out: &mut Scrape) {
 
     let state = node.store.snapshot();
     for vm in object::indexed::<Vm>(&state, key::NODE_INDEX, node.name()) {
+        // A VM without a measurement, such as a stopped one, has no series.
         let Some(details) = measured.get(&vm.meta.uid) else { continue };
 
         // During a migration both nodes have a process; only the VM's own node reports it.
@@ -64,6 +65,7 @@ fn write_vm(vm: &Object<Vm>, labels: [(&str, &str); 2], details: &GuestDetails, 
     writer.record("novacron_vm_memory_max_bytes", float(memory.0));
     writer.record("novacron_vm_memory_bytes", bytes(details.totals.memory));
 
+    // A value of `None` writes no series, so what the guest does not report is not shown as zero.
     let guest = details.memory.unwrap_or_default();
     writer.record("novacron_vm_guest_memory_total_bytes", bytes(guest.total));
     writer.record("novacron_vm_guest_memory_available_bytes", bytes(guest.available));
@@ -84,7 +86,8 @@ fn write_vm(vm: &Object<Vm>, labels: [(&str, &str); 2], details: &GuestDetails, 
     out.record("novacron_vm_pressure_seconds_total", &labels, seconds(*longest));
 }
 
-/// Writes the series of each volume and NIC of a VM.
+/// Writes the series of each volume and NIC of a VM, as the running guest has them. A volume that
+/// cannot be read is skipped; if the project cannot be read, nothing is written.
 fn write_devices(
     state: &Snapshot,
     vm: &Object<Vm>,
@@ -107,6 +110,7 @@ fn write_devices(
         let mut writer = Writer { out, labels: &labels };
         writer.record("novacron_volume_size_bytes", float(volume.spec.size.0));
 
+        // The driver identifies a disk by its serial number, which is the start of its name.
         let serial: String = disk.name.as_str().chars().take(SERIAL_LENGTH).collect();
         if let Some(measured) = details.disks.iter().find(|measured| measured.serial == serial) {
             write_volume(&mut writer, measured);
