@@ -77,7 +77,8 @@ impl Certificates {
         !matches!(self.stage, Stage::Idle)
     }
 
-    /// The uploaded certificates, followed by the issued one. Starts an order if one is due.
+    /// Returns the uploaded certificates, followed by the one that ACME has issued, with their keys
+    /// decrypted. Starts an ACME order if one is due.
     pub async fn load(&mut self, context: &Context<'_>) -> Result<Vec<Certificate>> {
         let spec = &context.balancer.spec;
         let mut certificates = Vec::new();
@@ -96,11 +97,14 @@ impl Certificates {
             let keys = plain.strip_prefix(&secret_prefix(context.balancer.meta.uid));
             let keys = keys.and_then(|keys| serde_json::from_str::<IssuedKeys>(keys).ok());
             let keys = keys.ok_or_else(|| Error::internal("the issued key cannot be read"))?;
+            // An older load balancer has an ACME account of its own, which is stored with the key.
+            // The field is empty for one that uses its project's account.
             if self.own_account.is_none() && !keys.account.is_empty() {
                 self.own_account = Some(keys.account);
             }
             certificates.push(Certificate { chain: issued.chain.clone(), key: keys.key });
         }
+        // The cache keeps only the secrets that this call has used.
         self.decrypted = used;
 
         self.order_if_due(context, issued.as_ref()).await;
@@ -187,10 +191,14 @@ impl Certificates {
         Ok(self.own_key.clone().map(AccountSecret::Key))
     }
 
-    /// Takes the order's next step. Call it after the proxy has received `challenges`.
+    /// Takes the next step of the ACME order, if there is one. Call it only after the proxy has
+    /// received `self.challenges`: the step after `Publishing` has the server validate them.
     pub async fn advance(&mut self, context: &Context<'_>) {
+        // `take` leaves the stage at `Idle`, where it stays if the order fails.
         let next = match std::mem::take(&mut self.stage) {
             Stage::Starting(task) if task.is_finished() => join(task).await.map(|order| {
+                // The order has registered an account for this load balancer alone, so later orders
+                // need its credentials.
                 if self.own_key.is_some() {
                     self.own_account = Some(order.credentials.clone());
                 }
@@ -210,6 +218,7 @@ impl Certificates {
                 self.error = stored.as_ref().err().map(|error| error.message.clone());
                 Ok(if stored.is_ok() { Stage::Idle } else { Stage::Storing(certificate) })
             }
+            // There is no order, or its task is still running.
             waiting => Ok(waiting),
         };
 
@@ -237,6 +246,7 @@ impl Certificates {
         let Context { node, state, key, balancer } = *context;
         let account = self.own_account.clone().unwrap_or_default();
         let keys = serde_json::json!(IssuedKeys { key: certificate.key.clone(), account });
+        // The prefix binds the secret to this load balancer; `load` checks it.
         let plain = format!("{}{keys}", secret_prefix(balancer.meta.uid));
         let keys = node.config.secrets.seal(state, key, plain).await?;
         let keys = keys.ok_or_else(|| Error::unavailable("the private key cannot be encrypted"))?;

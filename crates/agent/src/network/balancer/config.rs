@@ -24,7 +24,8 @@ pub(super) struct Inputs<'a> {
     pub challenges: BTreeMap<String, String>,
 }
 
-/// Builds the proxy's configuration.
+/// Builds the proxy's configuration. The proxy has its own types with the same JSON form as the
+/// spec's, and `convert` copies a value through that form.
 pub(super) fn build(spec: &LoadBalancerSpec, inputs: Inputs<'_>) -> Result<config::Config> {
     let mut backends = Vec::new();
     for backend in &spec.backends {
@@ -73,6 +74,7 @@ fn blocked(denied: &DeniedSource) -> Result<Blocked> {
     Ok(Blocked { source, until: denied.until.map(|until| until.0), reason: DENY_LIST.to_owned() })
 }
 
+/// Describes a target to the proxy. It has no endpoint until its guest's address is known.
 fn target_config(backend: &Backend, target: &Target) -> config::Target {
     let mode = match target.mode {
         TargetMode::Active => config::TargetMode::Active,
@@ -81,6 +83,8 @@ fn target_config(backend: &Backend, target: &Target) -> config::Target {
         TargetMode::Starting | TargetMode::Draining => config::TargetMode::Disabled,
     };
 
+    // The first port is for traffic, and the second for health checks. The proxy checks only over
+    // TCP, and does not check a target without a `check_port`.
     let [_, (check_protocol, _)] = backend.guest_ports();
     let endpoint = target.endpoint.as_ref().and_then(|endpoint| {
         Some(config::Endpoint {

@@ -14,7 +14,8 @@ const BAN_EVENT_INTERVAL: Duration = Duration::from_secs(10);
 /// The level, kind and text of an event.
 pub(super) type EventDraft = (Level, &'static str, String);
 
-/// The events for the difference between the stored report and a new one.
+/// The events for the difference between the proxy's stored report and a new one. A node's first
+/// report causes none, nor does a target that only one of the reports has.
 pub(super) fn for_new_report(
     balancer: &Object<LoadBalancer>,
     new: &ProxyReport,

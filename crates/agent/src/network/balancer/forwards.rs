@@ -80,6 +80,7 @@ async fn reconcile(node: &Node, state: &Snapshot, key: &Key) -> Result<()> {
     if wanted.is_empty() && stored.as_ref().is_none_or(|stored| stored.forwards.is_empty()) {
         return Ok(());
     }
+    // The forwards belong to the guest's process, so without one there is nothing to change.
     let Some((handle, process)) = local_guest(node, state, key)? else { return Ok(()) };
 
     // The forwards of an earlier process have ended with it.
@@ -96,6 +97,8 @@ async fn reconcile(node: &Node, state: &Snapshot, key: &Key) -> Result<()> {
         }
     }
 
+    // One port that fails does not keep the others from being added and reported. Its error is
+    // returned last, so that the caller tries again.
     for port in wanted {
         if !current.forwards.iter().any(|forward| port.is_served_by(forward)) {
             match add_forward(node, state, &handle, port).await {
@@ -145,8 +148,9 @@ fn local_guest(node: &Node, state: &Snapshot, key: &Key) -> Result<Option<(Handl
     Ok(handle_of(runtime).map(|handle| (handle, process)))
 }
 
-/// Adds a forward. The ports to try depend only on the guest and its port, so an attempt that was
-/// interrupted before its report is repeated instead of leaked.
+/// Forwards a free host port to a port of the guest. The host ports to try come from a hash of the
+/// guest and its port, so a call that was interrupted before its report chooses the same port again
+/// instead of leaking one.
 async fn add_forward(
     node: &Node,
     state: &Snapshot,
@@ -154,6 +158,8 @@ async fn add_forward(
     port: WantedPort,
 ) -> Result<TargetForward> {
     let WantedPort { guest, remote } = port;
+    // `remote` means that the proxy is on another node. Only then is the port exposed beyond the
+    // loopback address.
     let is_remote = remote && !node.config.host.simulated;
     let address =
         if is_remote { cluster_address(node, state).await? } else { Ipv4Addr::LOCALHOST.into() };

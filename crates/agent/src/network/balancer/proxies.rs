@@ -116,7 +116,8 @@ async fn reconcile_all(
         }
     }
 
-    // Removals come first, because they free ports.
+    // Removals come first, because they free ports. A runner whose removal fails stays in
+    // `runners`, so the next pass tries again.
     let is_gone = |uid: &&Uuid| wanted.iter().all(|(_, balancer)| balancer.meta.uid != **uid);
     let gone: Vec<Uuid> = runners.keys().filter(is_gone).copied().collect();
     for uid in gone {
@@ -134,6 +135,7 @@ async fn reconcile_all(
     let mut delay = if is_idle { node.config.timing.relist } else { POLL_INTERVAL };
     for (key, balancer) in &wanted {
         ensure_runner(node, settings, runners, balancer.meta.uid);
+        // `ensure_runner` has logged why there is none, and the next pass tries again.
         let Some(runner) = runners.get_mut(&balancer.meta.uid) else { continue };
 
         let span = log_span::for_object(node, &state, key);

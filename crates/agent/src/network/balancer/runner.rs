@@ -86,13 +86,16 @@ impl Runner {
     ) -> Result<Duration> {
         let context = Context { node, state, key, balancer };
 
-        // Both are planned after the spec, and a stale address would make a new spec fail.
+        // The planner writes the placement (node and address) and the selection (targets) after the
+        // spec. Wait for them, because an outdated address would make a new spec fail.
         let Some(placement) = &balancer.status.placement else { return Ok(POLL_INTERVAL) };
         let Some(selection) = &balancer.status.selection else { return Ok(POLL_INTERVAL) };
         if placement.generation != balancer.meta.generation {
             return Ok(POLL_INTERVAL);
         }
 
+        // Refused listeners that have never worked are not tried again until the spec changes. A
+        // later attempt could take the port of a program that is just restarting.
         if let Some(refusal) = self.final_refusal(&context)? {
             store_report(&context, &refusal, events::for_new_report(balancer, &refusal)).await?;
             return Ok(POLL_INTERVAL);
@@ -136,9 +139,11 @@ impl Runner {
                 let hint = "choose another port or address; once this one is usable, any change \
                             tries it again";
                 report.error = Some(Error::conflict(message).hint(hint));
+                // Remembered here too, in case the report cannot be stored.
                 self.refusal = Some(report.clone());
             }
             Err(error) => {
+                // A proxy that does not respond is reported only after several passes in a row.
                 self.failures = self.failures.saturating_add(1);
                 if self.failures < FAILURES_MAX {
                     return Ok(FAST_POLL_INTERVAL);
@@ -215,6 +220,9 @@ impl Runner {
     }
 
     /// The health and the draining of each target that the proxy knows.
+    ///
+    /// `targets` are those that the planner has selected, `config` is what the proxy was given, and
+    /// `status` is its answer.
     fn target_reports(
         &mut self,
         targets: &[Target],
@@ -237,6 +245,7 @@ impl Runner {
             let endpoint = configured
                 .find(|entry| entry.id == target.id)
                 .and_then(|entry| entry.endpoint.as_ref());
+            // The planner has given the target an endpoint, but this node found no address for it.
             let is_unresolved = endpoint.is_none() && target.endpoint.is_some();
             let reason = if is_unresolved {
                 Some("the guest's address on its bridge is not known yet".to_owned())

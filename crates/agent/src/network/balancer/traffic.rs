@@ -65,6 +65,8 @@ impl AgentHandle {
 fn traffic(balancer: &Object<LoadBalancer>, status: Status, now: Time) -> Traffic {
     let Status { counters, open_connections, targets, bans, log, .. } = status;
 
+    // The proxy reports targets by id, and the planner's selection has their names. A target that
+    // either of them lacks is left out.
     let planned = balancer.status.selection.iter().flat_map(|selection| &selection.targets);
     let targets = planned.filter_map(|target| {
         let live = targets.iter().find(|live| live.id == target.id)?;
@@ -77,6 +79,7 @@ fn traffic(balancer: &Object<LoadBalancer>, status: Status, now: Time) -> Traffi
         })
     });
 
+    // A source is blocked by an unexpired rule of the spec, or by a ban of the proxy's own.
     let denied =
         balancer.spec.deny.iter().filter(|rule| rule.until.is_none_or(|until| until > now));
     let denied = denied.map(|rule| BlockedSource {
@@ -90,6 +93,7 @@ fn traffic(balancer: &Object<LoadBalancer>, status: Status, now: Time) -> Traffi
         until: until.map(Time),
     });
 
+    // Responses are counted by status class, from 1xx to 5xx.
     let [.., responses_5xx] = counters.responses;
     Traffic {
         time: now,
@@ -162,6 +166,7 @@ fn collect_counters(out: &mut Scrape, labels: &Labels<'_>, counters: &Counters) 
         out.record(name, labels, float(value));
     }
 
+    // `responses` has one counter for each status class, in this order.
     for (code, count) in ["1xx", "2xx", "3xx", "4xx", "5xx"].into_iter().zip(counters.responses) {
         let labels = with_label(labels, "code", code);
         out.record("novacron_lb_requests_total", &labels, float(count));
@@ -174,7 +179,8 @@ fn collect_counters(out: &mut Scrape, labels: &Labels<'_>, counters: &Counters) 
     let seconds = float(counters.duration_micros) / 1e6;
     out.record("novacron_lb_request_duration_seconds_sum", labels, seconds);
 
-    // A Prometheus bucket also counts the requests of all buckets below it.
+    // `durations` has one count for each bound of `DURATION_BUCKETS`, which are in microseconds. A
+    // Prometheus bucket also counts the requests of all buckets below it.
     let name = "novacron_lb_request_duration_seconds_bucket";
     let mut cumulative = 0;
     for (bound, count) in DURATION_BUCKETS.into_iter().zip(counters.durations) {
