@@ -68,12 +68,14 @@ pub(crate) async fn run(node: Arc<Node>) {
     let mut inspected = Inspected::default();
 
     while !node.shutdown.is_cancelled() {
-        // A new watch skips the changes that this pass covers.
+        // The watches start at this revision: earlier changes are covered by this pass, and any
+        // later one causes another.
         let state = node.store.snapshot();
         let revision = state.revision();
         let watch = |kind: &str| node.store.watch(Selection::Prefix(format!("{kind}/")), revision);
         let mut watches = WATCHED.map(watch);
 
+        // A periodic repair also rewrites what the driver believes to be current, to undo drift.
         let repair = Instant::now() >= repair_at;
         if repair {
             repair_at = Instant::now() + interval;
@@ -92,7 +94,8 @@ pub(crate) async fn run(node: Arc<Node>) {
         tokio::select! {
             () = node.shutdown.cancelled() => return,
             () = sleep_until(next_pass) => {}
-            is_open = next_change(&mut watches) => if !is_open { return; },
+            is_store_open = next_change(&mut watches) => if !is_store_open { return; },
+            // A bridge has changed, so the VMs' actors may have to plug NICs in again.
             Some(()) = links.next() => wake_guests(&node),
         }
     }
@@ -146,8 +149,11 @@ fn wake_guests(node: &Node) {
     }
 }
 
-/// Reports changes; returns `false` if a report failed. A network that `applied` lacks has not been
-/// checked yet, and waits for the next pass.
+/// Reports this node's WireGuard key and its status of each network, where they have changed.
+/// Returns `false` if the caller must try again.
+///
+/// `applied` is the store's snapshot from before the data path was applied. A network that it lacks
+/// may not have been set up yet, and waits for the next pass.
 async fn report_all(
     node: &Node,
     applied: &Snapshot,
@@ -169,6 +175,8 @@ async fn report_all(
     for key in network_keys(applied) {
         let result = match object::by_key::<Network>(&state, key.as_str()) {
             Ok(Some(network)) if network.spec.kind != NetworkKind::User => {
+                // There is no result until this node has reported the network's uplink, and that
+                // report causes another pass.
                 let Some(uplink_check) = uplink::check(node, &state, &network) else { continue };
                 let network_check = check(node, &network, failures).await;
                 let current = match uplink_check.and(network_check) {
@@ -177,6 +185,7 @@ async fn report_all(
                 };
                 report(node, &state, &key, &network, current).await
             }
+            // The network was deleted, or is a `user` network, which needs nothing on the node.
             Ok(_) => continue,
             Err(error) => Err(error),
         };

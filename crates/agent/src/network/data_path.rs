@@ -45,9 +45,12 @@ pub(super) async fn peers(node: &Node) -> BTreeSet<Ipv4Addr> {
     node.data_path.0.lock().await.peers.clone()
 }
 
-/// Applies the current state, and returns the parts that failed. See `NetworkDriver::apply` for
-/// `repair`.
+/// Makes the node's networks, firewall rules and tunnels match the store, and returns the parts
+/// that failed. With `repair`, it also resolves all members' addresses again, and rewrites the
+/// parts that the driver believes to be current.
 pub(super) async fn apply(node: &Node, repair: bool) -> Failures {
+    // The snapshot is taken under the lock, so that an older one is never applied after a newer
+    // one.
     let mut applied = node.data_path.0.lock().await;
     let state = node.store.snapshot();
     let is_current = applied.revision == Some(state.revision()) && applied.failures.is_empty();
@@ -62,13 +65,16 @@ pub(super) async fn apply(node: &Node, repair: bool) -> Failures {
     wanted.replication = replication::ports(&state, &node.config.node, &links, &applied.resolved);
     wanted.encryption = encryption::peers(&state, &node.config.node, &links, &applied.resolved);
     applied.partners = encryption::partners(&wanted);
+    // Only a guest that runs as root could connect to managed networks through a user-mode NIC. The
+    // last test reads every VM of the node.
     wanted.has_user_mode_guests = wanted.has_managed_networks
         && node.config.network.guests_are_root()
         && desired::has_user_mode_guests(&state, &node.config.node);
     applied.peers.clone_from(&wanted.peers);
 
-    // A failure outlasts the need for its network until the next repair. Otherwise two nodes that
-    // both fail would hand the gateway back and forth without a pause.
+    // A network that failed here keeps its failure until the next repair, even if this node no
+    // longer needs it. Otherwise two nodes that both fail would hand the role of the network's
+    // gateway back and forth without a pause.
     let mut earlier = std::mem::take(&mut applied.failures.networks);
     earlier.retain(|uid, _| !repair && wanted.networks.iter().all(|network| network.uid != *uid));
 
@@ -85,7 +91,9 @@ pub(super) async fn apply(node: &Node, repair: bool) -> Failures {
     failures
 }
 
-/// Looks up the members' addresses. A name that fails to resolve keeps its last address.
+/// Adds the IPv4 addresses of the cluster's members and of replication peers to `resolved`, by the
+/// `HOST:PORT` that they advertise. Known ones are looked up again only with `refresh_all`. A name
+/// that fails to resolve, or has no IPv4 address, keeps its last address.
 async fn resolve_members(
     state: &Snapshot,
     links: &[ReplicaLink],
@@ -121,6 +129,7 @@ pub(crate) async fn protect_replication(node: &Node) -> Result<()> {
 /// Returns once the networks and rules of a machine's NICs are in effect on this node. Call it
 /// before the machine gets those NICs.
 pub(crate) async fn prepare(node: &Node, vm: &Object<Vm>, machine: &Machine) -> Result<()> {
+    // `namespace` is the UID of the NIC's network, if that network has ports.
     let mut needed = Vec::new();
     for (index, nic) in (0_u32..).zip(&machine.nics) {
         if let Some(network) = nic.namespace {
@@ -136,6 +145,7 @@ pub(crate) async fn prepare(node: &Node, vm: &Object<Vm>, machine: &Machine) -> 
     let could_intrude = has_user_nic
         && (desired::has_vxlan_peers(&state)
             || (node.config.network.guests_are_root() && desired::has_managed_networks(&state)));
+    // A confined guest is a tenant's, which rules must keep from the node's loopback addresses.
     if needed.is_empty() && !could_intrude && !desired::is_confined(vm) {
         return Ok(());
     }
@@ -149,6 +159,8 @@ pub(crate) async fn prepare(node: &Node, vm: &Object<Vm>, machine: &Machine) -> 
         }
     }
 
+    // A forward is a NAT rule, and would take the traffic of a process that listens on its port. A
+    // guest that is migrating here is not refused for that.
     if !machine.incoming && !node.config.host.simulated {
         let uid = vm.meta.uid.to_string();
         let ports = object::indexed::<Port>(&node.store.snapshot(), PORT_VM_INDEX, &uid);
@@ -158,7 +170,9 @@ pub(crate) async fn prepare(node: &Node, vm: &Object<Vm>, machine: &Machine) -> 
     }
 
     // The failure of a network that the guest does not use must not keep it from starting.
-    let mut failures = apply(node, false).await;
+    // `failures.host` concerns the node's own rules, which every guest that gets here needs.
+    let repair = false;
+    let mut failures = apply(node, repair).await;
     let network_failure = needed.iter().find_map(|port| failures.networks.remove(&port.network));
     match network_failure.or(failures.host) {
         Some(error) => Err(error),

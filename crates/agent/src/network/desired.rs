@@ -94,6 +94,7 @@ pub(super) fn node_networks(state: &Snapshot, node: &Name, resolved: &Resolved) 
         }
     }
 
+    // A floating IP is held by a node on which a process, such as a load balancer, listens on it.
     for floating in object::list::<FloatingIp>(state, None) {
         if let Some(holder) = floating.status.holder
             && holder.node.as_ref() == Some(node)
@@ -103,7 +104,8 @@ pub(super) fn node_networks(state: &Snapshot, node: &Name, resolved: &Resolved) 
         }
     }
 
-    // A guest that is told to stop stays confined until its process has ended.
+    // A tenant's guest is confined: it cannot connect to the node's loopback addresses. One that is
+    // told to stop stays confined until its process has ended.
     for vm_key in assigned_vms(state, node) {
         let Ok(Some(spec_only)) = object::get_spec::<Vm>(state, vm_key.as_str()) else { continue };
         let is_still_running = || {
@@ -131,14 +133,16 @@ struct Builder<'a> {
 }
 
 impl Builder<'_> {
-    /// Adds the network if this node has one of its ports or of a routed network's, is its gateway
-    /// or needs access to it.
+    /// Adds the network to `desired` if this node needs it: the node has a port on it or on another
+    /// network of the same router, is its gateway, or must connect to its guests, as for a load
+    /// balancer.
     fn add(&self, desired: &mut NodeNetworks) -> Result<()> {
         let Self { state, node, .. } = *self;
         let found = object::by_key::<Network>(state, self.network_key.as_str())?;
         let Some(network) = found.filter(|network| network.spec.has_ports()) else { return Ok(()) };
 
-        // The peers count even if this node turns out not to need the network.
+        // Only a VXLAN overlay has a segment. Its members count as peers even if this node turns
+        // out not to need the network.
         let members = underlay(state, self.network_key);
         let address_of = |member: &UnderlayNode| self.resolved.get(&member.address).copied();
         if network.status.segment.is_some() {
@@ -155,13 +159,16 @@ impl Builder<'_> {
         let is_here = |port: &Object<Port>| port.status.binding.nodes().any(|other| other == node);
         let is_routing = ports.iter().chain(&routed_ports).any(is_here);
         if !is_routing {
+            // An object on this node that must connect to the network's guests has this index row.
             let (index, value) = network::access_row(network.meta.uid, node.as_str());
             if gateway != Some(node) && state.indexed(&index, &value, "").is_empty() {
                 return Ok(());
             }
+            // Without a local port, this node does not link the network to the router's others.
             routed_ports.clear();
         }
 
+        // An overlay is left out until it has its segment and its subnet.
         let Some(transport) = self.transport(&network, &members, gateway, &routed, is_routing)
         else {
             return Ok(());
@@ -187,6 +194,7 @@ impl Builder<'_> {
             groups: self.groups(&ports)?,
             ports,
             routed_ports: self.port_configs(routed_ports, &members),
+            // The driver fills in these two fields.
             host: HostAddresses::default(),
             tunnel_payload: None,
         });
@@ -242,6 +250,9 @@ impl Builder<'_> {
 
     /// How the network's packets leave this node: through a host bridge or the VXLAN overlay.
     /// `None` for an overlay that has no segment or subnet yet.
+    ///
+    /// `routed` are the other networks of its router, and `is_routing` says whether this node has a
+    /// port on any network of that router.
     fn transport(
         &self,
         network: &Object<Network>,
@@ -258,7 +269,9 @@ impl Builder<'_> {
             });
         }
 
-        let address_of = |node: &Name| {
+        // A node has an address on the network's router link, derived from its member number, and
+        // an underlay address for VXLAN. A peer whose underlay address is unresolved is left out.
+        let link_address = |node: &Name| {
             let member = members.iter().find(|member| member.node == *node)?;
             Some(addressing::node_address(member.number))
         };
@@ -272,8 +285,9 @@ impl Builder<'_> {
             subnet: network.spec.subnet?,
             subnet6: network.spec.subnet6,
             mtu: network.status.effective_mtu(&network.spec),
-            node: address_of(self.node).unwrap_or_else(|| addressing::node_address(0)),
-            gateway: gateway.filter(|gateway| *gateway != self.node).and_then(address_of),
+            node: link_address(self.node).unwrap_or_else(|| addressing::node_address(0)),
+            // `None` makes this node translate outbound traffic itself.
+            gateway: gateway.filter(|gateway| *gateway != self.node).and_then(link_address),
             peers: peers.collect(),
             underlay: own.and_then(|own| self.resolved.get(&own.address).copied()),
             dns_servers: network.spec.dns_servers.clone(),

@@ -42,6 +42,7 @@ pub(super) fn peers(
         return None;
     }
 
+    // A node gets no tunnel until its advertised address has been resolved.
     let mut peers = BTreeMap::new();
     let mut add = |name: &Name, advertised: &String, key, data_address| {
         let Some(&address) = resolved.get(advertised) else { return };
@@ -50,13 +51,15 @@ pub(super) fn peers(
         }
     };
 
-    // Every managed network lists all members.
+    // Every managed network lists all members, so the first list is enough. It has no data
+    // addresses; the loop over `links` replaces the entries of the peers that need one.
     let mut lists = network_keys(state).into_iter().map(|key| desired::underlay(state, &key));
     for member in lists.find(|members| !members.is_empty()).unwrap_or_default() {
         add(&member.node, &member.address, member.wireguard_key, None);
     }
 
-    // Replication uses the data network only if both nodes have an address in it.
+    // `links` are the connections of replicated volumes. They use the separate data network only if
+    // both nodes have an address in it.
     let own = object::get::<Member>(state, None, node.as_str()).ok().flatten();
     let has_data_address = own.is_some_and(|own| own.status.data_address.is_some());
     for link in links {

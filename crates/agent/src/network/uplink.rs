@@ -61,15 +61,18 @@ pub(crate) async fn run(node: Arc<Node>) {
         tokio::select! {
             () = node.shutdown.cancelled() => return,
             () = sleep(interval) => {}
-            is_open = super::next_change(&mut watches) => if !is_open { return; },
+            is_store_open = super::next_change(&mut watches) => if !is_store_open { return; },
+            // The delay lets several changes of the host's links arrive before the next pass.
             Some(()) = links.next() => if has_uplinks { sleep(NOTIFICATION_DELAY).await },
         }
     }
 }
 
-/// Builds and reports the uplinks, and tries at most one change. Returns whether all are healthy.
+/// Repairs and reports this node's uplinks, and tries at most one change of their settings. Returns
+/// `true` if all are known to be healthy; otherwise the caller checks again soon.
 async fn reconcile(node: &Node, state: &Snapshot, rollbacks: &mut Rollbacks) -> Result<bool> {
-    // A state without this node says nothing about its uplinks.
+    // The driver removes every uplink that is not listed, and a snapshot that lacks this node
+    // cannot be trusted to list them.
     if state.get(&key::object::<NodeKind>(None, node.name())).is_none() {
         return Ok(false);
     }
@@ -83,12 +86,14 @@ async fn reconcile(node: &Node, state: &Snapshot, rollbacks: &mut Rollbacks) -> 
     };
     let observed = observed.unwrap_or_else(|error| vec![Err(error); uplinks.len()]);
 
+    // The driver returns one observation for each desired uplink, in the same order.
     let mut is_healthy = true;
     for ((uplink, desired), observed) in uplinks.iter().zip(desired).zip(observed) {
         let observed = observed.unwrap_or_else(|error| failed_observation(&desired, error));
         let current = build_report(node, uplink, &desired, observed, rollbacks);
         is_healthy &= current.reason.is_none();
 
+        // Nodes apply a change in turn, each only after its `Waiting` report has been stored.
         if uplink.status.on(node.name()) != Some(&current) {
             store_report(node, state, uplink, &current).await?;
         } else if current.phase == UplinkPhase::Waiting && has_turn(node, uplink) {
@@ -99,9 +104,10 @@ async fn reconcile(node: &Node, state: &Snapshot, rollbacks: &mut Rollbacks) -> 
                 let generation = uplink.meta.generation;
                 rollbacks.insert(uplink.meta.uid, Rollback { generation, reason });
             }
-            // The other observations are old by now.
+            // The trial has outdated the remaining observations. The next pass reports its result.
             return Ok(false);
         }
+        // `rollbacks` keeps a rollback only until the stored report is up to date.
         rollbacks.remove(&uplink.meta.uid);
     }
     Ok(is_healthy)
@@ -148,7 +154,8 @@ fn has_turn(node: &Node, uplink: &Object<Uplink>) -> bool {
     })
 }
 
-/// This node's report on an uplink.
+/// This node's report on an uplink. `rollbacks` has the changes that this node has undone but not
+/// reported yet.
 fn build_report(
     node: &Node,
     uplink: &Object<Uplink>,
@@ -163,18 +170,19 @@ fn build_report(
     let stored = uplink.status.on(node.name()).filter(|stored| {
         stored.generation == generation && stored.phase == UplinkPhase::RolledBack
     });
-    let rollback = match rollbacks.get(&uplink.meta.uid) {
+    let rollback_reason = match rollbacks.get(&uplink.meta.uid) {
         Some(unreported) if unreported.generation == generation => {
             Some(on_node(&unreported.reason))
         }
         _ => stored.and_then(|stored| stored.reason.clone()),
     };
 
+    // A `problem` says why the link is not up; an `obstacle`, why the settings cannot be applied.
     let problem = observed.problem.as_ref().map(on_node);
     let (phase, reason) = if observed.is_current {
         (UplinkPhase::Applied, problem)
-    } else if rollback.is_some() {
-        (UplinkPhase::RolledBack, rollback)
+    } else if rollback_reason.is_some() {
+        (UplinkPhase::RolledBack, rollback_reason)
     } else if let Some(obstacle) = &observed.obstacle {
         (UplinkPhase::Blocked, Some(on_node(obstacle)))
     } else {
@@ -221,8 +229,11 @@ async fn store_report(
     node.commit(txn).await.map_err(|error| Error::unavailable(error.to_string()))
 }
 
-/// Checks that a network's uplink serves it on this node. `None` until the node has tried to build
-/// the network's VLAN. Tenants read the error, so it names no NIC.
+/// Checks that a network's uplink, if it has one, serves it on this node. Tenants read the error,
+/// so it names no NIC.
+///
+/// Returns `None` while there is no answer: the uplink is missing or unreadable, or this node has
+/// not yet reported on it with the network's VLAN.
 pub(super) fn check(
     node: &Node,
     state: &Snapshot,

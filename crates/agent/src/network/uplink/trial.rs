@@ -20,8 +20,11 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 const PEERS_MAX: usize = 3;
 
-/// Tries a change, and returns why it was rolled back, if it was. `waiting` is this node's stored
-/// report.
+/// Applies new settings to an uplink, and undoes them unless the node still reaches the cluster and
+/// its guests the LAN. `waiting` is this node's stored report.
+///
+/// Returns the reason if the settings have failed. `None` means that they were confirmed, that a
+/// shutdown interrupted the trial, or that the node cannot configure links.
 pub(super) async fn apply(
     node: &Node,
     uplink: &Object<Uplink>,
@@ -31,7 +34,9 @@ pub(super) async fn apply(
     let driver = node.config.network.uplinks()?;
     let name = uplink.name();
 
-    // The only voter of a cluster commits without any other node, so it needs a second test.
+    // A commit of the `verifying` report proves contact with the cluster. But a sole voter commits
+    // without any other node, so it must also connect to a peer. The peer and the LAN are required
+    // only if they were reachable before the change.
     let has_peers = reaches_peer(node).await;
     let had_lan = outage(waiting.link, waiting.reason.as_deref()).is_none();
     let verifying = UplinkNode { phase: UplinkPhase::Verifying, ..waiting };
@@ -55,7 +60,7 @@ pub(super) async fn apply(
             return None;
         }
         Some(Err(reason)) => Some(reason),
-        // The next daemon tries again.
+        // A shutdown undoes the change without failing it, so the next daemon tries again.
         None => None,
     };
 
