@@ -28,6 +28,9 @@ use crate::storage::volume::backing;
 const QUEUE_MAX: Duration = Duration::from_mins(5);
 
 /// Exports a volume, after waiting for an export slot on this node and for the volume lock.
+///
+/// The content is staged in a temporary file, so the lock is released on return. The slot is held
+/// until the content has been read or dropped.
 pub(crate) async fn volume(
     node: &Arc<Node>,
     volume: &Object<Volume>,

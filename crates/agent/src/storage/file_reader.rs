@@ -75,8 +75,9 @@ impl Reader {
         })
     }
 
-    /// Answers the process's requests for parts of the disk, until it sends another message. Each
-    /// message is a line of JSON, and raw bytes follow a `Data` message.
+    /// Answers the reader process's requests for parts of the disk, until it sends another message.
+    /// Returns that message and its payload, which is empty except for `Data`. Each message is a
+    /// line of JSON, and the raw payload follows it.
     async fn serve_reads(&mut self) -> Result<(Message, Vec<u8>)> {
         loop {
             // A crafted disk may have taken the process over, so every length has a limit.
@@ -84,6 +85,7 @@ impl Reader {
             let mut limited = (&mut self.output).take(LINE_BYTES_MAX);
             limited.read_until(b'\n', &mut line).await.map_err(|_| reader_failed())?;
 
+            // A line that the limit or the process's exit has cut short fails to parse.
             match serde_json::from_slice(&line).map_err(|_| reader_failed())? {
                 Message::Read { length, .. } | Message::Data { length }
                     if length > CHUNK_BYTES_MAX =>

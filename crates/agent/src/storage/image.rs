@@ -56,6 +56,7 @@ async fn reconcile(node: &Arc<Node>, slot: &ActorSlot) -> Result<()> {
     let Some(image) = object::by_key::<Image>(&state, slot.object_key().as_str())? else {
         return Ok(());
     };
+    // The location is the node that imports the image. Any other node can only have a copy.
     if image.status.location.as_ref().is_none_or(|location| location.node != node.config.node) {
         return replicate::reconcile(node, slot, &state, &image).await;
     }
@@ -65,6 +66,7 @@ async fn reconcile(node: &Arc<Node>, slot: &ActorSlot) -> Result<()> {
 
     let content = image.status.content.as_ref();
     if let Some(content) = content.filter(|content| content.ready.is_some()) {
+        // An image from a local file can become ready before its checksum has been computed.
         if content.sha256.is_empty() {
             add_checksum(node, slot, &state, &image, content).await?;
         }
@@ -78,10 +80,13 @@ async fn reconcile(node: &Arc<Node>, slot: &ActorSlot) -> Result<()> {
 
     let pool = node.pool(&state, image.spec.pool.as_str()).await?;
     if pool.require_images()?.arrived(image.meta.uid).await? {
+        // The pool has all the bytes, from an upload or an interrupted import, so no source is
+        // needed.
         return import(node, slot, pool.as_ref(), &image, None).await;
     }
 
     let source = match &image.spec.source {
+        // Only the client can continue an upload. One that has been inactive for a day is removed.
         ImageSource::Upload {} => return pool.require_images()?.drop_stale(image.meta.uid).await,
         // Content that is not ready reports a failed import, which is not repeated.
         _ if content.is_some() => return Ok(()),
@@ -114,7 +119,9 @@ async fn delete(
     Ok(())
 }
 
-/// Imports the image and reports the result. Without a source, it uses the bytes already received.
+/// Imports the image and reports the result. Without a `source`, it uses the bytes that the pool
+/// has received, or exports the VM that the spec names. A failed import is stored in the image's
+/// status, and is not returned as an error.
 async fn import(
     node: &Arc<Node>,
     slot: &ActorSlot,
@@ -130,6 +137,8 @@ async fn import(
         () = node.shutdown.cancelled() => None,
     };
     node.progress.pause(uid);
+    // An interrupted import reports nothing: the next pass deletes the image, or the next daemon
+    // imports it again.
     let Some(imported) = imported else { return Ok(()) };
 
     let mut content = match imported {
@@ -162,6 +171,7 @@ async fn import(
     commit(node, slot.object_key(), txn).await?;
 
     node.progress.clear(uid);
+    // A client may be waiting for the end of the import, whether or not it has succeeded.
     node.uploads.notify_created(uid);
     Ok(())
 }

@@ -95,6 +95,8 @@ pub(crate) async fn whole(
 
 /// Imports a file that a local client has opened. Returns only once the import has succeeded or
 /// failed, because the bytes are not durable before that.
+///
+/// A failure to build the image from the received bytes is in its status, and is not returned.
 pub(crate) async fn file(node: &Arc<Node>, image: &Object<Image>, file: File) -> Result<()> {
     let state = node.store.snapshot();
     let key = object_key_of(&state, image)?;
@@ -103,7 +105,8 @@ pub(crate) async fn file(node: &Arc<Node>, image: &Object<Image>, file: File) ->
         return Ok(());
     }
 
-    // The image may change while the previous upload stops, so it is checked afterwards.
+    // This cancels any previous upload of the image. The image may change while that stops, so it
+    // is checked afterwards.
     let mut guard = UploadGuard::take_over(node, image).await?;
     let state = node.store.snapshot();
     check_accepts_upload(&state, &key, image)?;
@@ -118,6 +121,7 @@ pub(crate) async fn file(node: &Arc<Node>, image: &Object<Image>, file: File) ->
         guard.unless_cancelled(&key, image, receiving).await?;
     }
 
+    // The image's actor builds the image, and notifies this call when it has reported the result.
     let import_done = guard.mark_arrived();
     assignments::wake(node, &key);
     let import_done = import_done.notified().map(Ok);
@@ -132,11 +136,13 @@ pub(crate) async fn part(node: &Arc<Node>, image: &Object<Image>, part: Part) ->
         && part.offset == done.offset.0
         && part.total == done.offset.0
     {
-        // A retry by a client that missed the result.
+        // The image is ready, and this empty last part is a retry by a client that missed the
+        // result. Any other part for a ready image is refused below.
         return Ok(done);
     }
 
-    // The image may change while the previous upload stops, so it is checked afterwards.
+    // This cancels any previous upload, whose connection may be dead. The image may change while
+    // that stops, so it is checked afterwards.
     let guard = UploadGuard::take_over(node, image).await?;
     let state = node.store.snapshot();
     check_accepts_upload(&state, &key, image)?;

@@ -53,6 +53,9 @@ pub(crate) async fn as_image_source(
 }
 
 /// Builds the bundle, after waiting for an export slot and for the locks of the VM's volumes.
+///
+/// The disks are staged in temporary files, so the locks are released on return. The slot is held
+/// until the content has been read or dropped.
 async fn export_bundle(
     node: &Arc<Node>,
     vm: &Object<Vm>,
@@ -111,6 +114,7 @@ impl ExportContext<'_> {
         let tag = snapshot.as_ref().map(|snapshot| snapshot.meta.uid);
         let mut included = Vec::new();
         let mut disks = Vec::new();
+        // `volumes` has one entry for each disk of the spec, in the same order.
         for (disk, volume) in self.vm.spec.disks.iter().zip(&volumes) {
             // A disk that was attached after the snapshot is not part of it.
             if snapshot.as_ref().is_none_or(|snapshot| covers(snapshot, volume.name())) {
@@ -134,6 +138,7 @@ impl ExportContext<'_> {
             firmware::for_export(self.node, self.state, self.key, self.vm, snapshot.as_ref())
                 .await?
         } else {
+            // Many VMs start from a template, so it gets nothing that identifies this one.
             machine.cloud_init = None;
             machine.nics = vec![Nic::default()];
             None
@@ -198,7 +203,8 @@ fn part(content: Content) -> Part {
     Part { size: content.size, bytes: content.bytes }
 }
 
-/// The part of the VM's configuration that is safe to export.
+/// The VM's configuration for a bundle that contains `disks`. It omits the cloud-init password, and
+/// the images in the CD-ROM drives, which are not part of the bundle.
 fn machine_of(vm: &Object<Vm>, disks: &[(&Disk, &Object<Volume>)]) -> Result<ImageMachine> {
     let VmSpec { cpus, memory, preset, firmware, tpm, restart, .. } = vm.spec;
     let image_disk = |(disk, volume): &(&Disk, &Object<Volume>)| ImageDisk {

@@ -41,7 +41,9 @@ pub(crate) struct Missing {
     pub reason: String,
 }
 
-/// The images that a VM boots or has in its drives and that this node lacks.
+/// The images that this node lacks for a VM: the one that it boots, those in its CD-ROM drives, and
+/// the backing images of disks that migrate here. A boot or CD-ROM image that no longer exists
+/// cannot be fetched, and is not listed.
 pub(crate) fn missing(
     node: &Node,
     state: &Snapshot,
@@ -64,6 +66,8 @@ pub(crate) fn missing(
         let Some(image) = object::get::<Image>(state, Some(project_of(key)?), name)? else {
             continue;
         };
+        // The VM's own image is needed only if it is a bundle or a container image. For a plain
+        // disk image, the VM's volume is enough.
         let is_needed = drive.is_some() || is_booted(&image);
         if is_needed && let Some(absent) = check_missing(node, state, key, &image)? {
             missing.push(Missing { drive, ..absent });
@@ -148,39 +152,43 @@ fn is_shared(state: &Snapshot, image: &Object<Image>) -> Result<bool> {
     Ok(pool.spec.shared)
 }
 
-/// Reconciles an image that another node imported; the caller retries on error.
+/// Fetches or removes this node's copy of an image that another node imported; the caller retries
+/// on error.
 pub(super) async fn reconcile(
     node: &Arc<Node>,
     slot: &ActorSlot,
     state: &Snapshot,
     image: &Object<Image>,
 ) -> Result<()> {
-    let own = image.status.copies.iter().find(|copy| copy.node == node.config.node);
+    let own_copy = image.status.copies.iter().find(|copy| copy.node == node.config.node);
     if image.meta.deleting.is_some() {
-        return remove_copy(node, slot, image, own).await;
+        return remove_copy(node, slot, image, own_copy).await;
     }
 
+    // There is nothing to fetch before the import has succeeded, or if all nodes share the pool.
     let content = image.status.content.as_ref().filter(|content| content.ready.is_some());
     let Some(content) = content else { return Ok(()) };
     if is_shared(state, image)? {
         return Ok(());
     }
-    if own.is_some_and(|copy| copy.ready.is_some()) {
-        // The report may have been stored although its commit returned an error.
+    if own_copy.is_some_and(|copy| copy.ready.is_some()) {
+        // If the commit of that report returned an error but was stored, the VMs and volumes that
+        // wait for the image have not been woken yet.
         return wake_users(node, image);
     }
 
     if users(node, state, image)?.is_empty() && !image.status.is_prefetched_to(node.name()) {
-        // No VM or volume needs the image any more.
-        return remove_copy(node, slot, image, own).await;
+        // Nothing needs the unfinished copy any more. A ready one stays until the image is deleted.
+        return remove_copy(node, slot, image, own_copy).await;
     }
 
     // The copy is reported before it has files, so that a deletion of the image waits for it.
-    if own.is_none() {
+    if own_copy.is_none() {
         report_copy(node, slot, image, CopyState::Fetching).await?;
         info!(pool = %image.spec.pool, "fetching the image from another node");
     }
 
+    // A cancelled fetch leaves no files. After a deletion, the next pass removes the copy's report.
     let uid = image.meta.uid;
     let fetched = tokio::select! {
         fetched = fetch(node, state, image, content) => fetched,
@@ -189,7 +197,8 @@ pub(super) async fn reconcile(
     };
     node.progress.pause(uid);
 
-    let reported_error = own.and_then(|copy| copy.error.as_ref());
+    // An unchanged error is not reported again, because each report adds an event.
+    let reported_error = own_copy.and_then(|copy| copy.error.as_ref());
     match &fetched {
         Ok(()) => report_copy(node, slot, image, CopyState::Ready(node.now())).await?,
         Err(error) if reported_error == Some(&error.message) => {}
@@ -280,25 +289,27 @@ async fn remove_copy(
     commit(node, slot.object_key(), novacron_store::Txn::new().delete(section)).await
 }
 
-/// Fetches the files, trying each node that has them until one succeeds.
+/// Fetches the image's files, trying each node that has them until one succeeds. If all fail,
+/// returns the last error.
 async fn fetch(
     node: &Arc<Node>,
     state: &Snapshot,
     image: &Object<Image>,
     content: &ImageContent,
 ) -> Result<()> {
-    let name = image.spec.pool.as_str();
-    let pool = node.pool(state, name).await?;
+    let pool_name = image.spec.pool.as_str();
+    let pool = node.pool(state, pool_name).await?;
 
     let uid = image.meta.uid;
     // An image can be ready before its checksum has been computed.
     let sha256 = Some(content.sha256.clone()).filter(|sum| !sum.is_empty());
     let request = ImageRequest { uid, sha256, format: image.spec.format };
+    // The space that the files need in the pool. Older versions did not record it.
     let stored = content.stored.unwrap_or(content.size);
 
     let mut failure = Error::unavailable("no node has it");
     for source in sources(node, image) {
-        let files = node.config.peers.image(&source, name, uid).await;
+        let files = node.config.peers.image(&source, pool_name, uid).await;
         let received = match files {
             Ok(files) => {
                 pool.require_images()?

@@ -47,6 +47,8 @@ pub(crate) async fn open(node: &Node, pool: &Object<PoolKind>) -> Result<Arc<dyn
         coordinator: coordinator.as_ref(),
     };
 
+    // A shared directory or LUN gets a marker once, by which every node recognizes the same
+    // storage. A Ceph pool is neither.
     if spec.shared && spec.rbd.is_none() {
         initialize_pool(node, &opening).await?;
     }
@@ -71,7 +73,11 @@ async fn join_san(node: &Node, pool: &Object<PoolKind>) -> Result<Arc<dyn Coordi
     Ok(Arc::new(coordinator))
 }
 
-/// Marks the pool's storage if it is unmarked and this node is, or can become, the founder.
+/// Writes the marker that identifies a shared pool's storage, if this node is or can become the
+/// founder: the one node that the store allows to do so. Otherwise a node with an empty mount point
+/// could turn that into a separate pool.
+///
+/// `Ok` does not mean that the marker exists, since another founder may still be writing it.
 async fn initialize_pool(node: &Node, opening: &Opening<'_>) -> Result<()> {
     let state = node.store.snapshot();
     let pool = object::expect::<PoolKind>(&state, None, opening.name)?;
@@ -84,7 +90,8 @@ async fn initialize_pool(node: &Node, opening: &Opening<'_>) -> Result<()> {
         _ => {
             node.config.pools.check_vacant(opening).await?;
             if !record_founder(node, &state, opening.name, Marker::Pending).await? {
-                // Another node won the race; its marker will be visible here too.
+                // Another node won the race, or the commit failed. Either way, this one must not
+                // write.
                 return Ok(());
             }
         }

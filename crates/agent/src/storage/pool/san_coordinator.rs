@@ -142,16 +142,20 @@ impl Coordinator for StoreCoordinator {
 
     /// Takes the pool's metadata lock. Fails if one other node keeps it for [`LOCK_TIMEOUT`].
     async fn lock(&self) -> Result<()> {
+        // The owner that this call is waiting for, and since when.
         let mut waiting: Option<(Name, Instant)> = None;
         loop {
             let state = self.store.snapshot();
-            // A member that has not returned after a recovery may own the lock without a record.
+            // After a recovery of the cluster, a member that has not rejoined may hold the lock
+            // although the recovered store does not show that.
             if let Some(reason) = rejoin::start_blocker(self.node.as_str(), &state) {
                 return Err(Error::unavailable(reason));
             }
 
             let lock = self.read(&state)?;
             let Some(owner) = lock.owner.clone().filter(|owner| *owner != self.node) else {
+                // The lock is free, or already this node's. `write` returns `false`, after a short
+                // delay, if the record has changed since `state`.
                 waiting = None;
                 if self.write(&state, SanLock { owner: Some(self.node.clone()), ..lock }).await? {
                     return Ok(());
