@@ -38,7 +38,8 @@ impl Replicas {
     }
 }
 
-/// Starts and wakes the actors.
+/// Starts an actor for each of this node's copies of replicated volumes, and wakes it when its
+/// volume changes. Returns when the agent or the store shuts down.
 pub(crate) async fn run(node: Arc<Node>) {
     let selection = Selection::Index {
         prefix: String::new(),

@@ -107,6 +107,10 @@ async fn changed(changes: Option<&mut watch::Receiver<()>>) -> Option<()> {
 
 impl Actor {
     /// Reads the store and DRBD's state, and takes at most one step.
+    ///
+    /// The placement lists the nodes that are to keep a copy, and the set those whose copy has
+    /// every acknowledged write. The location is the node that is to be the primary. `Next::Leave`
+    /// ends the actor, once this node has no copy to keep or to remove.
     async fn reconcile(&mut self, node: &Arc<Node>, key: &Key) -> Result<Next> {
         let state = &node.store.snapshot();
         let here = &node.config.node;
@@ -126,7 +130,9 @@ impl Actor {
         self.changes = Some(store.watch(uid));
         let copy = &store.observe(uid).await?;
 
-        // A copy that is being removed is not measured: the open device would fail each demotion.
+        // Only the location tracks the connection and measures the qcow2 image. It stops when its
+        // copy is being removed, because measuring opens the device, which would fail each
+        // demotion.
         let is_location = volume.status.location.iter().any(|location| location.node == *here);
         let is_active = is_location && placement.nodes.contains(here);
         let active_resource = if is_active { copy.resource.as_ref() } else { None };
@@ -240,6 +246,7 @@ impl Actor {
     ) -> Result<Next> {
         let mut steps = due_steps(view);
         self.forget_past_attempts(view, &steps);
+        // A verification reads a whole volume, so it waits while the node runs another.
         if context.node.replicas.verification.available_permits() == 0 {
             steps.retain(|step| *step != Step::Do(Action::Verify));
         }
@@ -264,10 +271,12 @@ impl Actor {
             return Ok(context.retry_after(&error));
         }
 
+        // `Commit` and `FencePeer` carry a new replica set, which the commit above has stored.
         match step {
             Step::Commit(set) if set.verification != view.set.verification => {
                 let mismatched_bytes = set.verification.map(|result| result.mismatched_bytes.0);
                 info!(mismatched_bytes, "the verification of the copies has finished");
+                // This releases the node's permit for the next verification.
                 self.verification = None;
             }
             Step::Commit(_) => {}
@@ -327,11 +336,14 @@ impl Actor {
         self.log.action(view, action);
         let result = context.apply(store, action).await;
 
-        // A success is throttled too, because its effect may not last.
+        // A success delays the next attempt too: if its effect does not last, the action is due
+        // again at once.
         self.throttle.record_attempt(action);
 
         match result {
             Ok(()) if *action == Action::Verify => {
+                // DRBD is already verifying, so that is tracked even if another volume has taken
+                // the node's permit meanwhile.
                 let permit = context.node.replicas.verification.clone().try_acquire_owned();
                 self.verification = Some(Verification { _permit: permit.ok() });
             }
@@ -403,10 +415,13 @@ impl Context<'_> {
 
     /// The transaction that must be committed before a step, if any. It fails unless the step was
     /// decided on the newest state, which a node that was cut off may not have.
+    ///
+    /// It stores `own`, this node's report on its copy, and the new replica set if the step has
+    /// one.
     fn txn_before(self, step: &Step, view: &View<'_>, own: &ReplicaReport) -> Result<Option<Txn>> {
         let mut own = own.clone();
-        // A rebooted peer connects to a stale primary only while that reports a failed disk, so the
-        // report must change before the disk is attached.
+        // A stale primary is one outside the replica set. A rebooted peer connects to it only while
+        // it reports a failed disk, so that report must be withdrawn before the disk is attached.
         if matches!(step, Step::Do(Action::Attach { .. })) && own.is_primary && view.is_stale() {
             own.disk = ReplicaDisk::Detached;
         }
@@ -427,16 +442,18 @@ impl Context<'_> {
                 let report = self.section(&format!("{REPORTS}/{}", peer.node));
                 txn.preconditions.push(report::unchanged(self.state, &report));
             }
-            // The commit that allowed it has been made.
+            // The peer was marked as fenced only after a commit had removed it from the set.
             Step::Do(Action::Resume) if view.copy.is_peer_fenced => return Ok(None),
-            // It is repeated until the device is closed, and loses nothing.
+            // A demotion loses no data, and is repeated until the device has been closed.
             Step::Do(Action::Demote) => return Ok(None),
             Step::Do(_) => {}
         }
         Ok(Some(txn))
     }
 
-    /// Adds the events for a change of the set: copies that left or joined, and blocks that differ.
+    /// Adds the events for a change of the replica set, which lists those of the volume's two
+    /// copies that have every acknowledged write: copies that left or joined, and blocks that
+    /// differ.
     fn add_events(self, txn: &mut Txn, old: &ReplicaSet, new: &ReplicaSet) -> Result<()> {
         let name = self.volume.name();
         let mut add =

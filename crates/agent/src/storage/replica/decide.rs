@@ -74,8 +74,9 @@ pub(super) enum Step {
     FencePeer(ReplicaSet),
 }
 
-/// The steps that are due, the most urgent first. Each is safe whether or not the ones before it
-/// have been taken.
+/// The steps that are due for this node's copy, the most urgent first. Each rule returns at most
+/// one. The actor skips throttled steps, so each is safe whether or not those before it have been
+/// taken.
 pub(super) fn due_steps(view: &View<'_>) -> Vec<Step> {
     let mut steps = Vec::new();
     if !view.is_placed_here() {
@@ -83,10 +84,12 @@ pub(super) fn due_steps(view: &View<'_>) -> Vec<Step> {
         return steps;
     }
 
-    // The fence is cleared before the set changes, so that a peer is never both fenced and current.
+    // The fence lets this node write without its peer, so it must be gone before the peer joins the
+    // replica set. The set is therefore not updated while the fence has yet to be cleared.
     steps.extend(clear_fence(view).or_else(|| update_set(view)));
 
-    // Held writes and failovers wait for these.
+    // These come early, because a guest's suspended writes and failovers wait for them. There is no
+    // DRBD resource until the disk has been attached in this boot.
     let resource = view.resource();
     if let Some(resource) = resource {
         steps.extend(fence_peer(view, resource));
@@ -105,7 +108,8 @@ pub(super) fn due_steps(view: &View<'_>) -> Vec<Step> {
     steps.extend(connect(view, resource));
     steps.extend(configure(view, resource));
 
-    // These concern both copies, so only one node takes them, also during a migration.
+    // These concern both copies, so only one node takes them. A migration has two primaries, of
+    // which only one is the volume's location.
     if resource.is_primary && view.is_location {
         steps.extend(grow_device(view, resource));
         steps.extend(verify(view, resource));
@@ -395,7 +399,11 @@ fn add_to_set(view: &View<'_>) -> Option<ReplicaSet> {
 }
 
 /// Lets the primary, or the node that is about to become it, write without its peer.
+///
+/// DRBD suspends a primary's writes when it loses its peer. Fencing removes the peer from the
+/// replica set, which lists the *current* copies: those with every acknowledged write.
 fn fence_peer(view: &View<'_>, resource: &Resource) -> Option<Step> {
+    // Blocks that a verification found to differ are repaired by disconnecting and reconnecting.
     let must_write_alone = view.peer_connection().is_none() || view.needs_repair(resource);
     if !view.is_location || !view.has_usable_data(resource) || !must_write_alone {
         return None;
@@ -409,15 +417,16 @@ fn fence_peer(view: &View<'_>, resource: &Resource) -> Option<Step> {
         return None;
     }
 
-    // A secondary holds no writes, so it can give a current peer some time. A connection lets DRBD
-    // check which copy is newer, and keeps both current.
+    // A secondary has no suspended writes, so it can give a current peer some time. A connection
+    // lets DRBD check which copy is newer, and keeps both current.
     let waits_for_peer =
         !resource.is_primary && view.is_peer_current() && !view.has_waited_for_peer;
     if waits_for_peer {
         return None;
     }
 
-    // A rebooted secondary must not take over alone, so it makes the set unknown.
+    // A secondary may have lost its last writes in a reboot, and must not take over alone. An empty
+    // set means that no copy is known to be current; DRBD decides once both are connected.
     if view.may_lack_unflushed_writes() {
         return Some(Step::Commit(view.with_current(&[])));
     }
@@ -492,7 +501,8 @@ fn disconnect(view: &View<'_>, resource: &Resource) -> Option<Step> {
         Link::Connected(_) => !view.is_configured_for_peer(resource),
     };
 
-    // A repair waits for the fence, so that the guest can write while the peer is disconnected.
+    // Only a new connection resyncs the blocks that a verification found to differ. The peer is
+    // fenced first, so that the guest can write while it is disconnected.
     let is_repairing = view.needs_repair(resource) && view.copy.is_peer_fenced;
 
     // While it is connected to a primary with an unfinished resync, DRBD attaches only a disk with
@@ -507,6 +517,8 @@ fn disconnect(view: &View<'_>, resource: &Resource) -> Option<Step> {
     });
     let is_io_stuck = resource.is_suspended && has_good_disk;
 
+    // A deposed peer is still a primary although a failover has given the volume to this node. Its
+    // daemon may be gone, so it cannot be expected to step down.
     if has_wrong_peer || view.is_peer_deposed() || is_repairing || blocks_attach || is_io_stuck {
         return Some(Step::Do(Action::Disconnect));
     }
@@ -605,21 +617,25 @@ fn extend_disk(view: &View<'_>) -> Option<Step> {
 /// Gives the logical volume to DRBD: after its creation, after a boot, and after an I/O error.
 fn attach_disk(view: &View<'_>) -> Option<Step> {
     let is_attached = view.disk().is_some_and(|disk| disk != DiskState::Diskless);
-    if view.copy.size.is_none() || is_attached {
+    let has_logical_volume = view.copy.size.is_some();
+    if !has_logical_volume || is_attached {
         return None;
     }
 
-    // Attaching clears the record of a failure. If the peer may have taken writes since, this copy
-    // must leave the set first, or it would pass for current.
+    // Attaching clears the local record that the disk has failed (`is_behind`). If the peer may
+    // have taken writes since, this copy must first leave the replica set (`is_current`), or it
+    // would seem to have every write.
     let peer_may_be_newer = view.is_peer_current()
         || view.set.doubts_failed_member(view.is_primary(), view.peer_report);
     if view.is_behind() && view.is_current() && peer_may_be_newer {
         return None;
     }
 
+    // A condition is checked when the action runs, because that takes access to the disk.
     let condition = match view.resource().map(|resource| resource.link) {
-        // A primary that works on its peer's disk does not attach its own, with one exception:
-        // after an unfinished resync, DRBD refuses the connection until the disk is attached.
+        // A primary that works on its peer's disk does not attach its own: if the link failed
+        // meanwhile, DRBD would wait for the guest's suspended writes forever. The exception is an
+        // unfinished resync, after which DRBD refuses the connection until the disk is attached.
         Some(Link::StandAlone) if view.depends_on_peer() => Some(AttachCondition::UnfinishedResync),
         _ if view.depends_on_peer() => return None,
         // The resync starts at once, and would fail the disk again in a full thin pool.
@@ -662,7 +678,8 @@ fn verify(view: &View<'_>, resource: &Resource) -> Option<Step> {
         return None;
     }
 
-    // The connection is idle again, so the verification that was started on it has finished.
+    // The connection is idle again, so the verification that was started on it has finished. The
+    // actor clears `is_verifying` for one that was interrupted.
     if view.is_verifying {
         let result =
             ReplicaVerification { finished_at: view.now, mismatched_bytes: resource.out_of_sync };
@@ -671,8 +688,10 @@ fn verify(view: &View<'_>, resource: &Resource) -> Option<Step> {
 
     let verified_at = view.set.verification.map(|verification| verification.finished_at);
     let interval = view.settings.verify_interval;
+    // An interval of zero turns scheduled verifications off.
     let is_scheduled = interval != Seconds(0)
         && view.now >= verified_at.unwrap_or(view.placement.created_at).plus(interval);
+    // `None` is less than any time, so a request also counts if there was no verification before.
     let is_requested = view.placement.verify_requested_at > verified_at;
 
     // A migration goes first, and so does a resize, which needs an idle connection.

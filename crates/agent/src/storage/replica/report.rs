@@ -17,13 +17,16 @@ pub(super) fn build(
     let resource = copy.resource.as_ref();
     let connection = resource.and_then(Resource::connection);
 
-    // A report of the present generation would confirm the set, and have the replaced copy deleted.
+    // Reporting the replica set's present generation confirms the set, which lets a replaced copy
+    // be deleted. While still linked to that copy, this node reports the previous generation: if
+    // its own disk failed, only the replaced copy would have the latest writes.
     let set_generation = if view.is_linked_to_replaced_copy() {
         view.set.generation.saturating_sub(1)
     } else {
         view.set.generation
     };
 
+    // A primary that works on its peer's disk cannot repair its own while the guest runs here.
     if error.is_none() && view.depends_on_peer() {
         error = Some(IN_USE.to_owned());
     }
@@ -34,6 +37,8 @@ pub(super) fn build(
         secondary_boot_id: view.secondary_boot_id().map(str::to_owned),
         set_generation,
         disk: disk(copy),
+        // The logical volume exists if it has a size. The flag stays set, so that a lost one is not
+        // taken for a new one.
         was_created: view.was_created || copy.size.is_some(),
         size: copy.size.unwrap_or_default(),
         is_primary: resource.is_some_and(|resource| resource.is_primary),
