@@ -108,6 +108,9 @@ pub(crate) async fn run(node: Arc<Node>, mut slot: ActorSlot) {
 }
 
 /// Does the most urgent piece of work that a volume of this node needs.
+///
+/// `Next::Idle` does not mean that all work is done: the next change of the volume, such as the
+/// report of this work, causes another pass. `Next::Retry` causes one after a delay.
 async fn reconcile(node: &Arc<Node>, slot: &ActorSlot) -> Result<Next> {
     let state = node.store.snapshot();
     let Some(volume) = object::by_key::<Volume>(&state, slot.object_key().as_str())? else {
@@ -118,7 +121,8 @@ async fn reconcile(node: &Arc<Node>, slot: &ActorSlot) -> Result<Next> {
         return Ok(Next::Idle);
     }
 
-    // A search and a move settle which pool has the data, so even a deletion waits for them.
+    // A search, which follows a restore of the cluster's state, and a move both settle which pool
+    // has the data. So even a deletion waits for them.
     if volume.status.search_requested_at.is_some() {
         super::volume_search::run(node, &state, slot.object_key(), &volume).await?;
         return Ok(Next::Idle);
@@ -140,9 +144,10 @@ async fn reconcile(node: &Arc<Node>, slot: &ActorSlot) -> Result<Next> {
         return Ok(Next::Retry);
     }
 
-    // A repository that is down must not hold up the other work on a usable volume.
-    let is_due = volume.status.blocking_archive().is_some() || matches_spec(&volume);
-    if archive::pending(&volume).is_some() && is_due && volume.status.restoring.is_none() {
+    // Work on an archive goes first only if the archive keeps guests from opening the volume.
+    // Otherwise it waits, so that a repository that is down cannot hold up the other work.
+    let is_archive_due = volume.status.blocking_archive().is_some() || matches_spec(&volume);
+    if archive::pending(&volume).is_some() && is_archive_due && volume.status.restoring.is_none() {
         archive::run(node, slot.object_key(), &volume).await?;
         return Ok(Next::Idle);
     }
@@ -156,6 +161,7 @@ async fn reconcile(node: &Arc<Node>, slot: &ActorSlot) -> Result<Next> {
         restore::in_place(node, slot.object_key(), &volume, source).await?;
         return Ok(Next::Idle);
     }
+    // An instant or read-only restore needs a server that supplies the backup's data to the disk.
     if let Some(source) = served::pending(&volume)
         && matches_spec(&volume)
     {
@@ -178,6 +184,7 @@ async fn delete(
     state: &Snapshot,
     volume: &Object<Volume>,
 ) -> Result<Next> {
+    // This node has already reported the deletion; the control plane removes the object.
     if report::is_cleaned(state, slot.object_key()) {
         return Ok(Next::Idle);
     }
@@ -185,9 +192,11 @@ async fn delete(
     let pool = node.pool(state, volume.spec.pool.as_str()).await?;
     pool.volumes().delete_volume(volume.meta.uid).await?;
     archive::discard(node, slot.object_key(), volume).await?;
+    // `None` removes the pool's record of the volume's content.
     pool.volumes().write_record(volume.meta.uid, None).await?;
     info!(pool = %volume.spec.pool, uid = %volume.meta.uid, "deleted the volume");
 
+    // A restore may have left the files of a server that supplied the backup's data.
     let restore = volume.status.restoring.as_ref();
     if restore.is_some()
         && let Some(backups) = node.config.hypervisor.backups()
@@ -195,10 +204,11 @@ async fn delete(
         backups.forget_server(volume.meta.uid).await?;
     }
 
-    let is_copy =
+    let copies_vm_state =
         volume.spec.source.is_some() || restore.is_some_and(|restore| restore.machine_state);
-    if is_copy && let Some(attachment) = &volume.status.attachment {
-        // The copy may have created driver state after its VM was deleted.
+    if copies_vm_state && let Some(attachment) = &volume.status.attachment {
+        // A clone or a restore also writes the VM's driver state, such as UEFI variables, and may
+        // have done so after that VM was deleted and cleaned up.
         node.config.hypervisor.forget(attachment.vm_uid).await?;
     }
 
@@ -210,6 +220,9 @@ async fn delete(
 }
 
 /// Creates, grows and limits the disk as its spec says, and reports the result.
+///
+/// A failure goes into the volume's status instead of being returned. If the disk cannot be created
+/// yet, for example without its image, nothing is reported.
 async fn apply_spec(
     node: &Arc<Node>,
     slot: &ActorSlot,
@@ -316,7 +329,9 @@ async fn ensure(
     } else {
         match create_disk(node, slot, state, pool.as_ref(), volume).await? {
             Copied::Complete => volume_key::verify(node, slot.object_key(), volume).await?,
+            // A guest still has the source of the clone open.
             Copied::InUse => return Ok(Ensured::Later(Next::Retry)),
+            // The volume is being deleted, or the agent is shutting down.
             Copied::Cancelled => return Ok(Ensured::Later(Next::Idle)),
         }
     }
@@ -349,12 +364,13 @@ async fn create_disk(
     volume: &Object<Volume>,
 ) -> Result<Copied> {
     let uid = volume.meta.uid;
+    // A clone gets its data from its source, and needs the image only if that is its backing file.
     let image = match volume.spec.source {
         None => image_disk(node, state, slot.object_key(), &volume.spec).await?,
         Some(_) => backing(node, state, slot.object_key(), &volume.spec).await?,
     };
 
-    // The key is stored first, so that a crash cannot leave a disk that nothing opens.
+    // An encryption key is stored first, so that a crash cannot leave a disk that nothing opens.
     let key = volume_key::ensure(node, slot.object_key(), volume).await?;
     let VolumeSpec { size, format, cluster_size, .. } = volume.spec;
     let request = PoolVolumeRequest { uid, size, format, cluster_size, image, key };
@@ -362,6 +378,8 @@ async fn create_disk(
         return volume_clone::clone_volume(node, slot, pool, volume, &request).await;
     }
 
+    // A restore is recorded before the disk exists, so that the empty disk is never taken for its
+    // data. This and `fill_new` do nothing unless the volume comes from a backup.
     restore::announce(node, slot.object_key(), volume).await?;
     node.progress.step(uid, step::MAKE_DISK);
     let result = pool.volumes().ensure_volume(&request).await;
@@ -413,6 +431,7 @@ async fn resize_and_limit(
     if volume.status.data.as_ref().is_some_and(|data| data.is_short_of(volume.spec.size)) {
         node.progress.step(uid, step::GROW_DISK);
     }
+    // `grow` leaves a disk that is large enough as it is. The limits apply even if it fails.
     let grown = grow(node, &state, &volume, guest.as_ref(), volume.spec.size).await;
     let limited = apply_limits(node, &state, &volume, guest.as_ref()).await;
     node.progress.pause(uid);
@@ -440,9 +459,11 @@ pub(crate) async fn grow(
 
         let source = pool.volumes().source(uid, format).await?;
         if let Some(replicas) = pool.replicas() {
+            // The actors of the copies enlarge the DRBD device that holds the image.
             replicas.wait_for_capacity(uid, size).await?;
         } else if matches!(source, DiskSource::Block(_)) && format == DiskFormat::Raw {
-            // The hypervisor cannot enlarge a device; it only announces the new size.
+            // The hypervisor cannot enlarge a device; it only announces the new size, which the
+            // pool may have rounded up. A raw device is grown without an encryption key.
             size = pool.volumes().grow_volume(uid, format, size, None).await?;
         }
 
@@ -451,7 +472,7 @@ pub(crate) async fn grow(
         }
     }
 
-    // No guest has the disk open.
+    // There is no guest, or `grow` has returned `None` because the guest does not have this disk.
     let key = volume_key::open(node, &object_key_of(state, volume)?, volume).await?;
     pool.volumes().grow_volume(uid, format, size, key.as_ref()).await
 }

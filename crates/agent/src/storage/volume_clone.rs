@@ -26,7 +26,8 @@ pub(crate) enum Copied {
     Cancelled,
 }
 
-/// Creates the volume's file as a copy of its source.
+/// Creates the volume's file as a copy of its source, or of a snapshot of that. The copy is
+/// cancelled, and leaves no file, if the new volume is deleted or the agent shuts down.
 pub(crate) async fn clone_volume(
     node: &Node,
     slot: &ActorSlot,
@@ -35,12 +36,13 @@ pub(crate) async fn clone_volume(
     request: &PoolVolumeRequest,
 ) -> Result<Copied> {
     let (source, copying) = clone_request(volume)?;
-    let uid = copying.volume_uid;
+    let source_uid = copying.volume_uid;
     let snapshot = copying.snapshot_uid;
 
-    // Nothing may write to the source during the copy. A snapshot cannot change anyway.
+    // Nothing may write to the source during the copy. Its lock keeps a guest from starting, and
+    // one that still runs is found below. A snapshot cannot change anyway.
     let _locks = match snapshot {
-        None => node.volume_locks.lock(vec![uid]).await,
+        None => node.volume_locks.lock(vec![source_uid]).await,
         Some(_) => Vec::new(),
     };
     let source = source_of(node, slot.object_key(), source, copying)?;
@@ -50,7 +52,7 @@ pub(crate) async fn clone_volume(
     }
 
     let key = super::volume_key::open(node, slot.object_key(), &source).await?;
-    let original = CopySource { uid, snapshot, key };
+    let original = CopySource { uid: source_uid, snapshot, key };
     copy_driver_state(node, slot.object_key(), &source, volume).await?;
 
     info!(source = source.name(), from_snapshot = snapshot.is_some(), "cloning a volume");

@@ -186,6 +186,9 @@ impl<'a> Keys<'a> {
 
     /// Takes one of a rotation's three steps: store the new key, add it to the LUKS header, and
     /// erase the old one. Wherever a crash interrupts them, the stored current key opens the disk.
+    ///
+    /// The stored keys say which step is due: `next` is set after step 1, and `previous` after step
+    /// 2.
     async fn advance_rotation(&self, task: Uuid) -> Result<()> {
         let node = self.node;
         let spec = &self.volume.spec;

@@ -73,9 +73,11 @@ pub(super) async fn run(
         return Ok(());
     }
 
-    // The copy's lock is kept across the commit, so that no guest starts on the source meanwhile.
+    // `copy_to_target` puts the volume's lock here. It is kept across the commit, so that no guest
+    // starts on the source meanwhile.
     let mut locks = VolumeLockGuard::new();
     if mover.last_report().state == MoveState::Copying {
+        // The outer error has the caller try again; the inner one aborts the move.
         let decided = match mover.copy_to_target(&mut locks).await? {
             Ok(()) => MoveReport { state: MoveState::Copied, ..mover.last_report() },
             // The next daemon continues the move.
@@ -93,6 +95,7 @@ pub(super) async fn run(
     let cleaned = if mover.last_report().state == MoveState::Copied {
         mover.remove_source().await
     } else {
+        // The volume stays in the source pool, so a guest need not wait for the clean-up.
         drop(locks);
         mover.remove_target().await
     };
@@ -138,11 +141,14 @@ impl Mover<'_> {
         volume.ok_or_else(|| Error::conflict("the move is no longer assigned to this node"))
     }
 
-    /// Fails if the copy must stop. Without a guest, it stops for a VM that waits to start.
+    /// Fails, with the reason, if the copy must stop. `guest` is the process of the volume's VM, if
+    /// it has one.
     fn check_wanted(&self, guest: Option<&Handle>) -> Result<()> {
         let state = self.node.store.snapshot();
         let volume = self.current(&state)?;
-        let owner = match &volume.status.attachment {
+        // A VM without a guest cannot start while the copy holds the volume's lock. The copy gives
+        // way if that VM is meant to run.
+        let offline_vm = match &volume.status.attachment {
             Some(attachment) if guest.is_none() => {
                 object::get::<Vm>(&state, Some(project_of(self.key)?), attachment.vm.as_str())?
             }
@@ -157,8 +163,7 @@ impl Mover<'_> {
             "the volume is being deleted"
         } else if self.moving.node != self.node.config.node {
             "its VM failed over to another node"
-        } else if owner.is_some_and(|owner| owner.spec.run != Run::Stopped && !vm::is_idle(&owner))
-        {
+        } else if offline_vm.is_some_and(|vm| vm.spec.run != Run::Stopped && !vm::is_idle(&vm)) {
             "its VM started or restarted during the move"
         } else {
             return Ok(());
@@ -184,6 +189,7 @@ impl Mover<'_> {
                 break;
             }
 
+            // `Copied` commits the move, so a cancellation that was stored first wins.
             let is_cancelled = status.moving.is_some_and(|moving| moving.cancelled);
             if status.moved != self.reported || (is_cancelled && new.state == MoveState::Copied) {
                 return Err(Error::conflict("the move has changed meanwhile"));
@@ -237,8 +243,9 @@ impl Mover<'_> {
         let moving = self.moving;
         let guest = self.guest().await?;
 
-        // A search must not choose the source once the guest has written to the target. But the
-        // guest's I/O is held and cannot wait for a pool that fails, so the error is checked later.
+        // After a restore of the cluster's state, the pools' records tell which copy is current. So
+        // the source is recorded as obsolete before the guest writes to the target. But the guest's
+        // I/O is held and cannot wait for a pool that fails, so the error is checked later.
         let recorded = self.record(&moving.from, Content::Obsolete).await;
         if let Some(handle) = &guest {
             self.driver()?.switch(handle, moving.task).await?;
@@ -249,9 +256,12 @@ impl Mover<'_> {
         self.node.progress.step(uid, step::CLEAN_UP);
         self.pool(&moving.to).await?.volumes().source(uid, moving.to_format).await?;
         self.record(&moving.to, Content::Complete).await?;
+        // A source pool that is too full for the record must not prevent the deletion that frees
+        // it.
         volume_record::unless_full(recorded)?;
 
-        // Whatever a guest still wrote to the old copy would be lost.
+        // `close_unused` returns `false` if the guest still uses the old copy. The guest is then
+        // killed, because whatever it went on writing there would be lost.
         let from = self.pool(&moving.from).await?;
         if let Some(handle) = &guest
             && let Some(source) = find_copy(from.as_ref(), uid, moving.from_format).await?
@@ -265,6 +275,7 @@ impl Mover<'_> {
         self.wait_for_view(|volume| volume.spec.pool == moving.to).await?;
         from.volumes().delete_volume(uid).await?;
         info!(pool = %moving.from, "deleted the source of the move");
+        // `None` removes the record, which is needed only while the old data exists.
         from.volumes().write_record(uid, None).await
     }
 
@@ -305,8 +316,8 @@ impl Mover<'_> {
         let from = self.pool(&moving.from).await?;
         let to = self.pool(&moving.to).await?;
 
-        // After a state restore, the move may in fact have finished. Then the source is gone, or
-        // the guest uses the target.
+        // If the cluster's state was restored from a backup, the move may in fact have finished.
+        // Then the source is gone, or the target cannot be closed because the guest uses it.
         if find_copy(from.as_ref(), uid, moving.from_format).await?.is_none() {
             return Ok(false);
         }
@@ -317,7 +328,8 @@ impl Mover<'_> {
             return Ok(false);
         }
 
-        // This leaves a copy that the move did not create, which then keeps its record too.
+        // `discard_incoming` spares a copy that this move did not create. So the pool's record of
+        // the volume is removed only if no copy is left.
         to.volumes().require_transfers()?.discard_incoming(uid, moving.task).await?;
         if find_copy(to.as_ref(), uid, moving.to_format).await?.is_none() {
             info!(pool = %moving.to, "discarded the target of the move");

@@ -38,7 +38,9 @@ struct Survey {
     unavailable: Option<(String, Error)>,
 }
 
-/// Searches and reports the result. After an error, the caller must try again.
+/// Finds out which pool has the volume's data after the cluster's state was restored or recovered,
+/// and reports that. A failed search is reported too, and then returned, so that the caller tries
+/// again.
 pub(super) async fn run(
     node: &Node,
     state: &Snapshot,
@@ -59,7 +61,8 @@ pub(super) async fn run(
         Err(error) => SearchResult { found: None, error: Some(error) },
     };
 
-    // The report ends the search, so these steps come first: a crash then repeats them.
+    // Settle an interrupted move in favour of the copy that was found. The report ends the search,
+    // so these steps come first: a crash then repeats them.
     if let Some(found) = &result.found {
         end_mirror(node, volume, &found.pool).await?;
         let chosen = findings.iter().find(|finding| finding.pool == found.pool);
@@ -87,6 +90,8 @@ fn report_txn(
     result: &SearchResult,
     findings: &[Finding],
 ) -> Result<Txn> {
+    // `freeing` has even a nearly full store accept the result. It is rejected if another search
+    // was requested meanwhile, or the volume was given to another node.
     let mut txn = report::section(state, key, RESULT, result)?.freeing();
     for section in [REQUESTED_AT, "location"] {
         txn.preconditions.push(report::unchanged(state, &key::section(key.as_str(), section)));
@@ -96,7 +101,8 @@ fn report_txn(
     let name = volume.name();
     let uid = volume.meta.uid;
     for Finding { pool, format, .. } in findings {
-        if format.is_some() && *pool != found.pool {
+        let has_data = format.is_some();
+        if has_data && *pool != found.pool {
             let text = format!(
                 "pool \"{pool}\" has another copy of volume \"{name}\" ({uid}); keep it until you \
                  know that it has no newer data"
@@ -150,7 +156,9 @@ async fn search_pools(node: &Node, state: &Snapshot, volume: &Object<Volume>) ->
     Ok(survey)
 }
 
-/// Looks for the volume's data and its record in one pool.
+/// Looks in one pool for the volume's data, and for the pool's record of its content. The result
+/// has a `format` only if the data exists, and a `grown_size` only if it is larger than the store
+/// says.
 async fn search_pool(
     node: &Node,
     state: &Snapshot,
@@ -159,24 +167,25 @@ async fn search_pool(
 ) -> Result<Finding> {
     let uid = volume.meta.uid;
     let pool = node.pool(state, name.as_str()).await?;
-    let required =
+    let required_format =
         object::expect::<PoolKind>(state, None, name.as_str())?.spec.kind.required_format();
 
-    // A move that the state does not know may have changed the format.
+    // The store may have been restored to before a move that changed the format.
     let mut format = None;
     for candidate in [volume.spec.format, DiskFormat::Qcow2, DiskFormat::Raw] {
-        let is_possible = required.is_none_or(|required| candidate == required);
+        let is_possible = required_format.is_none_or(|required| candidate == required);
         if is_possible && pool.volumes().exists(uid, candidate).await? {
             format = Some(candidate);
             break;
         }
     }
 
-    // SAN and replicated volumes cannot be opened until they are found. And a damaged header must
-    // not hide a volume, which a backup can still be restored into.
+    // The size is not read in the pools that require qcow2 (SAN and DRBD), whose volumes cannot be
+    // opened until the search has ended. An error is ignored: a damaged header must not hide a
+    // volume that a backup can still be restored into.
     let mut grown_size = None;
     if let Some(format) = format
-        && required != Some(DiskFormat::Qcow2)
+        && required_format != Some(DiskFormat::Qcow2)
         && node.has_version(version::FOUND_SIZE)
         && let Ok(info) = pool.volumes().inspect(uid, format, None).await
     {
@@ -190,17 +199,19 @@ async fn search_pool(
     Ok(Finding { pool: name, format, grown_size, record })
 }
 
-/// Decides which pool or archive has the volume's current data. `None` if the volume has no data in
-/// a pool, and its object says so too.
+/// Decides which pool or archive has the volume's current data, after the store was restored or
+/// recovered and may be outdated. Returns `None` if no pool has data and the store expects none.
 fn choose_copy(volume: &Object<Volume>, survey: &Survey) -> Result<Option<FoundVolume>> {
     let findings = &survey.findings;
+    let has_disk = |finding: &Finding| finding.format.is_some();
 
-    // The target of a move is complete only once its source has been recorded as obsolete.
+    // `content` is what a pool has recorded about its disk. The target of a move (`Incoming`) is
+    // complete only once its source has been recorded as `Obsolete`.
     let is_copied = findings.iter().any(|finding| finding.content() == Some(&Content::Obsolete));
     let is_current = |finding: &&Finding| match finding.content() {
         Some(Content::Obsolete) => false,
-        Some(Content::Incoming) => is_copied && finding.format.is_some(),
-        _ => finding.format.is_some(),
+        Some(Content::Incoming) => is_copied && has_disk(finding),
+        _ => has_disk(finding),
     };
     let current: Vec<&Finding> = findings.iter().filter(is_current).collect();
 
@@ -218,20 +229,23 @@ fn choose_copy(volume: &Object<Volume>, survey: &Survey) -> Result<Option<FoundV
         [] => {}
     }
 
+    // No pool that was searched has a current disk, but a record may name the volume's archive.
     if let Some(found) = findings.iter().find_map(|finding| in_archive(volume, finding)) {
         return Ok(Some(found));
     }
 
-    // Even a volume without data in the state may have been filled and moved since.
+    // A pool that could not be searched may have the data, even if the store says that the disk was
+    // never created: it may have been created and moved after the store's backup.
     if let Some((pool, error)) = &survey.unavailable {
         let message = format!("its data may be in pool \"{pool}\", which has failed: {error}");
         return Err(Error::unavailable(message).hint("mount the pool; the search is repeated"));
     }
 
+    // Any disk that is left is obsolete or incomplete, which shows that the data is elsewhere.
     let status = &volume.status;
-    let has_data = status.data.as_ref().is_some_and(|data| data.ready.is_some());
-    let is_expected = status.is_archived() || !has_data;
-    if is_expected && findings.iter().all(|finding| finding.format.is_none()) {
+    let was_created = status.data.as_ref().is_some_and(|data| data.ready.is_some());
+    let expects_no_disk = status.is_archived() || !was_created;
+    if expects_no_disk && !findings.iter().any(has_disk) {
         return Ok(None);
     }
 

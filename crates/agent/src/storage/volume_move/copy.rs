@@ -37,7 +37,8 @@ const WAIT_FOR_VOLUME: &str = "waiting for other work on the volume";
 const SWITCH: &str = "switching to the new disk";
 
 impl Mover<'_> {
-    /// Locks the volume and makes the target equal to it. A guest's I/O is held afterwards. The
+    /// Locks the volume, leaves the guard in `locks`, and makes the target equal to the source. On
+    /// success, a guest's I/O to the disk stays suspended until the caller switches or aborts. The
     /// outer error is retried, and the inner one aborts the move.
     pub(super) async fn copy_to_target(
         &mut self,
@@ -52,6 +53,7 @@ impl Mover<'_> {
         if let Err(error) = self.check_wanted(guest.as_ref()) {
             return Ok(Err(error));
         }
+        // No retry helps if the driver cannot move disks.
         if let Err(error) = self.driver() {
             return Ok(Err(error));
         }
@@ -62,12 +64,16 @@ impl Mover<'_> {
             None => false,
         };
         if !is_adopted {
-            // This invalidates a `Copied` of an earlier attempt that is still on its way.
+            // An earlier attempt's commit of `Copied` may still be in flight. Changing the report
+            // makes it fail, before the target is overwritten.
             let last = self.last_report();
             self.store_report(MoveReport { attempt: last.attempt + 1, ..last }).await?;
+            // Waits only for this node's view of the store to show the new report.
             self.wait_for_view(|_| true).await?;
         }
 
+        // If the guest's process has ended or changed, that explains a failure better than its
+        // error.
         let copied = self.copy(guest.as_ref(), is_adopted).await;
         if copied.is_err() && guest.is_some() && self.guest().await? != guest {
             return Ok(Err(self.not_moved("its guest exited during the move")));
@@ -98,8 +104,10 @@ impl Mover<'_> {
         }
     }
 
-    /// Creates and fills the target, by the method in the module's table. `is_adopted` means that
-    /// the target exists and the guest is already mirroring to it.
+    /// Creates and fills the target. A disk that a guest has open is mirrored, and its I/O is left
+    /// suspended. Any other disk is copied as a file if possible, and otherwise converted.
+    ///
+    /// `is_adopted` means that the target exists and the guest is already mirroring to it.
     async fn copy(&self, guest: Option<&Handle>, is_adopted: bool) -> Result<()> {
         let Self { node, moving, volume, .. } = *self;
         let uid = volume.meta.uid;
@@ -145,9 +153,10 @@ impl Mover<'_> {
                 key: source.key.clone(),
                 cluster_size: moving.to_cluster_size,
             };
+            // What the target takes from the source's file; with `None`, it starts empty.
             let keep = match live {
                 None if self.can_copy_file(&source, &to_spec) => Some(ReceiveMode::All),
-                // A mirror copies only the current content.
+                // A mirror copies only the current content, so the snapshots are copied first.
                 Some(_) if moving.snapshots => Some(ReceiveMode::Snapshots),
                 _ => None,
             };
@@ -157,6 +166,8 @@ impl Mover<'_> {
             if keep == Some(ReceiveMode::All) {
                 return self.check_target().await;
             }
+            // The copy cannot pause while the target grows, so its space is reserved. Where that is
+            // not released below, the pool frees the rest once the volume is idle.
             to.volumes().reserve(uid, self.data_size(&state, &source)?.min(size)).await?;
         }
 
@@ -277,7 +288,8 @@ impl Mover<'_> {
         Ok(())
     }
 
-    /// Creates an empty target, or one with the part `keep` of the source's file.
+    /// Creates the target. `keep` says what it takes from the source's file: everything, or only
+    /// the snapshots. With `None`, it is empty.
     async fn create_target(
         &self,
         guest: Option<&Handle>,
@@ -296,6 +308,7 @@ impl Mover<'_> {
         let from = self.pool(&moving.from).await?;
         let to = self.pool(&moving.to).await?;
         let transfers = to.volumes().require_transfers()?;
+        // This fails if the pool has a copy of the volume that this move did not create.
         transfers.prepare_incoming(uid, moving.task).await?;
         let Some(keep) = keep else { return to.volumes().ensure_volume(request).await };
 
@@ -342,7 +355,7 @@ impl Mover<'_> {
     async fn wait_for_mirror(&self, handle: &Handle, plan: &DiskMove) -> Result<()> {
         let driver = self.driver()?;
         let uid = self.volume.meta.uid;
-        let mut first_pass: Option<u64> = None;
+        let mut first_pass_bytes: Option<u64> = None;
         let mut is_synchronous = false;
 
         loop {
@@ -356,11 +369,12 @@ impl Mover<'_> {
             self.node.progress.set(uid, Live::at(step::COPY_DISK, done, total));
 
             // The guest writes at full speed until the data that was there has been copied once.
-            // Then its writes wait for the target, or a busy disk would never catch up.
-            if first_pass.is_none() && total > 0 {
-                first_pass = Some(total);
+            // Then its writes wait for the target, or a busy disk would never catch up. `total`
+            // grows with the guest's writes, so its first value is the size of that data.
+            if first_pass_bytes.is_none() && total > 0 {
+                first_pass_bytes = Some(total);
             }
-            if !is_synchronous && first_pass.is_some_and(|first_pass| done >= first_pass) {
+            if !is_synchronous && first_pass_bytes.is_some_and(|bytes| done >= bytes) {
                 driver.synchronize_writes(handle, plan.id).await?;
                 is_synchronous = true;
             }
