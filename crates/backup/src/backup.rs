@@ -111,6 +111,8 @@ impl BackupRequest {
 
     /// Builds the manifest. `maps` are in the order of the disks.
     fn build_manifest(&self, maps: &[BuiltMap], statistics: Statistics) -> Manifest {
+        // A map lists a disk's chunks. It is inline in the backup object, or stored as separate
+        // nodes.
         let disks = self.disks.iter().zip(maps).map(|(disk, map)| DiskInfo {
             name: disk.name.clone(),
             size: disk.source.size(),
@@ -161,6 +163,9 @@ impl Namespace {
     }
 
     /// Stores the new chunks that `read` finds on each disk, and then commits the backup object.
+    ///
+    /// If a backup with this id and source exists, that is returned instead, so a request can be
+    /// repeated.
     async fn store_backup(
         &self,
         request: BackupRequest,
@@ -173,14 +178,16 @@ impl Namespace {
             return request.adopt_existing(manifest);
         }
 
+        // If a step before the commit fails, dropping the writer ends its session in the
+        // repository.
         let mut writer = BackupWriter::start(self, transfer).await?;
         let plans = self.plan_disks(&request).await?;
         transfer.progress.add_total(plans.iter().map(DiskPlan::read_bytes).sum());
 
         let mut statistics = Statistics::default();
         let maps = store_disks(&plans, read, &mut writer, &mut statistics, transfer).await;
-        // The next attempt can reuse indexed packs. After other errors, the repository may not
-        // answer.
+        // Index the packs that were uploaded before the failure, so that the next attempt reuses
+        // their chunks. After other errors the repository may not answer, so that is left to prune.
         if matches!(maps, Err(Error::Full(_) | Error::Disk(_))) {
             writer.packs.index_uploaded().await;
         }
@@ -197,6 +204,7 @@ impl Namespace {
         let created = writer.commit(&request.id, object, inherited).await?;
         writer.session.finish().await;
         if !created {
+            // Another attempt with this id has committed first.
             return request.adopt_existing(self.manifest(&request.id).await?);
         }
 
@@ -249,8 +257,8 @@ fn inherited_parts(plans: Vec<DiskPlan>, maps: &[BuiltMap]) -> Vec<Inheritance> 
     inherited
 }
 
-/// Stores the new chunks of all disks, and returns their maps. Reads several disks at once, since
-/// they may be on different storage.
+/// Stores the new chunks of all disks. Returns each disk's map from chunk numbers to chunk ids, in
+/// the order of `plans`. Reads several disks at once, since they may be on different storage.
 async fn store_disks(
     plans: &[DiskPlan],
     read: ReadDisk,
@@ -339,7 +347,8 @@ struct Chunker {
 }
 
 impl Chunker {
-    /// Reads these byte ranges, and returns their map rows and the chunks that must be stored.
+    /// Reads these byte ranges, which start at chunk boundaries. Returns a map row (number and id)
+    /// for each chunk that is not all zeros, and the encoded chunks that the repository lacks.
     async fn read_batch(self, ranges: Vec<Range<u64>>) -> Result<Batch> {
         let mut batch = Batch::default();
         let mut pieces = Vec::with_capacity(ranges.len());
@@ -355,6 +364,7 @@ impl Chunker {
 
             batch.read_bytes += length as u64;
             pieces.push((range.start / CHUNK_SIZE, data));
+            // The source need not preserve this range for the backup any longer.
             self.source.release(range).await?;
         }
 

@@ -52,6 +52,7 @@ pub(crate) async fn fetch(
     form: Form,
     chunks: &mut [Option<Bytes>],
 ) -> Result<bool> {
+    // For each id, in the same order: its copies in the packs, with the preferred one first.
     let copies = index.locate(ids.to_vec()).await?;
 
     // Each attempt reads the next copy of every chunk that is still missing.
@@ -85,8 +86,9 @@ fn are_adjacent(previous: &ChunkRead, next: &ChunkRead) -> bool {
     previous.copy.pack == next.copy.pack && next.copy.range().start <= previous.copy.range().end
 }
 
-/// Reads adjacent chunks of one pack, and returns the intact ones with their slots. Flags the pack
-/// if it is damaged.
+/// Reads adjacent chunks of one pack with one request, and returns the intact ones with their slots
+/// in the caller's result. Flags the pack if it is damaged, so that later backups do not use it.
+/// `reads` must be sorted by offset, and not be empty.
 async fn read_adjacent(
     namespace: &Namespace,
     index: &Index,
@@ -107,11 +109,13 @@ async fn read_adjacent(
     let chunks = decode_adjacent(namespace, reads, data, form).await?;
 
     failed.retain(|read| chunks.iter().all(|(slot, _)| *slot != read.slot));
+    // A pack in the state `Damaged` has been flagged before.
     if failed.is_empty() || state == PackState::Damaged {
         return Ok(chunks);
     }
 
-    // A wrong entry in the stored index must not get an intact pack flagged.
+    // The stored index is only a hint, and a wrong entry must not get an intact pack flagged. So
+    // the pack's own table must confirm where a failed chunk is.
     if !index.is_hint || is_in_table(namespace, &failed).await? {
         tracing::debug!(pack = %pack.name, chunks = failed.len(), "read damaged chunks");
         flag_damaged(namespace, &pack.name).await;
@@ -120,6 +124,8 @@ async fn read_adjacent(
 }
 
 /// Returns the intact chunks in `data`, which starts at the first of `reads`, with their slots.
+///
+/// A chunk that is cut off or fails to decode is left out, so that the caller can try another copy.
 async fn decode_adjacent(
     namespace: &Namespace,
     reads: Vec<ChunkRead>,
@@ -128,7 +134,8 @@ async fn decode_adjacent(
 ) -> Result<Vec<(usize, Bytes)>> {
     let cipher = namespace.cipher.clone();
     let data_offset = reads[0].copy.offset;
-    // Someone who cannot change a locked pack can still add another with a forged chunk.
+    // Someone who cannot change a locked pack can still add another with a forged chunk. So in a
+    // repository with object lock, each chunk is hashed and compared with its id.
     let must_verify_ids = namespace.storage().object_lock().is_some();
 
     let decode = move || -> Result<Vec<(usize, Bytes)>> {
@@ -204,12 +211,14 @@ impl ChunkReader {
         Ok(Self { filter, ..Self::new(namespace, index) })
     }
 
-    /// Like [`Self::read`], but a chunk without an intact copy is `None`.
+    /// Reads chunks, in the order of `ids`. A chunk without an intact copy is `None`. Each `fetch`
+    /// reads only those that are still missing, and returns whether it has found them all.
     pub async fn read_intact(&self, ids: &[ChunkId], form: Form) -> Result<Vec<Option<Bytes>>> {
         let namespace = &self.namespace;
         let mut chunks = vec![None; ids.len()];
 
-        // The indexes that are already loaded cost least.
+        // The indexes that are already loaded cost least. One that `is_hint` comes from the stored
+        // index and may be wrong; `scanned` comes from the packs' own tables.
         let current = self.indexes.current.lock().clone();
         let scanned = if current.is_hint { self.indexes.scanned.get() } else { None };
         for index in std::iter::once(&current).chain(scanned) {
@@ -218,7 +227,7 @@ impl ChunkReader {
             }
         }
 
-        // Prune may have moved the chunks since then.
+        // Prune may have moved the chunks since those indexes were loaded.
         let reloaded = self.reload(&current).await?;
         if fetch(namespace, &reloaded, ids, form, &mut chunks).await? {
             return Ok(chunks);
@@ -229,6 +238,7 @@ impl ChunkReader {
             tracing::warn!(?namespace, "clearing the cache of a backup index that lacks chunks");
             namespace.cache().clear().await?;
         } else {
+            // Later backups must then check that the chunks which they inherit still exist.
             flag_missing_chunks(namespace).await;
         }
         Ok(chunks)

@@ -152,8 +152,11 @@ impl PackScan {
         }
     }
 
-    /// Lists the packs, and indexes their tables. Returns `None` if one is deleted meanwhile.
+    /// Lists the packs, and indexes the chunks in their tables that pass `filter`. Returns `None`
+    /// if a pack is deleted meanwhile: its chunks may have moved to a pack that was not listed, so
+    /// the caller must start again.
     async fn read_listed(namespace: &Namespace, filter: Option<&Filter>) -> Result<Option<Self>> {
+        // Prune's marks are listed before the packs, because it deletes a pack before its mark.
         let mut index = Index::with_markers(namespace).await?;
         let listed = list_packs(namespace).await?;
 
@@ -172,7 +175,8 @@ impl PackScan {
                 Err(error) => return Err(error),
             };
 
-            // Even a pack without rows is added, so that `packs` and the run number them alike.
+            // The run (a sorted file of entries) refers to a pack by its position in `packs`, so
+            // even a pack without rows is added to both.
             rows.retain(|row| filter.is_none_or(|is_wanted| is_wanted(&row.id)));
             packs.push((pack.clone(), state));
             builder.add_pack(pack, rows);

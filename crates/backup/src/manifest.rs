@@ -143,6 +143,8 @@ pub(crate) struct StoredBackup {
 impl StoredBackup {
     /// Builds a backup object: the sealed manifest, then a sealed section for each map and
     /// attachment. Refuses a backup that could not be read again.
+    ///
+    /// `maps` and `attachments` must be in the order in which the manifest lists them.
     pub fn encode(
         cipher: &Cipher,
         manifest: &Manifest,
@@ -180,6 +182,9 @@ impl StoredBackup {
     }
 
     /// Reads and authenticates the manifest of a backup, and locates its sections.
+    ///
+    /// The object has the length of its header, the header (the sealed manifest), and then a
+    /// section for each disk's map and each attachment.
     pub async fn open(namespace: &Namespace, id: &str) -> Result<Self> {
         validate_id(id)?;
 
@@ -197,6 +202,7 @@ impl StoredBackup {
         }
         let header = prefix.get(HEADER_OFFSET..header_end).ok_or_else(|| damaged(id))?;
 
+        // Authentication covers the id, so the manifest of another backup is rejected too.
         let json = namespace.cipher.open(manifest_context(id).as_bytes(), header);
         let manifest =
             json.and_then(|json| Manifest::parse(&json, id)).ok_or_else(|| damaged(id))?;
@@ -207,6 +213,7 @@ impl StoredBackup {
             sections.push(offset..offset + size);
             offset += size;
         }
+        // Each section is sealed with the header's salt, which binds it to this object.
         Ok(Self { manifest, binding: header[..SALT_SIZE].to_vec(), sections, length: offset })
     }
 
@@ -299,9 +306,11 @@ impl Namespace {
     /// Deletes a backup if it exists and is neither pinned nor locked. [`Self::prune`] frees the space.
     pub async fn delete(&self, id: &str) -> Result<()> {
         validate_id(id)?;
+        // An unmounted repository must not make the backup look deleted already.
         self.check_present().await?;
 
-        // The manifest is not read, so that a damaged backup can be deleted.
+        // One byte shows whether the backup exists. The manifest is not decoded, so that a damaged
+        // backup can be deleted.
         match self.get_object(BACKUPS, id, Some(0..1)).await {
             Err(Error::NotFound(_)) => return Ok(()),
             Ok(_) | Err(Error::Damaged(_)) => {}
@@ -318,8 +327,9 @@ impl Namespace {
             return Err(Error::Locked(format!("backup \"{id}\""), until));
         }
 
-        // Prune needs the marker to believe an empty listing, and releases up to 0.2.0 created
-        // namespaces without it. A full repository must still allow the deletion.
+        // This may be the last backup, and prune trusts an empty listing only if it has the marker.
+        // Releases up to 0.2.0 created namespaces without one. A full repository must still allow
+        // the deletion.
         match self.storage().put_new(&self.path(BACKUPS, LISTING_MARKER), Bytes::new()).await {
             Ok(_) | Err(Error::Full(_)) => {}
             Err(error) => return Err(error),

@@ -35,15 +35,20 @@ pub(super) struct MapBuilder {
 
 impl MapBuilder {
     /// Starts with the parent's map, or with an empty one for a full backup.
+    ///
+    /// A map lists a disk's chunks in nodes, each for `NODE_BYTES` of the disk. The nodes are
+    /// either all inline in the backup object, or each stored as a chunk that backups can share.
     pub fn new(writer: &BackupWriter, disk_size: u64, parent: Option<&ParentDisk>) -> Self {
         let is_inline = writer.namespace.format() == Format::V1 || disk_size <= NODE_BYTES;
         let changed = parent.map(|parent| parent.changed.clone()).unwrap_or_default();
 
         // A node of the parent is shared unless its part of the disk has changed, or it is inline
-        // in only one of the two maps.
+        // in only one of the two maps. The others are `outdated`, and are rebuilt as the new rows
+        // arrive.
         let mut nodes = DiskMap::new();
         let mut outdated = DiskMap::new();
         for node in parent.iter().flat_map(|parent| &parent.map) {
+            // The disk may have grown since the parent.
             let node = MapNode { disk_size, ..node.clone() };
             let was_inline = node.id().is_none();
             if overlaps(&changed, &node.bytes()) || was_inline != is_inline {
@@ -53,6 +58,7 @@ impl MapBuilder {
             }
         }
 
+        // The count is corrected as each outdated node is replaced.
         let chunks = parent.map_or(0, |parent| parent.info.chunks);
         Self {
             map: BuiltMap { nodes, chunks, is_inline },

@@ -89,6 +89,7 @@ async fn open_parent(
         parent: incremental.parent.clone(),
         reason: reason.into(),
     };
+    // Other errors, such as an unreachable repository, are no reason for a full backup.
     let parent_error = |error: Error| match error {
         Error::NotFound(what) => unusable(&format!("{what} does not exist")),
         Error::Damaged(_) => unusable("it is damaged"),
@@ -100,8 +101,8 @@ async fn open_parent(
         return Err(unusable("it is a backup of another source"));
     }
 
-    let number = parent.disk_number(&disk.name).map_err(parent_error)?;
-    let old_size = parent.manifest.disks[number].size;
+    let disk_index = parent.disk_number(&disk.name).map_err(parent_error)?;
+    let old_size = parent.manifest.disks[disk_index].size;
     let size = disk.source.size();
     if size < old_size {
         return Err(unusable(&format!("disk \"{}\" has shrunk", disk.name)));
@@ -119,8 +120,8 @@ async fn open_parent(
     dirty.push(old_size..size);
     let changed = whole_chunks(dirty, size);
 
-    let map = parent.read_map(namespace, number).await.map_err(parent_error)?;
-    let info = parent.manifest.disks[number].clone();
+    let map = parent.read_map(namespace, disk_index).await.map_err(parent_error)?;
+    let info = parent.manifest.disks[disk_index].clone();
     Ok(ParentDisk { manifest: parent.manifest, info, map, changed })
 }
 

@@ -107,14 +107,15 @@ impl RunBuilder {
         Ok(())
     }
 
-    /// Creates a run of about `size` bytes, whose content comes from `write`. It is on disk, unless
-    /// it is small and temporary or the directory cannot be used.
+    /// Creates a run (a sorted index file) of about `size` bytes, whose content comes from `write`.
+    /// It is on disk, unless it is small and temporary or the directory cannot be used.
     fn create_run(
         &mut self,
         size: u64,
         write: impl FnOnce(&File) -> io::Result<()>,
     ) -> io::Result<Arc<Run>> {
-        let mut memory = None;
+        let mut memory_permit = None;
+        // Only a builder that holds the cache's lock leaves its runs in the directory.
         let stays_in_cache = self.lock.is_some();
         if stays_in_cache || size > SMALL_RUN_BYTES {
             let stem = random_name().map_err(io::Error::other)?;
@@ -126,17 +127,20 @@ impl RunBuilder {
                 // Backups and restores are needed most when a disk is full, so use memory instead.
                 Err(error) => {
                     tracing::warn!(%error, "cannot write a backup index to the cache directory");
+                    // The run holds its share of the budget until it is dropped. If the budget is
+                    // used up, the disk's error is returned.
                     let size_mib = (size >> 20) as u32;
                     let reserved = MEMORY_BUDGET.try_acquire_many(size_mib);
-                    memory = Some(reserved.map_err(|_| error)?);
+                    memory_permit = Some(reserved.map_err(|_| error)?);
                 }
             }
         }
 
         let file = memfd_create("novacron-backup-index", MemfdFlags::CLOEXEC)?.into();
         write(&file)?;
+        // A run in memory has no file name.
         let mut run = Run::open(file, None)?;
-        run.memory = memory;
+        run.memory = memory_permit;
         Ok(Arc::new(run))
     }
 

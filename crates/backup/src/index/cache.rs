@@ -72,9 +72,11 @@ impl IndexCache {
         RunBuilder::new(directory, None, Vec::new())
     }
 
-    /// Adds the segments that the cache lacks, and returns its runs. Returns `None` if the namespace
-    /// has no complete stored index.
+    /// Downloads the segments of the repository's stored index that the cache lacks, and returns
+    /// the cache's runs: the sorted local files that are built from segments. Returns `None` if the
+    /// namespace has no complete stored index.
     pub(super) async fn update(&self, namespace: &Namespace) -> Result<Option<Vec<Arc<Run>>>> {
+        // Without the lock, the cached runs are still used, but the new ones are only temporary.
         let lock = self.lock().await;
         let SegmentListing { sizes: mut wanted, is_complete } = segment::list(namespace).await?;
         if !is_complete {
@@ -99,6 +101,7 @@ impl IndexCache {
         }
 
         cache_io(move || {
+            // Spilling writes the entries that are still in memory to a run.
             if !builder.pending.segments.is_empty() {
                 builder.spill()?;
             }

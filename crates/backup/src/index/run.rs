@@ -108,6 +108,9 @@ impl PendingRun {
 
 impl Run {
     /// Reads the header of a run. Fails unless it agrees with the size of the file.
+    ///
+    /// The file has the header, the run's segments as JSON, the pack records and the entries, in
+    /// that order. `name` is its name in the cache directory, or `None` for a temporary run.
     pub fn open(file: File, name: Option<String>) -> io::Result<Self> {
         let mut header = [[0; 8]; HEADER_SIZE / 8];
         file.read_exact_at(header.as_flattened_mut(), 0)?;
@@ -167,8 +170,9 @@ impl Run {
         }
     }
 
-    /// An interpolation search. Returns the position and entries of a window that starts shortly
-    /// before the place of `id`.
+    /// An interpolation search in the entries, which are sorted by id. Returns the position and the
+    /// entries of a window; all entries before it have ids below `id`. The caller scans on from
+    /// there, since the entries for `id` may be absent or extend past the window.
     fn search(&self, id: &ChunkId) -> io::Result<(u64, Vec<[u8; ENTRY_SIZE]>)> {
         // `positions` are the entries that are left to search. `prefixes` bounds the first 64 bits
         // of their ids.
@@ -232,7 +236,8 @@ impl Run {
     }
 }
 
-/// Writes one run with the content of several. The packs keep their order.
+/// Merges several runs, each sorted by chunk id, into one sorted run in `file`. The packs keep
+/// their order, and duplicate entries are kept.
 pub(crate) fn merge(runs: &[Arc<Run>], file: &File) -> io::Result<()> {
     let segments = runs.iter().flat_map(|run| run.segments.clone()).collect();
     let pack_count = runs.iter().map(|run| run.pack_count).sum();
@@ -255,16 +260,16 @@ pub(crate) fn merge(runs: &[Arc<Run>], file: &File) -> io::Result<()> {
     let mut heap = BinaryHeap::new();
     let heap_item =
         |entry: Entry, input: usize| Reverse((u128::from_be_bytes(entry.id), input, entry));
-    for (number, input) in inputs.iter_mut().enumerate() {
+    for (input_index, input) in inputs.iter_mut().enumerate() {
         if let Some(entry) = input.next_entry()? {
-            heap.push(heap_item(entry, number));
+            heap.push(heap_item(entry, input_index));
         }
     }
 
-    while let Some(Reverse((_, number, entry))) = heap.pop() {
+    while let Some(Reverse((_, input_index, entry))) = heap.pop() {
         entry.write(&mut to)?;
-        if let Some(next) = inputs[number].next_entry()? {
-            heap.push(heap_item(next, number));
+        if let Some(next) = inputs[input_index].next_entry()? {
+            heap.push(heap_item(next, input_index));
         }
     }
     to.flush()

@@ -132,10 +132,12 @@ fn context(name: &str) -> String {
     format!("index segment {name}")
 }
 
-/// Makes the stored index cover each pack once, in few segments. `writers` are the sessions that
-/// will add their own packs. Concurrent calls can only leave duplicates.
+/// Makes the stored index cover each pack once, in few segments. A segment is an immutable object
+/// with copies of many packs' tables. `writers` are the sessions that will add their own packs.
+/// Concurrent calls can only leave duplicates.
 pub(crate) async fn rebuild(namespace: &Namespace, writers: &BTreeSet<String>) -> Result<()> {
-    // Segments are listed first, so a pack of theirs that is not listed has been deleted.
+    // Segments are listed before packs, so a pack that a segment names but the listing lacks has
+    // been deleted. `is_complete` means that the index also covers the packs from before format 2.
     let SegmentListing { sizes: listed, is_complete } = list(namespace).await?;
     let mut uncovered: BTreeSet<PackRef> = list_packs(namespace).await?.into_iter().collect();
 
@@ -143,7 +145,8 @@ pub(crate) async fn rebuild(namespace: &Namespace, writers: &BTreeSet<String>) -
     let mut replaced = Vec::new();
     let mut segments = read_all(namespace, listed);
     while let Some(segment) = segments.try_next().await? {
-        // A table counts only if its pack exists, and no earlier segment covers it.
+        // A table counts only if its pack exists, and no earlier segment covers it. An unreadable
+        // segment counts as empty: it is deleted, and its packs are indexed again below.
         let mut tables = segment.tables.unwrap_or_default();
         tables.retain(|(pack, _)| uncovered.remove(pack));
 
@@ -164,13 +167,16 @@ pub(crate) async fn rebuild(namespace: &Namespace, writers: &BTreeSet<String>) -
     let mut tables = read_tables(namespace, uncovered.into_iter().collect());
     while let Some((pack, table)) = tables.next().await {
         match table {
+            // The pack was deleted meanwhile, or its table is damaged, so there is nothing to
+            // index.
             Err(Error::NotFound(_) | Error::Damaged(_)) => {}
             rows => writer.write(namespace, &pack, &rows?).await?,
         }
     }
     writer.flush(namespace).await?;
 
-    // The new segments are stored first, so that a crash leaves no gap in the index.
+    // The marker that declares the index complete, and the deletions, come after the new segments
+    // are stored, so that a crash leaves no gap in the index.
     if !is_complete {
         namespace.put_object(INDEX, INDEX_MARKER, Bytes::new()).await?;
     }
