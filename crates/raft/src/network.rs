@@ -122,8 +122,10 @@ impl Connection {
         response.map_err(|error| RemoteError::new(self.peer.number, error).into())
     }
 
-    /// Sends the current snapshot file. The file is self-describing, so it may be newer than the
-    /// snapshot that openraft asked for.
+    /// Sends the current snapshot file in parts, and returns the peer's response to its
+    /// installation. The file is self-describing, so it may be newer than the snapshot that
+    /// openraft asked for. After an error, openraft retries, and the transfer starts from the first
+    /// part again.
     async fn send_snapshot(
         &self,
         vote: Vote,
@@ -151,6 +153,7 @@ impl Connection {
                     return Ok(response);
                 }
                 PartResponse::Failed(why) => return Err(CallError::NoResponse(why)),
+                // The peer has dropped this transfer, or expects more data after the last part.
                 PartResponse::Continue | PartResponse::Restart => {
                     return Err(CallError::NoResponse(
                         "the transfer was superseded by another".to_owned(),

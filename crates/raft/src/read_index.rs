@@ -95,13 +95,15 @@ impl Reads {
     }
 
     /// Asks the other voters whether they still hold this leader's vote. Returns the vote as soon
-    /// as a quorum does.
+    /// as a quorum does. `None` if this member is not the leader, or if too few voters confirm in
+    /// time.
     async fn confirm_with_quorum(&self) -> Option<Vote> {
         let vote = self.log.leading()?;
         let request = encode(&Request::Confirm(vote), &[]).ok()?;
 
-        // Half of each set of voters makes a majority with this member. Only that many are asked at
-        // first, and those that have responded recently are preferred.
+        // There are two sets of voters during a membership change, and otherwise one. Half of each
+        // set makes a majority with this member. Only that many voters are asked at first, and
+        // those that have responded recently are preferred.
         let mut voters = Voters::known_to(&self.raft);
         voters.others.sort_by_key(|peer| !self.last_contact.within(peer.number, RECENT));
         let needed: usize = voters.sets.iter().map(|set| set.len() / 2).sum();
@@ -115,6 +117,7 @@ impl Reads {
             let confirmed_by = tokio::select! {
                 Some(response) = responses.next() => response,
                 () = &mut fallback_delay, if !not_asked.is_empty() => None,
+                // Every voter has been asked, and has responded or timed out.
                 else => return None,
             };
 
@@ -127,6 +130,8 @@ impl Reads {
                 }
             }
         }
+
+        // Returning drops the outstanding calls, whose responses no longer matter.
         Some(vote)
     }
 

@@ -61,8 +61,10 @@ impl Survivor {
 
         // Entries that are not known to be committed count too: the lost leader may have
         // acknowledged them to a writer.
-        let next = last.map_or(0, |last| last.index + 1);
-        let locations = recovered.index.find(next, u64::MAX).on_disk;
+        let first_index = last.map_or(0, |last| last.index + 1);
+
+        // A log that has just been opened has no cached entries, so `on_disk` lists them all.
+        let locations = recovered.index.find(first_index, u64::MAX).on_disk;
         let entries = log::read_entries(disk, &locations);
         for entry in entries.map_err(|error| OpenError::io(disk.path(""), error))? {
             last = Some(entry.log_id);
@@ -78,6 +80,7 @@ impl Survivor {
             }
         }
 
+        // A store with neither a snapshot nor an entry has nothing to recover from.
         let last = last.ok_or(OpenError::Missing { file: disk.path(META) })?;
         let voted_term = recovered.meta.vote.map_or(0, |vote| vote.leader_id().term);
         let members = members.membership();
@@ -99,8 +102,11 @@ impl Survivor {
         &self.voters
     }
 
-    /// Creates the new store in a directory that has none, after applying `first` to the state.
+    /// Creates a store with this survivor's state in a directory that has none. Its only voter is
+    /// `options.node`. The transaction `first` is applied to the state before it is written.
     pub fn create_store(self, dir: &Path, options: &Options, first: &Txn) -> Result<(), OpenError> {
+        // The lost members may have issued later revisions. The jump skips those, so that a client
+        // that holds one is not treated as up to date.
         let revision = self.state.revision() + crate::backup::REVISION_JUMP;
         let mut state = State::load(revision, self.state.dump());
         state.apply(first).map_err(|error| OpenError::Raft(error.to_string()))?;

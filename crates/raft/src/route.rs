@@ -57,6 +57,7 @@ impl Route<'_> {
                     batch::CommitResult::NotLeader(returned) => proposal = returned,
                 },
                 Leader::Remote(peer) => {
+                    // `None` means that the request was not sent, or that the peer no longer leads.
                     if let Some(outcome) = Box::pin(self.forward(&peer, &proposal)).await {
                         return outcome;
                     }
@@ -64,7 +65,8 @@ impl Route<'_> {
                 Leader::Unknown => {}
             }
 
-            // The transaction has certainly had no effect, so a retry cannot apply it twice.
+            // The transaction has certainly had no effect, so a retry cannot apply it twice. But
+            // there is no retry once this member's store has failed or is shutting down.
             if let Some(why) = self.pipeline.failure() {
                 return Err(CommitError::Unknown(why));
             }
@@ -73,12 +75,13 @@ impl Route<'_> {
             }
 
             let election = async {
-                // A stopped store sends no more updates.
+                // A stopped store sends no more updates. Wait out the delay then, instead of
+                // spinning.
                 if updates.changed().await.is_err() {
                     std::future::pending::<()>().await;
                 }
             };
-            // Either way, look up the leader again.
+            // Look up the leader again after an election or after the delay, whichever is first.
             let _ = tokio::time::timeout(RETRY_DELAY, election).await;
         }
     }
@@ -96,7 +99,8 @@ impl Route<'_> {
         }
     }
 
-    /// Forwards the transaction to another member; `None` if it had no effect.
+    /// Forwards the transaction to the presumed leader, and returns its outcome once this member
+    /// has caught up with it. `None` means that it certainly had no effect, and may be sent again.
     async fn forward(
         &self,
         peer: &Peer,

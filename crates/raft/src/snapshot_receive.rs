@@ -22,7 +22,9 @@ struct Transfer {
 }
 
 impl Incoming {
-    /// Receives a part. After the last one, the snapshot is installed before the response is sent.
+    /// Receives one part of a snapshot. After the last part, the snapshot is installed before the
+    /// response is sent. A part that is out of sequence or cannot be written ends the transfer in
+    /// progress, whose sender must then start over.
     pub async fn receive(
         &self,
         raft: &Raft,
@@ -31,7 +33,7 @@ impl Incoming {
         body: Vec<u8>,
     ) -> PartResponse {
         let vote = part.vote;
-        let last = part.last;
+        let is_last_part = part.last;
 
         // The lock is held through the installation, because a new transfer truncates the file.
         let mut transfer = self.0.lock().await;
@@ -44,16 +46,18 @@ impl Incoming {
         match written.map_err(io::Error::other).flatten() {
             Err(error) => PartResponse::Failed(error.to_string()),
             Ok(None) => PartResponse::Restart,
-            Ok(Some(unfinished)) if !last => {
+            Ok(Some(unfinished)) if !is_last_part => {
                 *transfer = Some(unfinished);
                 PartResponse::Continue
             }
-            Ok(Some(_)) => install(raft, disk, vote).await,
+            Ok(Some(_complete)) => install(raft, disk, vote).await,
         }
     }
 }
 
-/// Appends a part; `None` if it does not continue the current transfer.
+/// Appends a part to the snapshot's temporary file, and returns the updated transfer. A part at
+/// offset 0 replaces `current` with a new transfer. `None` if any other part does not continue
+/// `current`.
 fn write_part(
     disk: &dyn Disk,
     current: Option<Transfer>,

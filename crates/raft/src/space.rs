@@ -55,9 +55,15 @@ struct Files {
 }
 
 impl Space {
-    /// Takes over the spare segment and the reserve of the last run, and refills the reserve.
+    /// Takes over the spare segment and the reserve of the last run, and refills the reserve. The
+    /// spare is the log's next segment, filled with zeros in advance. The reserve is a file that
+    /// holds space for the time when the disk is full.
     pub fn open(disk: Arc<dyn Disk>, options: &Options) -> io::Result<Arc<Self>> {
+        // Both removals in this function only free space, so they may fail: the next spare
+        // overwrites these files.
         let _ = disk.remove(SPARE_TEMPORARY);
+
+        // A missing or unreadable reserve counts as empty, and `measure` creates it again.
         let reserve = disk.open(RESERVE).and_then(|file| file.len()).unwrap_or(0);
 
         // A crash can leave a start frame in the spare, and recovery relies on zeroed segments.

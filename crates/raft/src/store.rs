@@ -105,7 +105,8 @@ impl RaftStore {
             blocking(move || load(&disk, &options)).await?
         };
 
-        // The pipeline exists before the log's writer, so that a failed write can close it.
+        // The pipeline queues transactions for Raft. It exists before the log's writer, so that a
+        // failed write can close it.
         let pipeline = Pipeline::new();
         let on_failure = fail_pipeline(&pipeline);
         let (writer, index, log_thread) =
@@ -127,6 +128,7 @@ impl RaftStore {
             leadership: leadership.clone(),
         };
 
+        // The log must keep its entries until a snapshot of the state machine covers them.
         let log = log.with_purge_limit(machine.purge_limit());
         let raft = start_raft(&options, network, log, machine).await?;
         pipeline.start(raft.clone());
@@ -142,6 +144,8 @@ impl RaftStore {
             timeout: options.election,
             spread: options.election_spread,
         });
+
+        // Dropping the store aborts these tasks.
         let tasks = [
             tokio::spawn(take_snapshots(raft.clone(), shared.due.clone())).abort_handle(),
             tokio::spawn(publish_leader(raft.clone(), leader.clone(), durable.clone()))
@@ -151,6 +155,7 @@ impl RaftStore {
             tokio::spawn(elections.clone().run()).abort_handle(),
         ];
 
+        // `shutdown` joins these threads. A store on a simulated disk has none.
         let threads = Mutex::new(log_thread.into_iter().chain(space_thread).collect());
         let reads = Reads::new(raft.clone(), durable.clone(), peers.clone(), last_contact.clone());
         Ok(Arc::new(Self {
@@ -210,7 +215,9 @@ impl RaftStore {
         Health { failed, full: space.is_full(), free_bytes: space.free_bytes() }
     }
 
-    /// Handles a request that another member sent with [`Peers::call`].
+    /// Handles a request that another member sent with [`Peers::call`]. Returns the encoded
+    /// response. A message has a JSON head and a binary body; the body is empty in everything but a
+    /// snapshot part.
     pub async fn handle_request(&self, request: &[u8]) -> std::io::Result<Vec<u8>> {
         let (request, body) = decode::<Request>(request)?;
         match request {
@@ -218,7 +225,8 @@ impl RaftStore {
             Request::Vote(rpc) => encode(&self.handle_vote(rpc).await, &[]),
             Request::Snapshot(part) => encode(&self.handle_snapshot_part(part, body).await?, &[]),
             Request::Commit(proposal) => {
-                // The sender waits to apply this commit, so its notification must not be deferred.
+                // The sender waits to apply this commit. While this guard exists, the leader does
+                // not defer telling the members about new commits.
                 let _waiter = self.remote_waiters.wait();
                 encode(&self.commit_locally(proposal.txn).await, &[])
             }
@@ -548,11 +556,13 @@ struct OnDisk {
 }
 
 /// Loads the log and the snapshot, checks that they fit together, and converts an older format.
+/// Creates an empty log if the disk has no store.
 fn load(disk: &Arc<dyn Disk>, options: &Options) -> Result<OnDisk, OpenError> {
     let mut recovered = recover(&**disk, options, snapshot::exists(&**disk))?;
     let loaded = snapshot::read(&**disk, SNAPSHOT)?;
 
-    // The effects of purged entries exist only in the snapshot, so it must cover them all.
+    // The effects of purged entries exist only in the snapshot, so it must cover them all. `None`
+    // orders first, so a missing snapshot passes only if nothing has been purged.
     let snapshot_at = loaded.as_ref().and_then(|loaded| loaded.meta.last_log_id);
     if snapshot_at < recovered.index.purged() {
         return Err(match loaded {
@@ -568,7 +578,8 @@ fn load(disk: &Arc<dyn Disk>, options: &Options) -> Result<OnDisk, OpenError> {
     let space = Space::open(disk.clone(), options);
     let space = space.map_err(|error| OpenError::io(disk.path(""), error))?;
 
-    // This comes last, so that the older version can still open a store that is refused above.
+    // The conversion comes last, so that the previous release can still open a store that is
+    // refused above.
     if recovered.meta.is_old() {
         let converted = recovered.meta.convert(&**disk);
         converted.map_err(|error| OpenError::io(disk.path(META), error))?;
@@ -585,17 +596,19 @@ async fn start_raft(
 ) -> Result<Raft, OpenError> {
     let failed = |error: &dyn std::fmt::Display| OpenError::Raft(error.to_string());
     let config = config(options).validate().map_err(|error| failed(&error))?;
-    let last = log.last_log_id();
+    let last_at_start = log.last_log_id();
     let raft = Raft::new(options.node, Arc::new(config), network, log, machine).await;
     let raft = raft.map_err(|error| failed(&error))?;
 
+    // Without `bootstrap`, an empty store waits until a leader adds it to a cluster.
     let initialized = raft.is_initialized().await.map_err(|error| failed(&error))?;
     if !initialized && options.bootstrap {
         let members = BTreeMap::from([(options.node, BasicNode::default())]);
         raft.initialize(members).await.map_err(|error| failed(&error))?;
         tracing::info!(member = options.node, "initialized Raft as the only voter");
     } else if is_only_voter(&raft) {
-        // A member never leads again in a term that it led before its restart.
+        // A member never leads again in a term that it led before its restart, so even the only
+        // voter needs an election.
         raft.trigger().elect().await.map_err(|error| failed(&error))?;
     }
 
@@ -604,12 +617,13 @@ async fn start_raft(
         return Ok(raft);
     }
 
-    let waiting = raft.wait(None);
+    let no_timeout = None;
+    let waiting = raft.wait(no_timeout);
     let ready = waiting.metrics(
         |current| {
             current.state == ServerState::Leader
                 && current.last_applied.is_some()
-                && current.last_applied >= last
+                && current.last_applied >= last_at_start
         },
         "this node leads and has applied its log",
     );

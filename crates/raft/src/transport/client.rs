@@ -192,8 +192,9 @@ impl PeerConnections {
         super::cleartext::connect(pipe).await.map_err(|error| not_sent(to, &error))
     }
 
-    /// Streams the content at a path of another member; a final error means that it is incomplete.
-    /// It has its own connection, like [`PeerConnections::tunnel`].
+    /// Streams the response to a `GET` of `path` on another member. If the stream ends with an
+    /// error, the content is incomplete. Each download has its own connection, so that a slow
+    /// reader delays no other traffic.
     pub async fn download(
         &self,
         to: &Peer,
@@ -208,6 +209,7 @@ impl PeerConnections {
         let response = sender.send_request(request).await;
         let response = response.map_err(|error| not_sent(to, &error))?;
 
+        // The body of a refusal says why. If it is too long or unreadable, the status stands in.
         let status = response.status();
         if !status.is_success() {
             let why = match Limited::new(response.into_body(), REFUSAL_BYTES_MAX).collect().await {
@@ -288,13 +290,14 @@ impl Peers for PeerConnections {
     }
 
     /// Waits until a member's process has exited: its connection has closed, and its host now
-    /// refuses new ones.
+    /// refuses new ones. A member that is merely unreachable may still be running, so the wait
+    /// continues.
     fn exited<'a>(&'a self, peer: &'a Peer) -> BoxFuture<'a, ()> {
         async move {
             let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
             let mut was_connected = false;
             loop {
-                let since = Instant::now();
+                let attempt_start = Instant::now();
                 let peer = &self.fallback.route(peer);
                 if let Ok(connection) = self.rpc_connection(peer).await {
                     was_connected = true;
@@ -302,12 +305,12 @@ impl Peers for PeerConnections {
                 }
 
                 // After a lasting connection, probe quickly: the process may be about to exit.
-                if since.elapsed() > RETRY_MAX {
+                if attempt_start.elapsed() > RETRY_MAX {
                     backoff.reset();
                 }
 
-                // A member that was never reached may have another address, or be behind a
-                // firewall.
+                // A refusal counts only after an earlier connection. A member that was never
+                // reached may have another address, or be behind a firewall.
                 let address = self.redirects.address(peer);
                 let probe =
                     tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
@@ -411,6 +414,8 @@ async fn connect_tls(
     tokio::time::timeout(CONNECT_TIMEOUT, connecting).await.map_err(timed_out)?
 }
 
+/// Opens an HTTP/2 connection over TLS to `address`, whose certificate must be valid for `name`.
+/// The TLS connection and the HTTP/2 handshake each have their own timeout.
 async fn connect_http2(
     tls: &TlsConnector,
     address: &str,

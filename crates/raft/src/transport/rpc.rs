@@ -90,12 +90,12 @@ impl RpcConnection {
         let outbox = Arc::<Outbox>::default();
         let pending = Arc::<Mutex<PendingCalls>>::default();
         let closed = CancellationToken::new();
-        let dropped = CancellationToken::new();
+        let last_clone_dropped = CancellationToken::new();
         let connection = Self {
             outbox: outbox.clone(),
             pending: pending.clone(),
             closed: closed.clone(),
-            _close_on_drop: Arc::new(dropped.clone().drop_guard()),
+            _close_on_drop: Arc::new(last_clone_dropped.clone().drop_guard()),
         };
 
         tokio::spawn(async move {
@@ -105,13 +105,15 @@ impl RpcConnection {
                     let _ = waiter.send(response);
                 }
             };
-            let result =
-                dropped.run_until_cancelled(run_connection(stream, &outbox, on_response)).await;
+            let result = last_clone_dropped
+                .run_until_cancelled(run_connection(stream, &outbox, on_response))
+                .await;
             if let Some(Err(error)) = result {
                 tracing::debug!(%error, "connection to another member closed");
             }
 
             // New calls are refused before the pending ones are failed, so none waits forever.
+            // Clearing drops their senders, which each caller sees as `Failure::NoResponse`.
             closed.cancel();
             pending.lock().calls.clear();
         });
@@ -182,8 +184,8 @@ async fn write_frames(mut write: impl AsyncWrite + Unpin, outbox: &Outbox) -> io
     }
 }
 
-/// Passes incoming frames to `on_frame` and handles keep-alives, until the stream breaks or the
-/// peer stops answering pings.
+/// Passes the call number and the message of each incoming frame to `on_frame`, and handles
+/// keep-alives. Returns only with an error, when the stream ends or the peer stops answering pings.
 async fn read_frames(
     mut read: impl AsyncRead + Unpin,
     outbox: &Outbox,
@@ -209,6 +211,7 @@ async fn read_frames(
             }
         }
 
+        // A pong needs no handling: like any incoming data, it has reset `missed_pings`.
         while let Some((call, message)) = next_frame(&mut input)? {
             if call != KEEP_ALIVE_CALL {
                 on_frame(call, message);

@@ -73,7 +73,8 @@ pub fn refuse(status: StatusCode, why: impl Into<Bytes>) -> Response<Body> {
     response
 }
 
-/// Serves connections until `end` is cancelled.
+/// Accepts connections and serves each in its own task. Cancelling `end` stops the listener and
+/// those tasks.
 pub async fn serve(
     listener: TcpListener,
     mut tls: ServerConfig,
@@ -93,6 +94,7 @@ pub async fn serve(
             Ok(accepted) => accepted,
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection from a member");
+                // The cause, such as a lack of file descriptors, may last, so do not spin.
                 tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             }
@@ -177,8 +179,9 @@ fn authenticate(
     Ok(PeerIdentity { caller: Caller::Member(number), has_replica })
 }
 
-/// Authenticates the peer, and serves the protocol that it has chosen: Raft calls, a pipe or
-/// HTTP/2.
+/// Authenticates the peer, and serves the protocol that it has chosen with ALPN: Raft calls, a pipe
+/// (an HTTP/1 request that is upgraded to a byte stream) or HTTP/2. `anonymous` limits the callers
+/// without a certificate, which may only ask to join.
 async fn serve_connection(
     stream: TcpStream,
     tls: TlsAcceptor,
@@ -187,6 +190,9 @@ async fn serve_connection(
 ) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let timed_out = |_| io::Error::new(io::ErrorKind::TimedOut, "the peer timed out");
+
+    // `authenticate` sets the guard, which breaks the stream once the peer's CA is no longer
+    // trusted.
     let accepted = tls.accept(GuardedStream { socket: stream, guard: None });
     let mut stream =
         tokio::time::timeout(HANDSHAKE_TIMEOUT, accepted).await.map_err(timed_out)??;
@@ -197,7 +203,8 @@ async fn serve_connection(
     let wants_pipe = session.alpn_protocol() == Some(PIPE);
 
     if wants_raft {
-        // Workers take no part in Raft, so even a member that knows no peers yet rejects them.
+        // Workers have no replica and take no part in Raft. Their certificates show that, so even a
+        // new member, which knows no peers yet, can reject them.
         let member = match caller {
             Caller::Member(member) if has_replica => member,
             _ => return Err(io::Error::other("only members with a replica may make Raft calls")),
@@ -210,6 +217,7 @@ async fn serve_connection(
         async move { Ok::<_, std::convert::Infallible>(response.await) }
     });
 
+    // An anonymous caller gets no pipe. It falls through to the limited HTTP/2 service below.
     if wants_pipe && caller != Caller::Anonymous {
         // The timeout ends with the upgrade, after which the handler owns the stream.
         let served = http1::Builder::new().serve_connection(TokioIo::new(stream), service);
