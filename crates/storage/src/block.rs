@@ -152,8 +152,9 @@ impl BlockPool {
         Ok(self.backend.activate(&self.name(uid)).await?.is_some())
     }
 
-    /// Creates the volume with the content of its base, if it has one. An empty volume gets its
-    /// name last too: an interrupted `rbd create` leaves a name that is taken but cannot be opened.
+    /// Creates the volume unless it exists, with the content of its base image if it has one. It is
+    /// built under a temporary name and renamed when complete. That goes for an empty volume too:
+    /// an interrupted `rbd create` leaves a name that is taken but cannot be opened.
     pub async fn ensure_volume(&self, wanted: &VolumeRequest) -> Result<()> {
         if wanted.format != DiskFormat::Raw || wanted.key.is_some() {
             return Err(Error::unsupported(format!("volumes in {} are raw", self.location())));
@@ -168,6 +169,7 @@ impl BlockPool {
         self.backend.remove(&partial).await?;
         self.backend.create(&partial, size).await?;
 
+        // If a task is moving the volume into a shared pool, store the task with the volume.
         // Another node may have to undo the move, and cannot read this node's record of it.
         if let Some(sharing) = self.backend.sharing()
             && let Some(task) = migration_owner::read(&self.state_dir, wanted.uid)?
@@ -178,7 +180,8 @@ impl BlockPool {
         if let Some(base) = &wanted.base
             && let Err(error) = self.fill(&partial, base, size).await
         {
-            // Report the first error. The next attempt or the deletion removes it otherwise.
+            // The caller gets the error of the fill. If this removal fails too, the next attempt or
+            // the volume's deletion repeats it.
             if let Err(error) = self.backend.remove(&partial).await {
                 tracing::warn!(volume = %wanted.uid, %error, "cannot remove an unfinished volume");
             }

@@ -72,6 +72,8 @@ pub async fn ensure_volume_is_idempotent(fixture: &dyn Fixture) {
     }
 }
 
+/// Checks that growing an unencrypted volume is idempotent, ignores a smaller size, and refuses an
+/// impossible one. The content is checked only for a raw volume, whose file is the disk itself.
 pub async fn a_volume_grows_and_never_shrinks(fixture: &dyn Fixture) {
     let pool = fixture.open().await;
     for format in [Qcow2, Raw] {

@@ -180,8 +180,9 @@ impl DirPool {
         WorkDir::new(self.inner.incoming.join(format!("{volume}-{}", Uuid::now_v7())))
     }
 
-    /// Creates a volume's file at `path`, which does not exist. Its base becomes its backing file
-    /// where possible, and is copied into it otherwise.
+    /// Creates a volume's file durably at `path`, which does not exist. Its base image becomes its
+    /// backing file where possible, and is copied into it otherwise. `path` is in the caller's work
+    /// directory, whose removal cleans up after an error.
     async fn make_volume(&self, wanted: &VolumeRequest, path: &Path) -> Result<()> {
         let size = volume_size(wanted)?;
         let geometry = wanted.geometry(size);
@@ -259,6 +260,7 @@ impl DirPool {
             self.inner.qemu_img.grow(&disk.path, size, key).await?;
         }
 
+        // Both formats need the sync, because `QemuImg::grow` does none.
         let path = disk.path.clone();
         blocking(move || {
             let file = OpenOptions::new().write(true).open(&path);

@@ -84,7 +84,8 @@ impl LogicalVolume {
         self.attribute(ATTR_TYPE) == 't' && self.attribute(ATTR_STATE) == '-'
     }
 
-    /// The capacity of a thin pool, or why it cannot be used.
+    /// The capacity and free space of the thin pool in this row of `lvs`, or why it cannot be used.
+    /// A pool that has only run out of data space is usable, with nothing free.
     fn pool_usage(&self, location: &str) -> Result<Usage> {
         let unusable = |problem: &str| Error::unavailable(format!("{location} {problem}"));
         if self.attribute(ATTR_TYPE) != 't' {
@@ -103,6 +104,8 @@ impl LogicalVolume {
         if matches!(health, 'F' | 'M' | 'p') {
             return Err(unusable("has failed or its metadata is full; see `sudo lvs`"));
         }
+
+        // LVM reports no percentages for an inactive volume.
         if self.data_percent.is_empty() {
             let problem = format!("is not active; run `sudo lvchange --activate y {location}`");
             return Err(unusable(&problem));

@@ -160,6 +160,8 @@ impl Backend for Rbd {
         self.change(&["create", &spec, "--size", &size, "--image-feature", FEATURES], TIMEOUT).await
     }
 
+    /// Creates the image `to` as a copy-on-write clone of a snapshot of `from`, or of its current
+    /// content if `snapshot` is `None`.
     async fn create_clone(&self, from: &str, snapshot: Option<Uuid>, to: &str) -> Result<()> {
         let tag = match snapshot {
             Some(tag) => tag.to_string(),
@@ -168,8 +170,9 @@ impl Backend for Rbd {
         let parent = format!("{}@{tag}", self.spec(from));
         let child = self.spec(to);
 
-        // Ceph clones only snapshots, so the current content needs a temporary one. One that an
-        // interrupted attempt has left may have older content.
+        // Ceph clones only snapshots, so the current content needs a temporary one. A failed or
+        // interrupted attempt leaves that snapshot behind. It may have older content, so it is
+        // replaced.
         let is_temporary = snapshot.is_none();
         if is_temporary {
             if self.snapshot_names(from).await?.contains(&tag) {
@@ -252,11 +255,14 @@ impl Sharing for Rbd {
     /// A client that Ceph has not heard from for 30 s is no longer a watcher, but keeps its lock. If
     /// it has never written, it has no lock either, and only the record names it.
     async fn evict_clients(&self, name: &str) -> Result<()> {
+        // A query returns `None` for a missing image, which has no clients.
         let status = self.query(&["status"], name).await?.unwrap_or_default();
         let locks = self.query(&["lock", "ls"], name).await?.unwrap_or_default();
         let mut addresses = strings(&status["watchers"], "address");
         addresses.extend(strings(&locks, "address"));
 
+        // `record_clients` stores `IMAGE ADDRESS...`. A record with another image's name was
+        // inherited by cloning, and its clients must not be evicted.
         let metadata = self.query(&["image-meta", "list"], name).await?.unwrap_or_default();
         let recorded = metadata[CLIENTS].as_str().and_then(|text| text.strip_prefix(name));
         let recorded = recorded.and_then(|text| text.strip_prefix(' '));
@@ -271,7 +277,7 @@ impl Sharing for Rbd {
             tracing::info!(image = name, address, "blocklisted a Ceph client");
         }
 
-        // The record is emptied last, so that a retry still finds every client.
+        // The record is reset to the bare name last, so that a retry still finds every client.
         if recorded.is_some() {
             self.write_metadata(name, CLIENTS, name).await?;
         }

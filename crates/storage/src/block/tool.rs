@@ -78,6 +78,8 @@ fn cannot_run(operation: &str, package: &str, error: &std::io::Error) -> Error {
         .with_io_source(error)
 }
 
+/// Runs a command and returns its output, whatever its exit status. Fails only if it cannot be run
+/// or exceeds `limit`. Errors name the `operation`, and the `package` that provides the program.
 async fn capture(
     mut command: Command,
     kill: Kill,

@@ -31,16 +31,21 @@ pub fn folder(pool: &Path, volume: Uuid) -> PathBuf {
     pool.join(FOLDER).join(volume.to_string())
 }
 
-/// Records a claim durably and removes older claims.
+/// Records that a VM opens the volume with this epoch, and removes the claims that this one
+/// supersedes. Fails if the VM has a claim with a later epoch, which means that another node has
+/// taken it over. On a full pool, it may succeed without a record.
 pub fn claim(pool: &Path, volume: Uuid, claim: &Claim) -> Result<()> {
     let folder = folder(pool, volume);
     let own = folder.join(name(claim));
     let mut written = write(&folder, &own);
+
+    // On a full pool, renaming an older claim's file records this one without new space.
     if written.as_ref().is_err_and(is_full) && replace_older(&folder, &own, claim)? {
         written = Ok(());
     }
 
-    // The check follows the write, so that the older of two racing claims sees the later one.
+    // The check follows the write, so that the older of two racing claims sees the later one. It
+    // also runs after a failed write, so that a full pool lets no outdated claim pass.
     if let Err(error) = check(pool, volume, claim) {
         remove_any(&own)?;
         return Err(error);

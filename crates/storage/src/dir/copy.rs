@@ -23,7 +23,8 @@ use crate::early_sync;
 use crate::image::transfer;
 
 impl DirPool {
-    /// Creates a durable copy of `original` at `path`, which does not exist.
+    /// Creates a durable copy of `original` at `path`, which does not exist. `path` is in the
+    /// caller's work directory, whose removal cleans up after an error.
     pub(super) async fn copy_volume(
         &self,
         wanted: &VolumeRequest,
@@ -37,14 +38,16 @@ impl DirPool {
         let size = wanted.size.max(original_size);
         let keys = [original.key.as_ref(), wanted.key.as_ref()];
 
-        // A reflink would share the master key, and keep the key of the original.
+        // A reflink clones the whole file. It can neither extract a snapshot nor encrypt, and an
+        // encrypted copy would share the original's master key and open with the original's key.
         let may_reflink = original.snapshot.is_none() && keys == [None, None];
         if may_reflink && reflink(&from, path, wanted.geometry(size).cluster_size).await? {
             tracing::debug!(volume = %wanted.uid, "copied a volume with a reflink");
             return self.enlarge(&BackingImage { path: path.to_owned(), format }, size, None).await;
         }
 
-        // A raw volume already contains its image's content.
+        // A qcow2 copy starts from the same base image, and gets only the original's own clusters.
+        // A raw original already contains its image's content.
         let image = match format {
             DiskFormat::Qcow2 => wanted.base.clone(),
             DiskFormat::Raw => None,
@@ -80,6 +83,7 @@ impl DirPool {
         file: FileStream,
         keep: ReceiveMode,
     ) -> Result<PathBuf> {
+        // Dropping `work_dir` removes the received file after an error or a cancellation.
         let work_dir = self.create_work_dir(wanted.uid).await?;
         transfer::take(&work_dir.0, wanted.size, file, &|_| ()).await?;
         let key = wanted.key.as_ref();
@@ -96,7 +100,7 @@ impl DirPool {
             self.inner.qemu_img.rebase(&work_dir.file(), (&name, base.format), key).await?;
         }
         if keep == ReceiveMode::Snapshots {
-            // Discarding the current state has left the refcounts wrong.
+            // Discarding the disk's current content has left the refcounts wrong.
             self.inner.qemu_img.recount(&work_dir.file(), self.backing_of(wanted), key).await?;
         }
 
@@ -110,7 +114,8 @@ impl DirPool {
             let file = File::open(&path).map_err(io_error::at(&path, "open"))?;
             file.sync_all().map_err(io_error::at(&path, "write"))?;
 
-            // Remove only the old files; the volume's claims and migration record stay.
+            // `finish` never overwrites a file, so the old one must go first. The volume's claims
+            // and migration record stay.
             old_files.iter().try_for_each(|path| remove_any(path))
         })
         .await?;
@@ -120,6 +125,8 @@ impl DirPool {
 }
 
 /// Creates `to` as a reflink of `from`. Returns `false`, leaving no file, if that is not possible.
+/// `cluster_size` is the one that a qcow2 copy must have. After an error, the caller must remove
+/// `to`.
 async fn reflink(from: &BackingImage, to: &Path, cluster_size: Bytes) -> Result<bool> {
     let from = from.clone();
     let to = to.to_owned();

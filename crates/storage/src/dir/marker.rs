@@ -49,8 +49,9 @@ struct Marker {
     pool: Option<Uuid>,
 }
 
-/// Opens the marker of a node-local pool, creating the pool if needed. `node` is this node's name,
-/// given if another node might mount the directory too.
+/// Opens the marker file that identifies a directory as a node-local pool. An empty or missing
+/// directory becomes a new pool. `node` is this node's name, given if another node might mount the
+/// directory too; the pool then belongs to the first of them.
 pub fn open_local(path: &Path, node: Option<&str>) -> Result<File> {
     if !path.is_absolute() {
         let message = format!("\"{}\" is not an absolute path", path.display());
@@ -66,6 +67,7 @@ pub fn open_local(path: &Path, node: Option<&str>) -> Result<File> {
                 record_owner(path, node)?;
             }
         }
+        // Only the marker of a shared pool has a UID.
         Some(Marker { pool: Some(_), .. }) => return Err(belongs_to_another(path)),
         Some(Marker { pool: None, .. }) => {}
     }

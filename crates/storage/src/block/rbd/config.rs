@@ -22,7 +22,9 @@ admin_socket =
 client_mount_timeout = 8
 ";
 
-/// Writes the pool's `ceph.conf` to `directory`, and returns its path.
+/// Writes the pool's `ceph.conf` to `directory`, and returns its path. `key` is the decrypted key
+/// of the pool's Ceph user. If neither the pool nor the host provides one, the client does not
+/// authenticate.
 pub(super) async fn write(spec: &RbdPool, key: Option<&str>, directory: &Path) -> Result<PathBuf> {
     let mut monitors = spec.monitors.join(",");
     let mut key = key.map(str::to_owned);
