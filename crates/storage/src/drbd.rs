@@ -113,8 +113,9 @@ impl DrbdPool {
         })
     }
 
-    /// Carries out one action on this node's copy. Sizes and settings also go into the copy's
-    /// record, where [`Self::observe`] reads them without running a command that could block.
+    /// Carries out one action on this node's copy of a replicated volume. Sizes and settings also
+    /// go into the copy's record, a local file, where [`Self::observe`] reads them without running
+    /// a command that could block.
     pub async fn apply(&self, uid: Uuid, action: &Action) -> Result<()> {
         let dir = self.dir(uid);
         let mut record = match dir.read()? {
@@ -135,12 +136,14 @@ impl DrbdPool {
                 self.attach(uid, record, *resync_rate, *condition).await
             }
             Action::SetResyncRate(rate) => {
+                // If the thin pool no longer has the copy, there is no disk to configure.
                 let Some(devices) = self.backing.activate(uid).await? else { return Ok(()) };
                 setup::set_resync_rate(minor, &devices, *rate).await?;
                 record.settings.resync_rate = *rate;
                 dir.write(&record)
             }
             Action::Connect { peer, allows_two_primaries, discards_data } => {
+                // `connect` writes the record.
                 record.settings.allows_two_primaries = *allows_two_primaries;
                 connect(&dir, record, peer, *discards_data).await
             }
@@ -171,7 +174,8 @@ impl DrbdPool {
     }
 
     /// Gives the DRBD resource its local disk, and creates the resource if the kernel has none.
-    /// Does nothing if the disk is attached, and fails if `condition` does not hold.
+    /// Does nothing if the disk is attached, and fails if `condition` does not hold. If the logical
+    /// volumes are gone, it records that and succeeds without attaching.
     async fn attach(
         &self,
         uid: Uuid,
@@ -181,15 +185,18 @@ impl DrbdPool {
     ) -> Result<()> {
         let dir = self.dir(uid);
 
-        // From the attach on, the kernel reports a failing disk to the helper.
+        // From the attach on, the kernel reports a failing disk to its user-mode helper, which must
+        // be our script by then.
         helper::install(&self.root)?;
 
         let Some(devices) = self.backing.activate(uid).await? else {
-            // The thin pool was replaced. The agent decides whether to create the copy again.
+            // The thin pool was replaced. A record without a size tells the agent that the copy is
+            // missing, and the agent decides whether to create it again.
             tracing::warn!(volume = %uid, "the thin pool no longer has the volume's copy");
             return dir.write(&Record { size: None, ..record });
         };
 
+        // Only the disk's state matters here, so the settings are placeholders.
         match status::read(record.minor, Settings::default()).await? {
             Some(resource) if resource.disk != DiskState::Diskless => return Ok(()),
             Some(_diskless) => {}
@@ -211,8 +218,9 @@ impl DrbdPool {
         record.settings.resync_rate = resync_rate;
         dir.write(&record)?;
 
-        // DRBD refuses a disk that has missed writes. Its failure must then still be known after a
-        // boot, so `Failed` becomes `WasFailed`, which only a successful attach clears.
+        // DRBD refuses a disk that has missed writes. The disk's failure must then still be known
+        // after a boot, so `begin_repair` turns the marker `Failed` into `WasFailed`, which only a
+        // successful attach clears.
         dir.begin_repair()?;
         setup::attach(record.minor, &devices, resync_rate).await?;
         dir.set(Marker::WasFailed, false)

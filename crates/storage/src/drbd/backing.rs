@@ -112,7 +112,9 @@ impl Backing {
         Ok(None)
     }
 
-    /// Creates the copy unless it exists, and returns its size.
+    /// Creates this node's copy of a volume unless it exists, and returns its size. A copy consists
+    /// of two logical volumes: the data and DRBD's metadata. With `InitialContent::Existing`, a
+    /// missing copy is an error.
     pub async fn ensure(
         &self,
         uid: Uuid,
@@ -120,7 +122,8 @@ impl Backing {
         size: Bytes,
         content: InitialContent,
     ) -> Result<Bytes> {
-        // Missing volumes prove nothing unless the thin pool works.
+        // Missing volumes prove nothing unless the thin pool works, and `usage` fails if it does
+        // not.
         self.usage().await?;
 
         let data = self.name(uid);
@@ -150,6 +153,7 @@ impl Backing {
     }
 
     /// Creates both logical volumes and DRBD's metadata. Returns the size, which LVM may round up.
+    /// After an error, the next [`Self::ensure`] removes what is left.
     async fn create(
         &self,
         uid: Uuid,
@@ -160,7 +164,7 @@ impl Backing {
         let data = self.name(uid);
         let partial = self.partial_metadata_name(uid);
 
-        // The metadata volume comes first, because its name marks the data as unfinished.
+        // The metadata volume comes first, because its temporary name marks the data as unfinished.
         self.thin.create(&partial, metadata_size(size)).await?;
         self.thin.create(&data, size).await?;
 
@@ -169,6 +173,7 @@ impl Backing {
         let size = self.thin.size(&data).await?.ok_or_else(missing)?;
         match content {
             InitialContent::Zeros => write_initial_metadata(minor, &metadata, uid, size).await?,
+            // Fresh metadata marks the disk as inconsistent, so it gets a full resync.
             _ => setup::on_metadata(minor, &metadata, &["create-md"]).await?,
         }
 
@@ -204,12 +209,15 @@ impl Backing {
     }
 }
 
-/// Marks an empty copy as consistent, with a clear bitmap and a generation identifier that follows
-/// from the volume. Two such copies are equal without a resync.
+/// Writes DRBD metadata to `device` that marks an empty copy of `size` as consistent. Its bitmap is
+/// clear and its generation identifier is derived from `uid`, so DRBD takes two such copies for
+/// equal without a resync.
 async fn write_initial_metadata(minor: u16, device: &str, uid: Uuid, size: Bytes) -> Result<()> {
     // DRBD uses the lowest bit for the role, and small numbers for special states.
     let generation = (uid.as_u64_pair().1 | (1 << 63)) & !1;
 
+    // The format is that of `drbdmeta dump-md`. The flags are `MDF_CONSISTENT` and
+    // `MDF_WAS_UP_TO_DATE`.
     let zero = "0x0000000000000000";
     let sectors = size.0 / 512;
     let dump = format!(

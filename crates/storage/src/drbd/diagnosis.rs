@@ -13,8 +13,8 @@ const LVM_FILTER: &str = r#""r|^/dev/drbd24...$|""#;
 /// It accepts a device under any of its other names.
 const ACCEPT_ALL: &str = r#""a|.*|""#;
 
-/// The problems of the host and of the copies under `root`. `None` if replication is neither
-/// installed nor in use.
+/// Lists the problems of the host's DRBD setup, and of the volume copies that are recorded under
+/// `root`. `None` if replication is neither installed nor in use.
 pub async fn diagnose(root: &Path) -> Option<Vec<Error>> {
     let copies = CopyDir::list(root);
     let tools = setup::check_tools().await;
@@ -32,7 +32,8 @@ pub async fn diagnose(root: &Path) -> Option<Vec<Error>> {
             problems.push(error);
         }
 
-        // Our helper is installed only while the node has copies.
+        // The helper is the program that the kernel calls when a disk fails. Ours is installed only
+        // while the node has copies.
         if !copies.is_empty() && helper::is_replaced(root) {
             let message =
                 "DRBD calls another helper than NovaCron's, so failed disks go unrecorded";

@@ -33,8 +33,11 @@ fn set_kernel_helper(helper: &str) -> Result<()> {
     Ok(())
 }
 
-/// Writes our script to `root`, and makes it the kernel's helper.
+/// Writes our script to `root`, and makes it the helper that DRBD calls when a peer is lost or a
+/// disk fails. The host has only one helper, so the script passes the events of other resources on
+/// to the previous one.
 pub(super) fn install(root: &Path) -> Result<()> {
+    // The deletion of the last copy must not restore the previous helper meanwhile.
     let _guard = CHANGE.lock();
     let path = root.join(HELPER);
     let name = path.to_str().filter(|name| name.len() <= PATH_MAX).ok_or_else(|| {
@@ -50,12 +53,14 @@ pub(super) fn install(root: &Path) -> Result<()> {
         written.map_err(io_error::at(&path, "write"))?;
     }
 
+    // If our script is the helper already, it must not be saved as its own predecessor.
     let previous = kernel_helper()?;
     if previous == name {
         return Ok(());
     }
 
-    // The script needs this file as soon as the kernel calls it for one of the operator's devices.
+    // The previous helper is saved first: the script needs it as soon as the kernel reports an
+    // event of one of the operator's devices.
     let saved = root.join(PREVIOUS);
     AtomicFile::new(&saved).write(previous).map_err(io_error::at(&saved, "write"))?;
     set_kernel_helper(name)

@@ -30,6 +30,7 @@ pub(super) async fn read(minor: u16, settings: Settings) -> Result<Option<Resour
 }
 
 /// Parses a device's two lines in `/proc/drbd`; `None` if it is not listed or not understood.
+/// `size` and `settings` are not in that file, and are only passed on to the result.
 ///
 /// ```text
 /// MINOR: cs:CONNECTION ro:ROLE/PEER_ROLE ds:DISK/PEER_DISK PROTOCOL IO_FLAGS
@@ -58,6 +59,7 @@ fn parse(text: &str, minor: u16, size: Bytes, settings: Settings) -> Option<Reso
         "Connected" => connected(Activity::Idle),
         "VerifyS" | "VerifyT" => connected(Activity::Verify),
         name if name.contains("Sync") || name.contains("BitMap") => connected(Activity::Resync),
+        // Such as `WFConnection`, `Unconnected` and `NetworkFailure`.
         _ => Link::Connecting,
     };
 

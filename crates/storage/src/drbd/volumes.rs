@@ -111,7 +111,8 @@ impl DrbdPool {
         on_device(&path, device::mark_complete).await
     }
 
-    /// Creates the volume as a full copy of another one, unless it exists.
+    /// Creates the volume as a full copy of another one, unless it exists. After an error, the
+    /// qcow2 header stays marked as incomplete, so the next attempt starts over.
     pub async fn ensure_copy(
         &self,
         wanted: &VolumeRequest,
