@@ -184,6 +184,8 @@ fn check_entry(entry: &CatalogueEntry, earlier: &[CatalogueEntry]) -> Result<(),
         return Err(format!("{name} has a URL that is not http or https"));
     }
 
+    // An entry has exactly one of the two: the URL of a checksum file, or a fixed checksum. Despite
+    // its name, `sha256` may hold a SHA-512.
     match (&entry.sums, &entry.sha256) {
         (Some(_), None) => Ok(()),
         (None, Some(sum)) if checksum::parse(sum).is_ok() => Ok(()),
@@ -192,7 +194,8 @@ fn check_entry(entry: &CatalogueEntry, earlier: &[CatalogueEntry]) -> Result<(),
 }
 
 /// Finds the checksum of the file at `url` in `sha256sum` or `sha512sum` output, with or without
-/// `--tag`.
+/// `--tag`. Malformed lines are skipped. `None` if no line has a valid checksum for the file's
+/// name.
 fn published_sum(text: &str, url: &str) -> Option<Checksum> {
     let file = url.split(['?', '#']).next()?.rsplit('/').next()?;
 

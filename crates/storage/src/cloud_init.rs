@@ -30,7 +30,9 @@ const LABEL: &str = "cidata";
 /// Maximum size of all files together. The disk is built in memory.
 const TEXT_MAX: usize = 4 << 20;
 
-/// Builds the disk image, deterministically. `password` is the decrypted `settings.password`.
+/// Builds the ISO image that cloud-init's NoCloud data source reads; the same arguments give the
+/// same bytes. `vm` becomes the instance id, and `name` the default host name. `password` is the
+/// decrypted `settings.password`.
 pub fn build(
     vm: Uuid,
     name: &str,
@@ -40,8 +42,11 @@ pub fn build(
     let meta_data = meta_data(vm, name, settings)?;
     // NoCloud requires the file, and accepts an empty one.
     let user_data = settings.user_data.as_deref().unwrap_or_default();
-    let has_key = !settings.ssh_keys.is_empty();
-    let vendor_data = vendor_data(password, has_key)?;
+
+    // The password and the guest agent's setup go into the vendor data, so that the user data stays
+    // unchanged and takes precedence. Without either, there is no vendor data.
+    let has_ssh_key = !settings.ssh_keys.is_empty();
+    let vendor_data = vendor_data(password, has_ssh_key)?;
     let vendor_data = crate::guest_agent::vendor_data(vendor_data, settings.guest_agent);
 
     let mut files = vec![("meta-data", meta_data.as_bytes()), ("user-data", user_data.as_bytes())];

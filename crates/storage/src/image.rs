@@ -195,9 +195,10 @@ impl Importer {
         Ok(received)
     }
 
-    /// Receives one part of a resumable upload. Received data is kept if the connection breaks, and
-    /// discarded after any other error. Rejects a part that does not start where the previous one
-    /// ended.
+    /// Receives one part of a resumable upload, and returns the upload's progress. A part at offset
+    /// 0 restarts an unfinished upload. Any other part is refused, without a loss of data, unless
+    /// it starts where the previous one ended. Once a part is accepted, a broken connection keeps
+    /// the received data, and any other error discards the whole upload.
     pub async fn receive_part(
         &self,
         image: Uuid,
@@ -205,7 +206,8 @@ impl Importer {
         sha256: Option<&str>,
         progress: Progress<'_>,
     ) -> Result<Uploaded> {
-        // Check before and after locking: a slow import of this upload may run in the meantime.
+        // A complete upload is reported without the lock, which its slow import may hold. The check
+        // is repeated because the upload may complete during the wait for the lock.
         if let Some(completed) = self.completed_upload(image)? {
             return Ok(completed);
         }
@@ -241,7 +243,8 @@ impl Importer {
                 Err(error)
             }
             Err(UploadError::Final(error)) => {
-                // The writer thread must stop before its directory is removed.
+                // The writer thread must stop before its directory is removed. Its own result no
+                // longer matters.
                 let _ = sink.pause().await;
                 self.discard_upload(image, &staging);
                 Err(error)
@@ -358,9 +361,10 @@ impl Importer {
         self.pool.image(image).map(transfer::send).ok_or_else(missing)
     }
 
-    /// Receives the files of an image that another node imported. Cancellation or an error leaves
-    /// nothing behind. `sha256` is the source's checksum, if known; `stored` is the disk space of
-    /// the files.
+    /// Receives the files of an image that another node imported, unless this pool has the image.
+    /// Cancellation or an error leaves nothing behind. `sha256` is the checksum of the file that
+    /// the image was imported from, if known. `stored` is the disk space of the files, for progress
+    /// reports.
     pub async fn receive_image(
         &self,
         image: Uuid,

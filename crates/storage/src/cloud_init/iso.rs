@@ -21,7 +21,9 @@ const DIRECTORY: u8 = 2;
 /// One directory sector holds at most seven names of 64 bytes. We use four.
 const FILES_MAX: usize = 7;
 
-/// Builds the image. `files` holds pairs of a plain ASCII name and the file's content.
+/// Builds an ISO 9660 image with the label `volume`. `files` holds pairs of a plain ASCII name and
+/// the file's content. The order of the parts must match the sector numbers in this module's
+/// constants.
 pub fn image(volume: &str, files: &[(&str, &[u8])]) -> Vec<u8> {
     debug_assert!(files.len() <= FILES_MAX);
 
@@ -41,7 +43,8 @@ pub fn image(volume: &str, files: &[(&str, &[u8])]) -> Vec<u8> {
     append_sectors(&mut out, &descriptor(&Names::Joliet, volume, total_sectors));
     append_sectors(&mut out, b"\xffCD001\x01");
 
-    // Each path table is stored in both byte orders.
+    // Each path table is stored in both byte orders. Its only entry is the root directory, which
+    // has the number 1 and is its own parent.
     for root in [PLAIN_ROOT, JOLIET_ROOT] {
         append_sectors(&mut out, &path_table(root.to_le_bytes(), 1_u16.to_le_bytes()));
         append_sectors(&mut out, &path_table(root.to_be_bytes(), 1_u16.to_be_bytes()));
@@ -127,7 +130,7 @@ fn descriptor(names: &Names, volume: &str, sectors: u32) -> Vec<u8> {
     out.extend([0; 4]); // no second little-endian table
     out.extend((names.tables() + 1).to_be_bytes());
     out.extend([0; 4]); // no second big-endian table
-    out.extend(record(names.root(), to_u32(SECTOR), DIRECTORY, &[0]));
+    out.extend(record(names.root(), to_u32(SECTOR), DIRECTORY, &[0])); // root, whose name is 0
 
     out.extend(names.padded("", 4 * 128 + 3 * 37)); // publisher and others
     for _ in 0..4 {

@@ -62,7 +62,8 @@ pub fn is_container(path: &Path) -> Result<bool> {
     Ok(false)
 }
 
-/// Unpacks the regular files of the archive `from` into the directory `to`.
+/// Unpacks the regular files of the tar archive `from` into the directory `to`, and returns their
+/// paths by their names in the archive. Links and directories are skipped.
 pub fn unpack(extractor: &mut Extractor, from: &Path, to: &Path) -> Result<Files> {
     let file = File::open(from).map_err(io_error::at(from, "read"))?;
     let budget = Cell::new(METADATA_MAX);
@@ -79,18 +80,21 @@ pub fn unpack(extractor: &mut Extractor, from: &Path, to: &Path) -> Result<Files
         let mut entry = entry.map_err(|error| damaged(&error))?;
         let file_types = [EntryType::Regular, EntryType::Continuous, EntryType::GNUSparse];
         if file_types.contains(&entry.header().entry_type()) {
+            // The entry's own name is untrusted, so it never reaches the file system.
             let path = to.join(format!("entry-{index}"));
             let name = unpack_entry(extractor, &mut entry, &path, &budget)?;
             files.insert(name.strip_prefix("./").unwrap_or(&name).to_owned(), path);
         }
 
-        // Limit the headers of the next entry.
+        // Headers are held in memory, so reading them has a budget. `unpack_entry` lifts it for the
+        // data, and it is renewed here for the next entry.
         budget.set(METADATA_MAX);
     }
     Ok(files)
 }
 
-/// Writes one entry to `to` and returns its name.
+/// Writes one tar entry to `to` and returns its name. `budget` is the number of bytes that may
+/// still be read from the archive; the caller must set it again afterwards.
 fn unpack_entry(
     extractor: &mut Extractor,
     entry: &mut Entry<impl Read>,
@@ -100,6 +104,8 @@ fn unpack_entry(
     let mut name = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
     let mut size = entry.size();
     let mut ranges = vec![(0, size)];
+
+    // A PAX sparse entry has a placeholder name, and stores only the ranges that hold data.
     if let Some((real_name, real_size)) = pax_sparse(entry).map_err(|error| damaged(&error))? {
         name = real_name;
         size = real_size;

@@ -37,7 +37,8 @@ struct Build<'a> {
 
 impl Importer {
     /// Builds an image from the source in `staging`, and publishes it. `format` is the format that
-    /// the source must have.
+    /// the source must have. With `None`, any supported format is accepted. The directories `work`
+    /// and `unpacked` are removed on every return.
     pub(super) async fn build_image(
         &self,
         image: Uuid,
@@ -52,6 +53,8 @@ impl Importer {
 
         step(progress, steps::CHECK);
         let mut record = Record::new(received);
+
+        // A local file may have been received without hashing. It is hashed during the build.
         let hashing = if received.sha256.is_empty() {
             Some(checksum::begin(&source, received.size)?)
         } else {
@@ -60,10 +63,14 @@ impl Importer {
 
         let files = FileSet::downloaded(staging)?;
         let mut build = Build { work: &work.path, unpacked: &unpacked.path, files, progress };
+
+        // The image is unconverted if it uses the source file itself: neither decompressed,
+        // unpacked nor converted.
         record.unconverted = if format.is_some_and(ImageFormat::is_raw) {
             // A raw disk may begin with anything, even a tar archive, so it is never unpacked.
             let file = MainFile { path: source.clone(), stated: format };
             let main = self.decompress_unless_raw(file, "source", &build).await?;
+            // `main` is taken as raw without detection, so there is no format to compare.
             let is_kept = self.make_content(&main, None, &build, &mut record).await?;
             is_kept && main.path == source
         } else if let Some(ova) = ova::find_disks(&source) {
@@ -77,7 +84,8 @@ impl Importer {
         };
 
         if record.unconverted {
-            // The image keeps its source, which can be hashed later. Nobody has to wait for that.
+            // Cancel the hashing, so that the import need not wait for it. The image keeps its
+            // source, which `Importer::sum` can hash later.
             drop(hashing);
         } else if let Some(hashing) = hashing {
             record.sha256 = hashing.end().await?;
@@ -88,7 +96,8 @@ impl Importer {
         self.pool.publish_image(image, &work.path).await
     }
 
-    /// Converts the disks of an OVA where they are stored in the archive.
+    /// Converts the disks of an OVA to qcow2 straight from the archive, without unpacking it, and
+    /// describes the VM in `record`.
     async fn convert_ova(
         &self,
         archive: &Path,
@@ -99,6 +108,7 @@ impl Importer {
         let file = std::fs::File::open(archive).map_err(io_error::at(archive, "read"))?;
         let mut machine = ova.ovf.machine()?;
 
+        // `machine.disks` and `ova.disks` both follow the descriptor's list of disks.
         let mut disks = Vec::new();
         for (declared, range) in machine.disks.iter_mut().zip(&ova.disks) {
             let size = vmdk::check_range(&file, range)?;
@@ -120,6 +130,8 @@ impl Importer {
 
         record.set_format(Detected::Ovf.format());
         record.set_disks(&disks);
+
+        // `set_bundle` ignores the bundle's disks, which `set_disks` has recorded.
         let machine = Some(machine);
         record.set_bundle(Bundle { os: String::new(), kernel: None, disks: Vec::new(), machine });
         Ok(())
@@ -169,7 +181,9 @@ impl Importer {
         decompress(from, build.unpacked.join(name), self.limits, started).await
     }
 
-    /// Builds the image's files from `main`, and returns whether that file is used unchanged.
+    /// Builds the image's files from its main file, and describes them in `record`. Fails if
+    /// `format` is given and the file has another. Returns whether the file became the image's disk
+    /// or ISO unchanged.
     async fn make_content(
         &self,
         main: &MainFile,
@@ -180,6 +194,7 @@ impl Importer {
         let is_raw = main.stated.is_some_and(ImageFormat::is_raw);
         let main = main.path.as_path();
         let detected = detect::detect_unless_raw(main, is_raw)?;
+        // Any tar archive is detected as a bundle, including a container image.
         let is_container = detected == Detected::Bundle && archive::is_container(main)?;
         let found = if is_container { ImageFormat::Oci } else { detected.format() };
         tracing::debug!(path = %main.display(), format = %found, "detected an image's format");
@@ -187,7 +202,8 @@ impl Importer {
         require_format(format, found)?;
         record.set_format(detected.format());
 
-        // An image of one file is complete in its arm. A bundle's disks are built below.
+        // The arms for a container, an ISO and a single disk return. The others yield a bundle,
+        // whose disks are built below.
         let mut bundle = match detected {
             Detected::Bundle if is_container => {
                 link_or_copy(main, &build.work.join(CONTAINER))?;
@@ -224,11 +240,13 @@ impl Importer {
         Ok(false)
     }
 
-    /// Describes the VM of an OVF descriptor as a bundle.
+    /// Describes the VM of an OVF descriptor as a bundle, and puts an uncompressed file for each of
+    /// its disks into `build.unpacked`.
     async fn read_ovf(&self, path: &Path, build: &Build<'_>) -> Result<Bundle> {
         let ovf = Ovf::parse(&descriptor::text_of(&read_descriptor(path)?))?;
         let machine = ovf.machine()?;
 
+        // `machine.disks` and `ovf.disks()` both follow the descriptor's list of disks.
         let mut disks = Vec::new();
         for (disk, source) in machine.disks.iter().zip(ovf.disks()) {
             let name = format!("disk-{}", disk.name);
@@ -238,7 +256,8 @@ impl Importer {
             match source {
                 DiskSource::File(file, stated) => {
                     let from = build.files.resolve(&file)?;
-                    // A compressed file is decompressed straight to `path`.
+                    // `decompress` writes to `path`, or returns `from` if that is not compressed. A
+                    // plain raw disk is not inspected, because it may begin with anything.
                     let was_decompressed = stated != Some(ImageFormat::Raw)
                         && self.decompress(from, &name, build).await? != from;
                     if !was_decompressed {
@@ -285,7 +304,8 @@ impl Importer {
         Ok(disks)
     }
 
-    /// Builds a disk from a file. `name` is its name in a whole-VM bundle.
+    /// Puts the disk `from` into the image's directory: as a hard link if volumes can use it as it
+    /// is, and otherwise converted to qcow2. `name` is its name in a whole-VM bundle.
     async fn make_disk(
         &self,
         from: &Path,
@@ -301,6 +321,7 @@ impl Importer {
             Detected::Vhdx(size) => (Format::Vhdx, size, false),
             Detected::Foreign(format, size) => (format, size, false),
             Detected::VmdkDescriptor => {
+                // The original descriptor could name any file, so QEMU gets a generated one.
                 let to = build.unpacked.join(format!("extents-{}", name.map_or("", Name::as_str)));
                 std::fs::create_dir(&to).map_err(io_error::at(&to, "create"))?;
                 let (path, size) = extents::prepare(&from, &build.files, &to)?;
@@ -351,7 +372,8 @@ pub(super) fn read_descriptor(path: &Path) -> Result<Vec<u8>> {
     })
 }
 
-/// Hard-links a disk into the image; `None` if the format or the file system does not allow it.
+/// Hard-links a disk of the virtual `size` into the image, and returns its format. `None` if the
+/// format or the file system does not allow it; the caller then converts the disk.
 fn link_unconverted(
     from: &Path,
     format: Format,
@@ -372,7 +394,8 @@ fn link_unconverted(
 
     let len = std::fs::metadata(&to).map_err(io_error::at(&to, "read"))?.len();
     if format == DiskFormat::Raw && len != size.0 {
-        // Pad to whole sectors. After a crash, the file may already be padded and read-only.
+        // Pad to whole sectors. The file is opened only if that is needed, because an attempt
+        // before a crash may have padded it and made it read-only.
         let file = std::fs::OpenOptions::new().write(true).open(&to);
         let filled = file.and_then(|file| file.set_len(size.0));
         filled.map_err(io_error::at(&to, "write"))?;

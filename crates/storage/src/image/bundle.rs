@@ -143,11 +143,11 @@ impl Unpacker {
         let first = entries.next().ok_or_else(|| invalid("it is empty"))?;
         let manifest = read_manifest(&mut first.map_err(|error| invalid(&error.to_string()))?)?;
 
-        let mut missing = self.expected_entries(&manifest)?;
+        let mut expected = self.expected_entries(&manifest)?;
         for entry in entries {
             let mut entry = entry.map_err(|error| invalid(&error.to_string()))?;
             let name = plain_name(&entry)?;
-            let Some((file_name, max)) = missing.remove(&name) else {
+            let Some((file_name, max)) = expected.remove(&name) else {
                 let message = format!("\"{name}\" is named twice or not at all in {MANIFEST}");
                 return Err(invalid(&message));
             };
@@ -157,14 +157,15 @@ impl Unpacker {
             self.unpack_entry(&mut entry, &name, &self.to.join(file_name), max)?;
             budget.set(METADATA_MAX);
         }
-        if let Some(name) = missing.keys().next() {
+        if let Some(name) = expected.keys().next() {
             return Err(invalid(&format!("\"{name}\" is missing")));
         }
 
         self.describe_bundle(manifest)
     }
 
-    /// Describes the unpacked bundle.
+    /// Describes the unpacked bundle, and consumes the file with the VM's configuration if it has
+    /// one.
     fn describe_bundle(&self, manifest: Manifest) -> Result<Bundle> {
         let machine = if manifest.vm.is_some() {
             // The configuration goes into the image's record, so its file is not published.
@@ -176,7 +177,8 @@ impl Unpacker {
             None
         };
 
-        // A manifest has either one unnamed disk or the named disks of a whole VM.
+        // A manifest has at most one unnamed disk, or else the named disks of a whole VM. They are
+        // numbered in the same order as in `expected_entries`, which chose their files.
         let packed_disk = |index: usize, name: Option<Name>, file: &str| PackedDisk {
             name,
             path: self.to.join(packed_disk_file(index)),

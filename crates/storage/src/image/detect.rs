@@ -114,7 +114,9 @@ pub fn detect_unless_raw(path: &Path, is_raw: bool) -> Result<Detected> {
     Ok(Detected::Raw(Bytes(length.next_multiple_of(SECTOR))))
 }
 
-/// Detects the format of a file. An unsupported format is rejected with an error that names it.
+/// Detects the format of a file, and validates the header of a disk. A known but unsupported format
+/// is rejected with an error that names it. Anything unrecognized counts as a raw disk, and any tar
+/// archive as a bundle.
 pub fn detect(path: &Path) -> Result<Detected> {
     let file = File::open(path).map_err(io_error::at(path, "read"))?;
     let length = file.metadata().map_err(io_error::at(path, "read"))?.len();
@@ -200,6 +202,7 @@ fn check_qcow2(file: &File) -> Result<Detected> {
             Extension::BackingFile => "names a backing file",
             Extension::DataFile => "names an external data file",
             Extension::Encryption => "is encrypted",
+            // Dirty bitmaps name no other file, and the import's conversion drops them.
             Extension::Bitmaps => continue,
         };
         return Err(Error::invalid("spec.source", format!("the image {what}"))
@@ -210,6 +213,8 @@ fn check_qcow2(file: &File) -> Result<Detected> {
         return Err(Error::invalid("spec.source", "the image is marked as corrupt")
             .hint("repair it with `qemu-img check -r all FILE` where it was made"));
     }
+
+    // The import drops internal snapshots. This many suggest an attack or a mistake.
     if header.snapshots > SNAPSHOTS_MAX {
         let message = format!("the image has {} snapshots inside", header.snapshots);
         return Err(Error::invalid("spec.source", message)

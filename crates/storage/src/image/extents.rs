@@ -21,9 +21,9 @@ const SECTOR: u64 = 512;
 /// VMware's own limit.
 const SNAPSHOTS_MAX: usize = 32;
 
-/// Writes generated descriptors and links to their extents into the empty directory `to`, for the
-/// disk at `from` and for each disk that it is based on. Returns the path of the first descriptor
-/// and the virtual size.
+/// Prepares a VMDK disk and its parents for QEMU, which must not read their untrusted descriptors.
+/// Writes generated descriptors and links to their extents into the empty directory `to`. Returns
+/// the generated descriptor and the virtual size of the top disk, `from`.
 pub fn prepare(from: &Path, files: &FileSet, to: &Path) -> Result<(PathBuf, Bytes)> {
     let mut layer = from;
     let mut content = read_layer(layer)?;
@@ -49,7 +49,8 @@ pub fn prepare(from: &Path, files: &FileSet, to: &Path) -> Result<(PathBuf, Byte
         })?;
         content = read_layer(layer)?;
 
-        // All generated descriptors have the same content ID, so QEMU cannot make this check.
+        // A snapshot records its parent's content ID, which changes when the parent is written. All
+        // generated descriptors have the same ID, so QEMU cannot make this check.
         let content_id = descriptor::vmdk_content_id(&content);
         if parent.content_id.is_none() || content_id != parent.content_id {
             let message = format!(
@@ -87,8 +88,10 @@ fn read_layer(path: &Path) -> Result<Vec<u8>> {
     if head.starts_with(&vmdk::MAGIC) { Ok(head) } else { super::build::read_descriptor(path) }
 }
 
-/// Links the extents of one disk, appends their lines to `text`, and returns their total size.
-/// `sparse_files` are the sparse extents of the chain so far.
+/// Validates the extents of one VMDK disk, links them into `to`, appends their lines to the
+/// generated descriptor `text`, and returns their total size. `layer` is the disk's file, `content`
+/// holds its original descriptor, and `depth` is its position in the snapshot chain. `sparse_files`
+/// are the sparse extents of the chain so far.
 fn add_extents(
     text: &mut String,
     layer: &Path,
@@ -139,7 +142,7 @@ fn add_extents(
                 }
                 format!("{kind} \"{name}\"")
             }
-            // QEMU silently skips extents of type `ZERO`.
+            // QEMU silently skips extents of type `ZERO`, so a file of zeros stands in.
             ExtentData::Zero => {
                 create_blank(&path, size)?;
                 format!("FLAT \"{name}\" 0")

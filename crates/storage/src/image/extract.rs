@@ -41,8 +41,9 @@ pub async fn run<T: Send + 'static>(
 }
 
 impl Extractor {
-    /// Copies `from` to its end into the file `to` at `offset`, and returns the number of bytes.
-    /// `unreadable` describes an error of `from`.
+    /// Copies `from` to its end into the sparse file `to` at `offset`, and returns the number of
+    /// bytes. The file then ends where the copy does, so several calls must come in ascending
+    /// order. `unreadable` describes an error of `from`.
     pub fn copy(
         &mut self,
         from: &mut dyn Read,
@@ -100,16 +101,18 @@ impl Extractor {
         // Blocks of zeros become holes, which take no space.
         let blocks = chunk.chunks(sparse::BLOCK);
         let blocks = blocks.filter(|block| **block != sparse::ZEROS[..block.len()]);
-        let data: u64 = blocks.map(|block| block.len() as u64).sum();
-        self.data += data;
+        let data_bytes: u64 = blocks.map(|block| block.len() as u64).sum();
+        self.data += data_bytes;
         if self.data > self.limits.size.0 {
             return Err(too_large(self.limits.size));
         }
 
+        // Leave some space for running guests. If the free space cannot be read, the import goes
+        // on, and only a failed write stops it.
         let is_full = |stat: rustix::fs::StatVfs| {
-            stat.f_bavail.saturating_mul(stat.f_frsize) < FREE_SPACE_MIN + data
+            stat.f_bavail.saturating_mul(stat.f_frsize) < FREE_SPACE_MIN + data_bytes
         };
-        if data > 0 && rustix::fs::statvfs(to).is_ok_and(is_full) {
+        if data_bytes > 0 && rustix::fs::statvfs(to).is_ok_and(is_full) {
             return Err(io_error::full(to));
         }
         Ok(())

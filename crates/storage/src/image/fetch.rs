@@ -32,7 +32,8 @@ const TRIES_MAX: u32 = 100;
 const UNTRUSTED: &str = "invalid peer certificate";
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(2));
 
-/// Downloads a small text file of at most `limit` bytes.
+/// Downloads a small text file of at most `limit` bytes. It makes one attempt. A failure that may
+/// pass, including the status 429 or 5xx, is reported as `Unreachable`.
 pub async fn text(url: &str, limit: u64) -> Result<String, TextFetchError> {
     let url = check_url(url)?;
     let host = url.host_str().unwrap_or_default().to_owned();
@@ -79,7 +80,8 @@ impl From<Error> for TextFetchError {
     }
 }
 
-/// Downloads `url` into `sink`. [`FetchError::Broken`] means that several attempts failed.
+/// Downloads `url` into `sink`, and resumes or restarts after a transient failure.
+/// [`FetchError::Broken`] means that several attempts failed.
 pub async fn fetch(url: &str, sink: &mut Sink, progress: Progress<'_>) -> Result<(), FetchError> {
     let url = check_url(url)?;
     let client = client()?;
@@ -106,7 +108,8 @@ pub async fn fetch(url: &str, sink: &mut Sink, progress: Progress<'_>) -> Result
         }
 
         tracing::info!(host = fetch.host(), offset = sink.size, %error, "retrying a download");
-        // Without a validator, the rest might come from another version of the file.
+        // Without a validator (`ETag` or `Last-Modified`), the rest might come from another version
+        // of the file.
         if fetch.validator.is_none() {
             sink.restart().await?;
         }
@@ -149,7 +152,7 @@ impl Fetch {
         self.url.host_str().unwrap_or_default()
     }
 
-    /// Makes one request for all the remaining data.
+    /// Makes one request for the data that `sink` still lacks, and appends the response to it.
     async fn resume(&mut self, sink: &mut Sink, progress: Progress<'_>) -> Result<(), FetchError> {
         let mut request = self.client.get(self.url.clone()).header(ACCEPT_ENCODING, "identity");
         if sink.size > 0
@@ -168,6 +171,7 @@ impl Fetch {
             report(progress, steps::DOWNLOAD, sink.size, self.total.unwrap_or(0));
         }
 
+        // If the server has announced no length, the end of the body counts as the end of the file.
         match self.total {
             Some(total) if sink.size < total => {
                 let message = format!("{} sent {} of {total} bytes", self.host(), sink.size);
@@ -195,6 +199,7 @@ impl Fetch {
 
                 self.total = response.content_length();
                 self.validator = validator(response.headers());
+                // Fail early if the file exceeds the size limit or the free space.
                 sink.expect(self.total)?;
                 Ok(())
             }

@@ -53,8 +53,9 @@ pub struct FileSet {
 }
 
 impl FileSet {
-    /// The main file of an archive and the files around it. The main file is the only OVF
-    /// descriptor, or else the only VMDK descriptor, or else the only disk.
+    /// Chooses the file of an archive that the image is built from, and returns it with the files
+    /// that it may reference. That is the OVF descriptor, or else the VMDK descriptor, the disk or
+    /// the ISO, in this order. Fails unless exactly one file has the best rank.
     pub fn of_archive(mut files: Files) -> Result<(MainFile, Self)> {
         // macOS stores the attributes of `NAME` in `._NAME`.
         files.retain(|name, _| !name.rsplit('/').next().is_some_and(|file| file.starts_with("._")));
@@ -65,6 +66,8 @@ impl FileSet {
                 ranked.push((rank, name.as_str()));
             }
         }
+
+        // The parents of a VMDK snapshot are parts of that disk, not further candidates.
         drop_parents(&files, &mut ranked)?;
 
         let best = ranked.iter().map(|(rank, _)| *rank).min();
@@ -230,7 +233,8 @@ pub async fn download_referenced(
     let directory = staging.join(REFERENCED);
     std::fs::create_dir(&directory).map_err(io_error::at(&directory, "create"))?;
 
-    // The list grows while it is worked through.
+    // The list grows while it is worked through. Files beyond the maximum are not downloaded, and
+    // the build reports them as missing.
     for index in 0..FILES_MAX {
         let Some(name) = names.get(index).cloned() else { break };
         let path = directory.join(name.replace('/', STORED_SLASH));
@@ -244,7 +248,8 @@ pub async fn download_referenced(
         limit = Bytes(limit.0.saturating_sub(size.0));
         tracing::debug!(?path, bytes = size.0, "downloaded a file that a descriptor references");
 
-        // A disk next to an OVF descriptor may be a VMDK descriptor.
+        // A disk next to an OVF descriptor may be a VMDK descriptor. The build rejects one in a
+        // subdirectory, and a raw disk is never inspected.
         let may_be_descriptor = !name.contains('/') && !is_named_raw(&name);
         if may_be_descriptor {
             let mut more = referenced_names(&path)?;

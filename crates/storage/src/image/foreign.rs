@@ -136,10 +136,10 @@ impl Header<'_> {
             return Err(self.damaged("its cluster size is impossible"));
         }
 
-        let cluster = 1_u64 << cluster_bits;
+        let cluster_size = 1_u64 << cluster_bits;
         let map = BlockMap {
             directory: self.big_endian(40, 8),
-            tables: size.div_ceil(cluster << table_bits),
+            tables: size.div_ceil(cluster_size << table_bits),
             table_bytes: 8 << table_bits,
             entry_bytes: 8,
             decode: big_endian,
@@ -149,19 +149,21 @@ impl Header<'_> {
         // The entry of a compressed cluster has the top bit set, and its size above its offset.
         let offset_bits = 63 - cluster_bits;
         let end_of = |entry: u64| match entry >> 63 {
-            0 => entry + cluster,
-            _ => entry % (1 << offset_bits) + (entry >> offset_bits) % cluster,
+            0 => entry + cluster_size,
+            _ => entry % (1 << offset_bits) + (entry >> offset_bits) % cluster_size,
         };
 
+        // QEMU would read the missing clusters of a truncated file as zeros, without an error.
         let read = |bytes: &mut [u8], at: u64| {
             read_at(file, bytes, at).map_err(|error| io_error::unreadable(&error))
         };
-        let mut end = 0;
-        let has_tables = map.walk(self.length, read, |_, entry| end = end.max(end_of(entry)))?;
-        if !has_tables {
+        let mut data_end = 0;
+        let tables_fit_file =
+            map.walk(self.length, read, |_, entry| data_end = data_end.max(end_of(entry)))?;
+        if !tables_fit_file {
             return Err(self.damaged("it is truncated"));
         }
-        self.require_length(end)?;
+        self.require_length(data_end)?;
         Ok(size)
     }
 
@@ -178,16 +180,18 @@ impl Header<'_> {
             return Err(self.damaged("its table is too large"));
         }
 
-        let mut last_offset = 0;
+        // The file must reach the end of the cluster that is stored last. An entry of 0 stands for
+        // an unallocated cluster.
+        let mut highest_offset = 0;
         read_in_parts(file, 64..64 + table_size, |part| {
             let offsets = part.as_chunks::<4>().0.iter().map(|entry| u32::from_le_bytes(*entry));
-            last_offset = offsets.fold(last_offset, u32::max);
+            highest_offset = offsets.fold(highest_offset, u32::max);
             Ok(())
         })?;
-        if last_offset > 0 {
+        if highest_offset > 0 {
             let unit_sectors = if is_extended { cluster_sectors } else { 1 };
             let end_sector =
-                (u64::from(last_offset) * unit_sectors).saturating_add(cluster_sectors);
+                (u64::from(highest_offset) * unit_sectors).saturating_add(cluster_sectors);
             self.require_length(end_sector.saturating_mul(SECTOR))?;
         }
 

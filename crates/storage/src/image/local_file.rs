@@ -35,7 +35,9 @@ const STEP: u64 = 8 << 20;
 /// The unit of `st_blocks`; see stat(2).
 const SECTOR: u64 = 512;
 
-/// Copies the client's file. The copy is not durable yet; the image built from it will be.
+/// Copies a file that a local client has opened into `staging`. The copy is not synced, so the
+/// result names this boot, after which it is invalid. The result has a checksum only if `sha256` is
+/// given, which the caller verifies.
 pub async fn receive(
     staging: &Path,
     file: File,
@@ -52,6 +54,9 @@ pub async fn receive(
     let copy = Copy::begin(file, before, &staging.join(PART), needs_hash)?;
     let (offset_sender, mut offset) = watch::channel(0);
     let (result_tx, mut done) = oneshot::channel();
+
+    // The client's file system may hang, so this is a thread that the process does not wait for
+    // when it exits.
     std::thread::spawn(move || {
         // Dropping this future closes the channel, which stops the copy.
         let copied = copy.run(&|at| offset_sender.send(at).is_ok());
@@ -59,7 +64,7 @@ pub async fn receive(
         let _ = result_tx.send(copied);
     });
 
-    let sha256 = loop {
+    let computed_sha256 = loop {
         tokio::select! {
             copied = &mut done => {
                 break copied.unwrap_or_else(|_| Err(Error::internal("the copy thread failed")))?;
@@ -71,7 +76,7 @@ pub async fn receive(
     };
 
     Ok(ReceivedSource {
-        sha256: sha256.unwrap_or_default(),
+        sha256: computed_sha256.unwrap_or_default(),
         size: Bytes(size),
         boot: Some(boot::id()),
     })
@@ -132,18 +137,20 @@ impl Copy {
         Ok(Self { from, before, to, path: path.to_owned(), hasher })
     }
 
-    /// Copies the file and returns its SHA-256, if requested.
+    /// Copies the file, keeping its holes, and returns its SHA-256 if that was requested. `reached`
+    /// receives the progress, and cancels the copy by returning `false`.
     fn run(self, reached: Reached<'_>) -> Result<Option<String>> {
-        // Do not sync a source that will be converted: it is deleted soon.
+        // Syncing during the copy shortens the image's final sync. That is wasted on a source that
+        // will be converted, because it is deleted soon.
         let syncing = self.is_kept_unconverted()?.then(|| EarlySync::begin(&self.path));
 
         let size = self.before.len();
         let mut at = 0;
-        while let Some((data, hole)) =
+        while let Some((data_start, data_end)) =
             sparse::next_data(&self.from, size, at).map_err(|error| unreadable(&error))?
         {
-            self.copy_extent(data, hole, reached)?;
-            at = hole;
+            self.copy_extent(data_start, data_end, reached)?;
+            at = data_end;
         }
         self.to.set_len(size).map_err(io_error::at(&self.path, "write"))?;
 

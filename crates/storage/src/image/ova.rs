@@ -27,7 +27,8 @@ pub struct Ova {
 }
 
 /// Locates the disks in an OVA. Returns `None` if the file is anything else, is damaged, or has a
-/// disk that cannot be converted in place.
+/// disk that cannot be converted in place. Errors are dropped, because the caller then unpacks or
+/// inspects the file, which reports them.
 pub fn find_disks(path: &Path) -> Option<Ova> {
     let file = File::open(path).ok()?;
     let length = file.metadata().ok()?.len();
@@ -46,6 +47,8 @@ pub fn find_disks(path: &Path) -> Option<Ova> {
         let size = entry.size();
         let end = start.checked_add(size).filter(|end| *end <= length)?;
 
+        // An OVA starts with its descriptor. Every other entry that matters must be a single-file
+        // VMDK.
         if position == 0 {
             ovf = Some(read_ovf(entry, size)?);
         } else if !IGNORED.iter().any(|extension| name.ends_with(extension)) {
@@ -63,7 +66,8 @@ pub fn find_disks(path: &Path) -> Option<Ova> {
     let mut disks = Vec::new();
     for disk in ovf.disks() {
         match disk {
-            // A disk that is declared raw stays raw, even if it begins like a VMDK.
+            // A disk that is declared raw stays raw, even if it begins like a VMDK. A blank disk
+            // has no entry to convert.
             DiskSource::File(_, Some(ImageFormat::Raw)) | DiskSource::Blank(_) => return None,
             DiskSource::File(name, _) => disks.push(ranges_by_name.get(&name)?.clone()),
         }

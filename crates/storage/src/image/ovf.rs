@@ -57,7 +57,8 @@ impl Ovf {
     }
 
     /// The VM's definition. Its disks are named `root`, `disk1`, `disk2` and so on, and have no
-    /// size yet.
+    /// size yet. MAC addresses and networks are left out, because many VMs may be created from the
+    /// image.
     pub fn machine(&self) -> Result<ImageMachine> {
         let vm = &self.0;
 

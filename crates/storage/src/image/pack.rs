@@ -45,7 +45,8 @@ pub struct Packing {
     pub disks: Vec<Part>,
 }
 
-/// Returns the archive as a stream.
+/// Returns the bundle of a whole VM as a streamed tar archive of known size. `packing.disks` must
+/// have the content of each of `packing.machine.disks`, in the same order.
 pub fn pack(packing: Packing) -> Result<Part> {
     let Packing { os, machine, kernel, firmware, disks } = packing;
     let mut manifest =
@@ -74,7 +75,7 @@ pub fn pack(packing: Packing) -> Result<Part> {
         files.push((file, content));
     }
 
-    // These two come first, so that a reader finds the VM in the first bytes of the archive.
+    // The manifest and the VM come first, so that a reader finds them in the archive's first bytes.
     let manifest = toml::to_string(&manifest).map_err(|error| encoding_error(&error))?;
     let vm = serde_json::to_vec_pretty(&machine).map_err(|error| encoding_error(&error))?;
     let head =

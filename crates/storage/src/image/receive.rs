@@ -48,6 +48,7 @@ impl ReceivedSource {
 }
 
 /// Writes a source of at most `limit` bytes into `staging`, verifies it and records its arrival.
+/// `sha256` is the checksum that the user expects. After an error, the caller removes `staging`.
 pub async fn receive(
     staging: &Path,
     source: Source,
@@ -62,6 +63,7 @@ pub async fn receive(
             fetch::fetch(&url, &mut sink, progress).await.map_err(FetchError::into_error)?;
             let received = sink.finish().await?;
 
+            // An OVF or VMDK descriptor needs the files that it names. Any other source names none.
             let source = staging.join(PART);
             file_set::download_referenced(&url, &source, staging, limit, progress).await?;
             received
@@ -105,6 +107,7 @@ async fn download_published(
 
     tracing::info!(entry = %name, reason = %error, "downloading from the fallback location");
     let second_attempt = async {
+        // The fallback's checksum file decides, unless the entry has a fixed checksum.
         let sum = match &fallback.sums {
             Some(sums) => fetch_sum(&name, &fallback.url, sums).await?,
             None => sum,

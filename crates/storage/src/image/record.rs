@@ -225,10 +225,12 @@ impl Record {
         disks
     }
 
-    /// Resolves the record to the paths of its files in `dir`. The caller fills in `stored`.
+    /// Resolves an image's record to the paths of its files in `dir`. `stored`, their disk space,
+    /// is left at zero for the caller to measure.
     fn into_files(self, dir: &Path) -> ImageFiles {
         let disks = self.named_disks(dir);
-        let default_disk = if self.virtual_size == Bytes(0) {
+        let is_diskless = self.virtual_size == Bytes(0);
+        let default_disk = if is_diskless {
             None
         } else if let Some((_, first)) = disks.first() {
             Some(first.clone())
@@ -247,6 +249,7 @@ impl Record {
 
         ImageFiles {
             kind: self.kind,
+            // Formats that older nodes cannot parse are stored in a field of their own.
             format: self.source.or(self.newer_source),
             stored: Bytes(0),
             sha256: self.sha256,
@@ -259,6 +262,7 @@ impl Record {
             iso: (self.kind == ImageKind::Iso).then(|| dir.join(CD)),
             archive: (self.kind == ImageKind::Container).then(|| dir.join(CONTAINER)),
             unconverted: self.unconverted,
+            // The record does not say whether the bundle had a firmware file.
             firmware: Some(dir.join(bundle::FIRMWARE)).filter(|path| path.exists()),
             boot,
         }

@@ -173,9 +173,10 @@ impl Writer {
         }
     }
 
-    /// Executes commands until the channel closes, and returns whether the last was `Finish`. With
-    /// `is_resumable`, an unfinished file is retained and must therefore be synced.
+    /// Executes commands until `Finish` arrives or the channel closes, and returns whether `Finish`
+    /// arrived. With `is_resumable`, an unfinished file is retained and must therefore be synced.
     fn write(&mut self, mut commands: Receiver<WriterCommand>, is_resumable: bool) -> Result<bool> {
+        // The hash state is kept only in memory. Without it, the data so far is hashed again.
         let hash = match self.written.hash.take() {
             Some(hash) => hash,
             None => self.hash_existing()?,
@@ -189,6 +190,8 @@ impl Writer {
                 WriterCommand::Write(chunk) => {
                     hasher.update(chunk.clone());
                     self.append(&chunk)?;
+
+                    // Start flushing early, so that the final sync waits only for the tail.
                     let begun = writeback.reach(&self.file, self.written.size);
                     begun.map_err(io_error::at(&self.path, "write"))?;
                 }

@@ -29,8 +29,10 @@ pub struct BlockMap {
 }
 
 impl BlockMap {
-    /// Calls `visit` with the number and the entry of each allocated block. Returns `false` if the
-    /// tables do not fit into a file of `length` bytes, which also bounds the work.
+    /// Walks a two-level block map, in which a directory points to tables and their entries to
+    /// blocks. Calls `visit` with the number and the entry of each allocated block. `read` fills a
+    /// buffer from a file offset. Returns `false` if the tables do not fit into a file of `length`
+    /// bytes, which also bounds the work.
     pub fn walk(
         &self,
         length: u64,
@@ -47,11 +49,11 @@ impl BlockMap {
         let mut tables_left = length / self.table_bytes;
         let mut table = buffer(self.table_bytes);
         for batch in 0..self.tables.div_ceil(BATCH) {
-            let first = batch * BATCH;
-            let mut directory = buffer(BATCH.min(self.tables - first) * entry_bytes);
-            read(&mut directory, self.directory + first * entry_bytes)?;
+            let first_table = batch * BATCH;
+            let mut directory = buffer(BATCH.min(self.tables - first_table) * entry_bytes);
+            read(&mut directory, self.directory + first_table * entry_bytes)?;
 
-            for (number, entry) in self.allocated(&directory, first) {
+            for (table_number, entry) in self.allocated(&directory, first_table) {
                 let at = entry.saturating_mul(self.unit);
                 if tables_left == 0 || !fits(at, self.table_bytes) {
                     return Ok(false);
@@ -59,7 +61,7 @@ impl BlockMap {
                 tables_left -= 1;
 
                 read(&mut table, at)?;
-                let first_block = number * (self.table_bytes / entry_bytes);
+                let first_block = table_number * (self.table_bytes / entry_bytes);
                 for (block, entry) in self.allocated(&table, first_block) {
                     visit(block, entry);
                 }

@@ -126,14 +126,16 @@ fn piece_header(name: &[u8], offset: u64, length: usize) -> Vec<u8> {
     head
 }
 
-/// Writes the stream from [`send`] into an empty directory, without syncing. `total` is the
-/// approximate number of bytes.
+/// Writes the files in the stream from [`send`] into the empty directory `to`, without syncing.
+/// `total` is the approximate number of bytes, for progress reports. After an error or a
+/// cancellation, the caller removes the directory.
 pub async fn take(
     to: &Path,
     total: Bytes,
     bytes: BoxStream<'static, Result<Chunk>>,
     progress: Progress<'_>,
 ) -> Result<()> {
+    // A blocking task cannot be aborted, so dropping this future sets a flag that the task checks.
     let cancel = Arc::new(AtomicBool::new(false));
     let _guard = CancelOnDrop(cancel.clone());
 

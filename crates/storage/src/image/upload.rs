@@ -103,8 +103,9 @@ fn resume_point(staging: &Path, part: &Part) -> Result<(u64, u64)> {
     Ok((length, state.durable))
 }
 
-/// Opens the upload's file to append a part. `cached` is this process's last state of the file.
-/// `at_end` receives the new state if the sink closes before the upload is complete.
+/// Opens the upload's file to append a part. `cached` is the size and hash state that this process
+/// kept from the previous part, which saves hashing the file again. `at_end` receives the new state
+/// if the sink closes before the upload is complete.
 pub fn open(
     staging: &Path,
     part: &Part,
@@ -115,7 +116,8 @@ pub fn open(
     let (length, durable) = resume_point(staging, part)?;
     let state = State { total: part.total, durable, boot: boot::id() };
 
-    // Truncate before recording this boot's id, which makes the file's whole length count.
+    // After a reboot, only the synced bytes are reliable, whereas a state with this boot's id makes
+    // the whole file count. So the rest is cut off before that state is recorded.
     let path = staging.join(PART);
     let mut options = OpenOptions::new();
     let file = options.read(true).write(true).create(true).truncate(false).open(&path);
@@ -126,7 +128,8 @@ pub fn open(
     let directory = staging.to_owned();
     let save_state: AtEnd = Box::new(move |written| {
         let Some(written) = written else {
-            // The file's content is unknown, so the upload must restart.
+            // A write has failed, so the file's content is unknown. Without its state, the upload
+            // restarts.
             let path = directory.join(UPLOAD);
             return fs::remove_file(&path).map_err(io_error::at(&path, "remove"));
         };

@@ -57,7 +57,7 @@ pub fn check(file: &File, length: u64) -> Result<Bytes> {
     reader.check_headers()?;
 
     let metadata = reader.region(&guid::METADATA, "metadata")?;
-    let blocks = reader.region(&guid::BLOCKS, "block table")?;
+    let block_table = reader.region(&guid::BLOCKS, "block table")?;
     if reader.bytes::<8>(metadata.at)? != *b"metadata" {
         return Err(damaged_header("its metadata is not where it should be"));
     }
@@ -67,16 +67,16 @@ pub fn check(file: &File, length: u64) -> Result<Bytes> {
         return Err(has_parent());
     }
     let parameters = reader.required_item(&metadata, &guid::PARAMETERS)?;
-    let block = reader.u32(parameters)?;
+    let block_size = reader.u32(parameters)?;
     let flags = reader.u32(parameters + 4)?;
     if flags & HAS_PARENT != 0 {
         return Err(has_parent());
     }
 
-    let sector = reader.u32(reader.required_item(&metadata, &guid::SECTOR)?)?;
+    let sector_size = reader.u32(reader.required_item(&metadata, &guid::SECTOR)?)?;
     let size_at = reader.required_item(&metadata, &guid::SIZE)?;
     let size = u64::from_le_bytes(reader.bytes(size_at)?);
-    check_geometry(size, block, sector, &blocks)?;
+    check_geometry(size, block_size, sector_size, &block_table)?;
     Ok(Bytes(size))
 }
 

@@ -18,7 +18,8 @@ fn invalid(error: novacron_import::Error) -> Error {
     Error { hint: error.hint, ..Error::invalid("spec.source", error.message) }
 }
 
-/// Writes each disk as a raw file into the directory `to`.
+/// Writes each disk of the Proxmox backup `from` as a raw file into the directory `to`, and
+/// describes the VM as a bundle.
 pub fn unpack(extractor: &mut Extractor, from: &Path, to: &Path) -> Result<Bundle> {
     let file = File::open(from).map_err(io_error::at(from, "read"))?;
     let mut archive = Archive::open(BufReader::with_capacity(256 << 10, file)).map_err(invalid)?;
@@ -26,6 +27,7 @@ pub fn unpack(extractor: &mut Extractor, from: &Path, to: &Path) -> Result<Bundl
     let machine = definition.machine()?;
 
     // The archive interleaves the data of its drives, so all files are created first.
+    // `machine.disks` and the slots, such as `scsi0`, both follow the definition's list of disks.
     let mut disks = Vec::new();
     let mut files_by_drive = BTreeMap::new();
     let mut total = 0_u64;

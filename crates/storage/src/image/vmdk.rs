@@ -161,7 +161,8 @@ impl Header {
             return Err(damaged_header("the disk is empty"));
         }
 
-        // The sizes of the tables are computed from these two, so they must be in range.
+        // A grain is VMDK's unit of allocation. The sizes of the tables are computed from the grain
+        // size and the entries per table, so both must be in range.
         let grain = self.grain;
         if !grain.is_power_of_two() || !(8..=GRAIN_SECTORS_MAX).contains(&grain) {
             return Err(damaged_header(&format!("grains of {grain} sectors are impossible")));
@@ -197,7 +198,8 @@ impl Header {
         Ok(())
     }
 
-    /// Where the grain that is stored last ends; `None` if the grain tables are incomplete.
+    /// The byte offset at which the last stored grain (VMDK's unit of allocation) ends; `None` if
+    /// the grain tables do not fit into a file of `length` bytes.
     fn data_end(&self, file: Input<'_>, length: u64) -> Result<Option<u64>> {
         let map = BlockMap {
             directory: self.directory * SECTOR,
@@ -208,17 +210,20 @@ impl Header {
             unit: SECTOR,
         };
 
-        // Grains are stored in any order, so look for the one at the highest sector.
+        // Grains are stored in any order, so look for the one at the highest sector. The entry
+        // `ZEROED_GRAIN` is below every real sector, so it remains only if no grain is stored.
         let mut last = (ZEROED_GRAIN, 0);
-        let visit = |grain: u64, sector: u64| last = last.max((sector, grain));
+        let visit = |grain_number: u64, sector: u64| last = last.max((sector, grain_number));
         if !map.walk(length, |bytes, at| file.read(bytes, at), visit)? {
             return Ok(None);
         }
-        let (sector, grain) = last;
+        let (sector, grain_number) = last;
 
         let size = if sector == ZEROED_GRAIN {
             0
         } else if self.compression == DEFLATE {
+            // A marker has the grain's address in eight bytes, then its compressed size in four.
+            // Without markers, the size is unknown, and only the grain's start is covered.
             let mut marker = [0; 12];
             file.read(&mut marker, sector * SECTOR)?;
             let has_markers = self.flags & MARKERS != 0;
@@ -226,7 +231,8 @@ impl Header {
             GRAIN_MARKER_BYTES + compressed_size
         } else {
             // The disk may end in the middle of its last grain.
-            let sectors_left = self.capacity.saturating_sub(grain.saturating_mul(self.grain));
+            let sectors_left =
+                self.capacity.saturating_sub(grain_number.saturating_mul(self.grain));
             self.grain.min(sectors_left) * SECTOR
         };
         Ok(Some(sector * SECTOR + size))
@@ -315,10 +321,12 @@ impl Descriptor {
 
     /// Checks that the disk is a single sparse extent of `capacity` sectors, without a parent.
     fn check(&self, capacity: u64) -> Result<()> {
+        // The parent's content ID is `ffffffff` if there is no parent.
         if self.parent.as_deref().is_some_and(|parent| !parent.eq_ignore_ascii_case("ffffffff")) {
             return Err(not_standalone("names a parent disk"));
         }
 
+        // An extent of a split disk has an empty descriptor; the real one is a separate file.
         if self.create_type.is_empty() && self.extents.is_empty() {
             return Err(one_part());
         }

@@ -72,6 +72,7 @@ impl Manifest {
     }
 
     /// Checks that the manifest has the fields that its format requires, and none that it forbids.
+    /// Format 1 describes a kernel with an optional disk, and format 2 a whole VM.
     fn check_fields(&self) -> Result<()> {
         let whole_vm = self.format == FORMAT;
         let needs_cmdline = !whole_vm || self.kernel.is_some();
@@ -123,7 +124,8 @@ impl Manifest {
         Ok(())
     }
 
-    /// Parses `vm.json` and checks that its disks match the manifest.
+    /// Parses `vm.json` and checks that its disks match the manifest. Rejects a password, which a
+    /// bundle cannot keep secret, and references to images outside the bundle.
     pub fn machine(&self, json: &[u8]) -> Result<ImageMachine> {
         let value = serde_json::from_slice(json)
             .map_err(|error| invalid(&format!("{VM} is not valid JSON: {error}")).at(VM))?;
@@ -136,6 +138,7 @@ impl Manifest {
             return Err(password_error());
         }
 
+        // The import pairs the two lists by position, so their order must match too.
         let listed_names = self.disks.iter().map(|disk| &disk.name);
         if !listed_names.eq(machine.disks.iter().map(|disk| &disk.name)) {
             let message =
