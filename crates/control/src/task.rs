@@ -85,7 +85,8 @@ pub(crate) fn spec<K: Kind>(action: Action, target: &Object<K>, order: u64) -> T
     TaskSpec { action, target: target.reference(), generation, order, cancel: false }
 }
 
-/// Creates a task that is woken by changes to the `watched` objects.
+/// Adds a new task to `txn`, and returns its UID. `watched` are the keys of the objects whose
+/// changes make the control loop evaluate the task again.
 pub(crate) fn create(
     request: &mut Request<'_>,
     txn: &mut Txn,
@@ -111,7 +112,8 @@ pub(crate) fn create(
     let task = Object::<Task> { meta, spec, status: TaskStatus::default() };
     object::create(txn, Some(project.uid), &task, target_rows)?;
 
-    // These rows are on a section of their own, so that they go with it when the task ends.
+    // The `open` section is a record that exists until the task ends; its value means nothing. It
+    // carries the index rows that wake the task, so that they are deleted with it.
     let task_key = key::object::<Task>(Some(project.uid), task.name());
     let mut rows = vec![row(index::TASK, OPEN)];
     rows.extend(watched.map(|object_key| row(index::WAITS_ON, &object_key)));
@@ -195,7 +197,8 @@ pub(crate) fn plan(state: &Snapshot, task_key: &str, now: Time) -> Result<Plan> 
         verdict = blocked.map_or(Verdict::Wait, Verdict::Failed);
     }
     if verdict == Verdict::Done && task.spec.action == Action::Migrate {
-        // The old node gets a limited time to clean up before the task succeeds.
+        // The task waits until a deadline for the old node to delete its files. There is no
+        // deadline if that node has done so, or is lost.
         let wake = migration::cleanup_deadline(state, &project, &task)?.filter(|due| *due > now);
         if wake.is_some() {
             return Ok(Plan { wake, ..Plan::default() });
@@ -239,7 +242,9 @@ fn finish_with_cleanup(
     Ok(txn)
 }
 
-/// Finishes a task and appends it to the history. `task` must be final except for its outcome.
+/// Returns the transaction that stores a task's outcome, appends the task to the history, and
+/// records an event if it has failed. The history gets a copy of `task`, so the caller must have
+/// set the rest of its status.
 pub(crate) fn finish(
     state: &Snapshot,
     project: &ProjectRef,
@@ -247,7 +252,8 @@ pub(crate) fn finish(
     task: &Object<Task>,
     outcome: &Outcome,
 ) -> Result<Txn> {
-    // Only one transaction can delete this section, so a task ends once.
+    // The `open` section exists while the task runs. Only one transaction can delete it, so a task
+    // ends once.
     let open = Key::from(key::section(task_key, OPEN));
     let mut txn = Txn::new().require(Precondition::Present(open.clone())).delete(open);
     // A deletion must be able to end even when the store's disk is full.

@@ -22,6 +22,7 @@ pub fn cancel(request: &mut Request<'_>, task: &Object<Task>) -> Result<Admitted
     if task.status.outcome.is_some() {
         return Err(Error::conflict(format!("task {} has ended already", task.name())));
     }
+    // A repeated request returns the same task, and commits nothing.
     if task.spec.cancel {
         return Ok(Admitted::task(Txn::new(), task.meta.uid));
     }
@@ -29,11 +30,13 @@ pub fn cancel(request: &mut Request<'_>, task: &Object<Task>) -> Result<Admitted
     let mut txn = Txn::new();
     undo(request, &mut txn, task)?;
 
-    // The outcome is a separate record; a task that ends concurrently must keep its result.
+    // A task that ends concurrently must keep its result. Its end does not change the spec record
+    // that is rewritten below, but deletes the `open` section.
     let project = request.project_ref()?;
     let task_key = key::object::<Task>(Some(project.uid), task.name());
     txn.preconditions.push(Precondition::Present(Key::from(key::section(&task_key, OPEN))));
 
+    // Without new index rows (`None`), the record keeps those that it has.
     let mut new = task.clone();
     new.spec.cancel = true;
     crate::admission::rewrite(&mut txn, request.state, Some(project.uid), task, &new, None)?;
@@ -58,7 +61,8 @@ fn undo(request: &mut Request<'_>, txn: &mut Txn, task: &Object<Task>) -> Result
             Ok(())
         }
 
-        // A creation is cancelled by deleting its object.
+        // A creation is cancelled by deleting its object, which is refused if the object is in use
+        // or protected. If the object is gone already, nothing is left to undo.
         (Action::Create, Volume::KIND) => {
             if let Some(volume) = find_target::<Volume>(request, task)? {
                 txn.merge(conflict::admit_volume(request.state, Operation::DeleteVolume, &volume)?);
@@ -101,6 +105,7 @@ fn undo(request: &mut Request<'_>, txn: &mut Txn, task: &Object<Task>) -> Result
         (Action::Drain | Action::Restore, Node::KIND) => {
             maintenance::cancel_maintenance(request, txn, task)
         }
+        // The migration planner does the rollback, once it sees that the task is cancelled.
         (Action::Migrate, Vm::KIND) => {
             migration::check_cancellable(request, txn, find_target(request, task)?)
         }

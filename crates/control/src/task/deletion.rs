@@ -11,7 +11,8 @@ use crate::index;
 use crate::storage::{snapshot, storage_placement};
 
 /// Returns the error for a deletion that cannot proceed: only nodes that are down can complete it,
-/// or a remote hypervisor has refused it.
+/// or a remote hypervisor has refused it. With `None`, the task keeps waiting. An error fails only
+/// the task: the object stays marked for deletion.
 pub(super) fn blocked_by_node(
     state: &Snapshot,
     project: &ProjectRef,
@@ -66,8 +67,8 @@ fn node_state(state: &Snapshot, node: &Name) -> Option<NodeState> {
     Some(object::get::<Node>(state, None, node.as_str()).ok()??.status.state)
 }
 
-/// The nodes that have yet to delete their files of an object. Any node can delete a file in a
-/// shared pool.
+/// Returns the nodes that have yet to delete their files of an object. A volume or image in a
+/// shared pool has none, because any node can delete its file.
 fn nodes_to_clean(state: &Snapshot, kind: KindId, object_key: &str) -> Result<Vec<Name>> {
     let is_local = |pool: &Name| storage_placement::shared(state, pool).map(|pool| pool.is_none());
     let node_of_vm = |vm_key: &str| -> Result<Option<Name>> {
@@ -75,7 +76,7 @@ fn nodes_to_clean(state: &Snapshot, kind: KindId, object_key: &str) -> Result<Ve
     };
 
     let mut nodes = Vec::new();
-    let owner = match kind {
+    let home_node = match kind {
         KindId::Vm => node_of_vm(object_key)?,
         KindId::Snapshot => match snapshot::vm_of(object_key) {
             Some(vm_key) => node_of_vm(vm_key.as_str())?,
@@ -98,10 +99,10 @@ fn nodes_to_clean(state: &Snapshot, kind: KindId, object_key: &str) -> Result<Ve
         _ => None,
     };
 
-    if let Some(owner) = owner
-        && !storage_placement::is_cleaned(state, object_key, &owner)
+    if let Some(home_node) = home_node
+        && !storage_placement::is_cleaned(state, object_key, &home_node)
     {
-        nodes.push(owner);
+        nodes.push(home_node);
     }
     Ok(nodes)
 }

@@ -91,7 +91,8 @@ fn evaluate_volume(
     task: &Object<Task>,
     volume: &Object<Volume>,
 ) -> Verdict {
-    // A detachment needs no data, so it can succeed for a volume that a search has not found.
+    // After the cluster's state is restored from a backup, nodes search for the volumes' data. If
+    // that search has failed, only a detachment can succeed, because it needs no data.
     if task.spec.action == Action::Detach {
         return attachment::evaluate(state, project, task, volume);
     }
@@ -103,7 +104,7 @@ fn evaluate_volume(
         return crate::storage::archive::evaluate_task(task, volume);
     }
 
-    // A restored state can have a task from before the volume was archived.
+    // A restored cluster state can also have a task from before the volume was archived.
     let needs_data =
         matches!(task.spec.action, Action::Create | Action::Resize | Action::RotateKey);
     if needs_data && volume.status.is_archived() {
@@ -155,6 +156,7 @@ pub(crate) fn of_snapshot(
 /// The action as a noun in sentences.
 pub(super) fn noun(action: Action) -> &'static str {
     match action {
+        // The target of a backup task is the backup, so sentences speak of its creation.
         Action::Create | Action::Backup => "creation",
         Action::Start => "start",
         Action::Stop => "stop",
@@ -197,7 +199,8 @@ pub(super) fn noun(action: Action) -> &'static str {
     }
 }
 
-/// Handles the cases common to all target kinds, and calls `goal` for the rest.
+/// Evaluates a task whose target is of kind `K`. Deletions, cancellations, and targets that are
+/// gone or being deleted are decided here. `goal` decides all other cases.
 pub(crate) fn evaluate_target<K: Kind>(
     state: &StoreSnapshot,
     project: &ProjectRef,
@@ -226,7 +229,8 @@ pub(crate) fn evaluate_target<K: Kind>(
         return Ok(Verdict::Wait);
     }
 
-    // A cancelled migration must be rolled back first.
+    // A cancelled migration goes on to `goal`, so that its task stays open until the migration
+    // planner has rolled it back.
     let is_deleting = target.meta.deleting.is_some();
     let needs_rollback = spec.action == Action::Migrate && !is_deleting;
     if spec.cancel && !needs_rollback {
@@ -281,7 +285,8 @@ fn evaluate_vm(
         return crate::compute::vm::remote::evaluate_task(task, vm);
     }
     if task.spec.action == Action::Migrate {
-        // The task's `order` is the epoch that the VM has on its new node.
+        // The epoch rises when the VM changes its node, and the task's `order` is the epoch after
+        // this migration. Failures are left to the migration planner, which ends the task itself.
         let epoch = vm.status.placement.as_ref().map_or(0, |placement| placement.epoch);
         return done_if(vm.status.migration.is_none() && epoch >= task.spec.order);
     }
@@ -293,6 +298,7 @@ fn evaluate_vm(
         return Verdict::Failed(error);
     }
 
+    // A later, conflicting request cancels the task only if it has no result yet.
     match runtime_verdict(state, task, vm, runtime) {
         Verdict::Wait => cancel_if_superseded(task, vm),
         verdict => verdict,
@@ -307,7 +313,8 @@ fn runtime_verdict(
     runtime: &Runtime,
 ) -> Verdict {
     let spec = &task.spec;
-    // Restarts, resets and restores are numbered, and the agent reports the last one it has done.
+    // Restarts, resets and restores are numbered. `spec.order` is the number of this request, and
+    // the agent reports the last of each kind that it has carried out.
     let done = &runtime.done;
     // A report on an earlier generation describes the guest before the request.
     let observed = runtime.observed_generation >= spec.generation;
@@ -319,7 +326,8 @@ fn runtime_verdict(
         Action::Restart => Verdict::Wait,
         Action::Reset => done_if(done.reset >= spec.order),
         Action::Restore if done.restore < spec.order => Verdict::Wait,
-        // The next command may need the VM's CPUs and memory.
+        // A stop ends only once the VM's reservation is released, because the user's next command
+        // may need those CPUs and that memory.
         Action::Stop if reservation::is_due_for_release(state, vm) => Verdict::Wait,
         Action::Stop => done_if(observed && has_exited(runtime)),
         Action::Pause => pause_verdict(vm, runtime, observed),

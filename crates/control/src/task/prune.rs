@@ -19,13 +19,17 @@ pub(crate) fn oldest(state: &Snapshot, task_key: &str) -> Option<Key> {
     state.scan(&prefix, &prefix).next().map(|record| Key::new(record.key.object_key()))
 }
 
-/// Deletes expired and excess tasks, oldest first (names are UUIDv7, so key order is age). Returns
-/// `None` if there is nothing to delete or `task_key` is not its project's oldest task.
+/// Deletes a batch of a project's finished tasks, oldest first (names are UUIDv7, so key order is
+/// age). The newest [`KEPT`] always stay, and up to [`KEPT_MAX`] stay until they expire.
+///
+/// Returns `None` if there is nothing to delete or `task_key` is not its project's oldest task. So
+/// a project has one such transaction at a time, however many of its tasks have ended.
 pub(super) fn plan(state: &Snapshot, task_key: &str, now: Time) -> Option<Txn> {
     if oldest(state, task_key)?.as_str() != task_key {
         return None;
     }
 
+    // The key is `task/PROJECT_UID/NAME`.
     let project: Uuid = task_key.split('/').nth(1)?.parse().ok()?;
     let mut remaining = u64::try_from(state.counter(&finished_counter(project))).unwrap_or(0);
     if remaining <= KEPT {
@@ -34,9 +38,11 @@ pub(super) fn plan(state: &Snapshot, task_key: &str, now: Time) -> Option<Txn> {
 
     let prefix = key::prefix::<Task>(Some(project));
     let specs = state.scan(&prefix, &prefix).filter(|record| record.key.section().is_none());
+    // `frees` lets the transaction commit even when the store's disk is full.
     let mut txn = Txn { frees: true, ..Txn::new() };
     let mut pruned = 0;
     for record in specs {
+        // Tasks that cannot be decoded or are still running stay, and do not hold up later ones.
         let Ok(Some(task)) = object::by_key::<Task>(state, record.key.as_str()) else { continue };
         let Some(outcome) = task.status.outcome else { continue };
 

@@ -18,15 +18,16 @@ pub(super) fn evaluate(
     task: &Object<Task>,
     volume: &Object<Volume>,
 ) -> Verdict {
-    // The volume may be attached to another VM by now.
+    // The volume may be attached to another VM by now. Only an attachment to the task's VM counts.
     let attachment = volume.status.attachment.as_ref();
     let attachment = attachment.filter(|attachment| is_watched(state, project, task, attachment));
 
     if task.spec.action != Action::Attach {
-        // A detachment is done when the volume is no longer leaving that VM.
+        // An attachment is `leaving` from the request to detach until the volume is free.
         let Some(leaving) = attachment.filter(|attachment| attachment.leaving) else {
             return Verdict::Done;
         };
+        // Here and below, the task waits if the VM is gone: the VM's deletion frees the volume.
         let Some(vm) = attached_vm(state, project, leaving) else { return Verdict::Wait };
         return rejection_verdict(task, volume, &vm).unwrap_or(Verdict::Wait);
     }
@@ -82,7 +83,8 @@ fn find_disk<'a>(disks: &'a [Disk], volume: &Object<Volume>) -> Option<&'a Disk>
         .find(|disk| disk.volume.as_ref().is_some_and(|name| name.as_str() == volume.name()))
 }
 
-/// The task's result if the node reports that the running guest rejected the change.
+/// Returns the result of an attach or detach task whose change the running guest has rejected.
+/// Returns `None` if no guest runs, or its node reports no such rejection for this volume's disk.
 fn rejection_verdict(
     task: &Object<Task>,
     volume: &Object<Volume>,
