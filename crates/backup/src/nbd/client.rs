@@ -59,7 +59,8 @@ impl NbdClient {
                 .map_err(|error| failure(&name, error))?;
         let bitmap_context = bitmap_query.and_then(|query| export.contexts.get(&query).copied());
 
-        // The task starts even if the bitmap is missing, so that it disconnects cleanly.
+        // The task starts even if the bitmap is missing. Returning that error drops `requests`,
+        // upon which the task sends a disconnect request and ends.
         let outstanding = Arc::new(Outstanding::default());
         let (requests, queue) = mpsc::unbounded_channel();
         tokio::spawn(run_connection(stream, queue, outstanding.clone()));
@@ -130,6 +131,8 @@ impl NbdClient {
         range: Range<u64>,
         select: fn(u32) -> bool,
     ) -> Result<Vec<Range<u64>>> {
+        // Requests must cover whole blocks, so the range is widened here, and each extent is
+        // clipped to `range` below.
         let Range { start: mut at, end } = self.align(&range);
         let mut selected = Vec::new();
         while at < end {

@@ -39,14 +39,16 @@ pub async fn negotiate<S: AsyncRead + AsyncWrite + Unpin>(
     ensure(stream.read_u16().await? & handshake::FIXED_NEWSTYLE != 0, "no fixed newstyle")?;
     send(stream, &u32::from(handshake::FIXED_NEWSTYLE).to_be_bytes()).await?;
 
-    // The protocol allows metadata contexts only with structured replies.
+    // The protocol allows metadata contexts only with structured replies. The option that enables
+    // them has no payload. If the server refuses it, the export opens without any context.
     let granted = if request_option(stream, option::STRUCTURED_REPLY, &[]).await?.is_ok() {
         select_contexts(stream, name, contexts).await?
     } else {
         BTreeMap::new()
     };
 
-    // The name is followed by a list of one information request.
+    // `NBD_OPT_GO` takes the name, the number of information requests, and those requests. The
+    // server sends the export's size without being asked.
     let mut go = Vec::new();
     put_sized(&mut go, name.as_bytes());
     go.put_u16(1);
@@ -95,6 +97,7 @@ fn parse_export(replies: &[(u32, Vec<u8>)], contexts: BTreeMap<String, u32>) -> 
                 let _preferred = data.try_get_u32()?;
                 payload_max = data.try_get_u32()?.min(PAYLOAD_MAX);
             }
+            // The protocol requires a client to ignore information that it does not know.
             _ => {}
         }
     }
@@ -111,6 +114,9 @@ fn parse_export(replies: &[(u32, Vec<u8>)], contexts: BTreeMap<String, u32>) -> 
 }
 
 /// Sends an option, and collects its replies until the server acknowledges or refuses it.
+///
+/// The outer error is a failure of the connection or a violation of the protocol. The inner error
+/// is the server's reason for a refusal, after which the negotiation can continue.
 async fn request_option<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     option: u32,

@@ -107,7 +107,8 @@ impl Outstanding {
         self.lock().closed.clone().unwrap_or_else(|| "the connection closed".into())
     }
 
-    /// Receives replies until the connection fails.
+    /// Receives replies and completes their requests, until the connection fails. The caller must
+    /// then call [`Self::close`], which fails the requests that are still pending.
     pub async fn receive(&self, mut stream: impl AsyncRead + Unpin) -> io::Result<()> {
         loop {
             let magic = stream.read_u32().await?;
@@ -127,11 +128,13 @@ impl Outstanding {
                 pending.read_chunk(&mut stream, word as u16).await
             };
             if let Err(error) = received {
-                // The reason must be recorded before `pending` is dropped.
+                // Dropping `pending` wakes its requester, which then reads why the connection
+                // closed. The reason must therefore be recorded first.
                 self.close(&error);
                 return Err(error);
             }
 
+            // A structured reply can have several chunks. Its request stays pending until the last.
             let chunk_flags = (word >> 16) as u16;
             if is_simple || (chunk_flags & chunk::FLAG_DONE) != 0 {
                 pending.complete();
@@ -162,12 +165,15 @@ impl Pending {
     }
 
     /// Reads the length and payload of one chunk of a structured reply, and adds it to the reply.
+    ///
+    /// An error chunk fails only its request. An error from this function ends the connection.
     async fn read_chunk(
         &mut self,
         stream: &mut (impl AsyncRead + Unpin),
         kind: u16,
     ) -> io::Result<()> {
         // Data goes straight to the reply's buffer. Its length includes the 8 bytes of the offset.
+        // `record_content` rejects a chunk that is empty or lies outside the buffer.
         if kind == chunk::OFFSET_DATA {
             let length = stream.read_u32().await?.saturating_sub(8);
             let offset = stream.read_u64().await?;

@@ -70,6 +70,8 @@ fn failure(name: &str, error: &io::Error) -> Error {
 }
 
 /// Runs the transmission phase: answers requests concurrently until the client disconnects.
+///
+/// An error drops `handlers`, which aborts the requests in progress.
 async fn transmit<S>(stream: S, features: Features, disk: Arc<dyn BlockSource>) -> io::Result<()>
 where
     S: AsyncRead + AsyncWrite + Send + 'static,
@@ -96,14 +98,16 @@ where
             return Ok(());
         }
 
-        // A write is refused, but the next request comes only after its payload.
+        // `respond` refuses a write, but its payload must be skipped to reach the next request.
         if request.command == command::WRITE {
             ensure(request.length <= PAYLOAD_MAX, "oversized write")?;
             let mut payload = (&mut reader).take(request.length.into());
             tokio::io::copy(&mut payload, &mut tokio::io::sink()).await?;
         }
 
-        // The permit is held until the reply is sent, which bounds the memory of a slow client.
+        // The permit is held until the reply is sent, which bounds the memory of a slow client. The
+        // minimum cost bounds the number of handlers. The maximum keeps an oversized read, which
+        // will be refused, from waiting for more than the whole budget.
         let bytes = if request.command == command::READ { request.length } else { 0 };
         let permit = budget.clone().acquire_many_owned(bytes.clamp(REQUEST_COST_MIN, PAYLOAD_MAX));
         let permit = permit.await.map_err(io::Error::other)?;
@@ -167,13 +171,14 @@ fn is_valid_read(request: Request) -> bool {
         && (1..=PAYLOAD_MAX).contains(&request.length)
 }
 
-/// Runs a request. Returns the reply's payload, or an NBD error value.
+/// Runs a request on the read-only export. Returns the reply's payload, or an NBD error value.
 async fn execute(
     disk: &dyn BlockSource,
     features: Features,
     request: Request,
 ) -> Result<Vec<Bytes>, u32> {
     let Request { offset, length, flags, .. } = request;
+    // A bad range fails only the commands that use it, so a write always gets `EPERM`.
     let range = checked_range(offset, length.into(), disk.size()).map_err(|_| EINVAL);
     let has_only_status_flags = (flags & !command::FLAG_REQ_ONE) == 0;
 
@@ -186,6 +191,7 @@ async fn execute(
             let only_one = (flags & command::FLAG_REQ_ONE) != 0;
             block_status(disk, range?, only_one).await.map(|extents| vec![extents])
         }
+        // The command is unsupported or was not negotiated, or its length or flags are invalid.
         _ => return Err(EINVAL),
     };
 
@@ -196,6 +202,9 @@ async fn execute(
 }
 
 /// The payload of a block status reply: the context's id, then each extent's length and flags.
+///
+/// `range` comes from one request, so every length fits in 32 bits. `only_one` is the client's
+/// `NBD_CMD_FLAG_REQ_ONE`, which limits the reply to the first extent.
 async fn block_status(
     disk: &dyn BlockSource,
     range: std::ops::Range<u64>,
@@ -211,6 +220,7 @@ async fn block_status(
         }
     };
 
+    // The gaps between the allocated ranges are holes. An extent with data has no flag set.
     for extent in disk.allocated(range.clone()).await? {
         add_extent_until(extent.start, STATE_HOLE | STATE_ZERO);
         add_extent_until(extent.end, 0);
