@@ -24,7 +24,8 @@ const RANDOM_BITS: u128 = (1 << 62) - 1;
 const STEM_MAX: usize = 50;
 const STORED_PIN: BackupPin = BackupPin { stored: true, error: None };
 
-/// Imports the list that the job's node has reported, if there is one.
+/// Creates objects for the batch of backups that a scan job's node has found in the repository.
+/// Returns `None` if no batch is waiting.
 pub(super) fn import_found(
     state: &Snapshot,
     job_key: &str,
@@ -36,6 +37,7 @@ pub(super) fn import_found(
         return Ok(None);
     };
 
+    // The node reports its next batch once this one has been deleted.
     let section = key::section(job_key, FOUND);
     let mut txn = guarded_txn(state, job_key).delete(Key::new(&section));
     require_unchanged_record(&mut txn, state, &section);
@@ -46,13 +48,18 @@ pub(super) fn import_found(
 
     let owner = object::expect::<Project>(state, None, project.name.as_str())?;
     let mut progress = job.status.scan.clone().unwrap_or_default();
-    let mut names = BTreeSet::new();
+    let mut names_in_batch = BTreeSet::new();
     let sources = Sources::read(state, project, repository);
     for mut backup in found {
-        // Backups arrive in the order of their ids, so those up to `last` have been handled.
+        // The node names a backup with a damaged manifest after its id, so a valid entry has one.
         let Some(id) = backup.id() else { continue };
+
+        // Backups arrive in the order of their ids, so those up to `last` have been handled.
         let is_repeated = progress.last.is_some_and(|last| last >= id);
         progress.last = progress.last.max(Some(id));
+
+        // The key may have been deleted during the scan. A volume's archive is not listed as a
+        // backup, because deleting that backup would destroy the volume's data.
         let has_key = job.spec.keys.contains(&backup.spec.key)
             && object::get::<BackupKey>(state, Some(project.uid), backup.spec.key.as_str())?
                 .is_some();
@@ -60,6 +67,7 @@ pub(super) fn import_found(
             continue;
         }
 
+        // A known backup is imported again only to replace the placeholder of a damaged manifest.
         if let Some(known) = find_by_id(state, project.uid, repository, id)
             && update_known(state, &mut txn, project, job, &known, &backup)? == KnownBackup::Kept
         {
@@ -68,7 +76,7 @@ pub(super) fn import_found(
 
         // Several projects may list the same backup, so its id cannot be the object's uid.
         let uid = Uuid::from_u128(id.as_u128() ^ (job.meta.uid.as_u128() & RANDOM_BITS));
-        let name = free_name(state, project, &mut names, backup.name.as_str(), uid);
+        let name = free_name(state, project, &mut names_in_batch, backup.name.as_str(), uid);
         let mut fresh_uid = move || uid;
         let mut request = Request::for_controller(CONTROL, state, now, &owner, &mut fresh_uid);
 
@@ -115,7 +123,7 @@ enum KnownBackup {
 }
 
 /// Updates a backup that the project lists already: adds a pin that it did not know, or removes the
-/// placeholder of a manifest that is no longer damaged.
+/// placeholder of a manifest that is no longer damaged. A pin is never removed here.
 fn update_known(
     state: &Snapshot,
     txn: &mut Txn,
@@ -134,11 +142,12 @@ fn update_known(
     }
 
     let backup_key = key::object::<Backup>(scope, known.name());
-    // The scan may have seen a pin that has been removed since.
+    // If the pin has changed since the job was created, the scan may have seen a pin that a user
+    // has removed since.
     let pin = state.get(&key::section(&backup_key, PIN));
-    let is_current = pin.is_none_or(|record| record.revision < job.meta.revision);
+    let is_scan_current = pin.is_none_or(|record| record.revision < job.meta.revision);
     let is_pin_known = known.spec.pinned || known.status.is_pin_stored();
-    if found.spec.pinned && is_current && !is_pin_known {
+    if found.spec.pinned && is_scan_current && !is_pin_known {
         let mut pinned = known.clone();
         pinned.spec.pinned = true;
         rewrite(txn, state, scope, known, &pinned, None)?;
@@ -174,6 +183,7 @@ fn import(
     let state = request.state;
     let project = request.project_ref()?.uid;
     let FoundBackup { mut labels, spec, data, definition, .. } = found;
+    // The labels come from the repository. Invalid ones must not keep the backup from being listed.
     if check_labels(&labels).is_err() {
         labels.clear();
     }
@@ -185,8 +195,10 @@ fn import(
     if let Some(data) = &data {
         meta.created = data.taken;
     }
-    let source = data.as_ref().map_or(id, |data| data.vm_uid);
-    let rows = spec_rows(project, &spec, &encryption_key, id, source);
+
+    // Backups are indexed by their VM. If the VM is unknown, the backup's own id stands in for it.
+    let vm_uid = data.as_ref().map_or(id, |data| data.vm_uid);
+    let rows = spec_rows(project, &spec, &encryption_key, id, vm_uid);
     let backup = Object::<Backup> { meta, spec, status: BackupStatus::default() };
     request.put_new(txn, &backup, rows)?;
 

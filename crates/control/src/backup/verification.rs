@@ -90,7 +90,9 @@ impl Findings<'_> {
     }
 }
 
-/// Records a batch of the job's findings; `None` when all are recorded.
+/// Marks the next batch of backups and volume archives as intact or damaged, according to a job's
+/// result. Those that the job has not covered, or that are marked already, are skipped. Returns
+/// `None` when nothing is left to record.
 pub(super) fn record(
     state: &Snapshot,
     job_key: &str,
@@ -116,9 +118,10 @@ pub(super) fn record(
         }
     }
 
-    let has_records = has_integrity_records(state);
+    // An older cluster version cannot store the verification of an archive, so it is left out.
+    let can_record_archives = has_integrity_records(state);
     for volume in object::list::<Volume>(state, scope) {
-        if !has_records || txn.puts.len() >= BATCH {
+        if !can_record_archives || txn.puts.len() >= BATCH {
             break;
         }
         let volume_key = key::object::<Volume>(scope, volume.name());
