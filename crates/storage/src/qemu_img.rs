@@ -318,7 +318,8 @@ impl QemuImg {
     }
 
     /// Runs `qemu-img` within `limits`, and returns its output whatever its exit status. The first
-    /// of `args` is the subcommand.
+    /// of `args` is the subcommand. `keys` has `None` for a disk that is not encrypted. `progress`
+    /// receives percentages.
     async fn run_with_keys(
         &self,
         args: &[&OsStr],

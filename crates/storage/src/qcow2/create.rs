@@ -57,14 +57,16 @@ pub fn create(file: &File, size: Bytes, backing: Option<(&str, DiskFormat)>) -> 
     create_with_key(file, Geometry::new(size), backing, None)
 }
 
-/// Like [`create`]. With a key, the disk is encrypted.
+/// Writes an empty qcow2 disk into an empty file, without syncing. `backing` is the name and the
+/// format of its backing file. With a key, the disk is encrypted, and a LUKS header follows its
+/// tables.
 pub fn create_with_key(
     file: &File,
     geometry: Geometry,
     backing: Option<(&str, DiskFormat)>,
     key: Option<&VolumeKey>,
 ) -> Result<()> {
-    let Geometry { size, cluster_size: Bytes(cluster) } = geometry;
+    let Geometry { size, cluster_size: Bytes(cluster_bytes) } = geometry;
     let invalid = |message: &str| Error::new(ErrorKind::InvalidInput, message);
     if size > SIZE_MAX || !size.0.is_multiple_of(512) {
         return Err(invalid("not a size for a qcow2 disk"));
@@ -74,59 +76,65 @@ pub fn create_with_key(
     }
 
     // The header, the refcount table and its one block take a cluster each. The L1 table follows.
-    let l1_clusters = (geometry.l1_entries() * 8).div_ceil(cluster);
-    let mut clusters = 3 + l1_clusters;
-    let tables_end = clusters * cluster;
+    let l1_clusters = (geometry.l1_entries() * 8).div_ceil(cluster_bytes);
+    let mut cluster_count = 3 + l1_clusters;
+    let tables_end = cluster_count * cluster_bytes;
     let luks_at = key.map(|_| tables_end);
     if let Some(key) = key {
         luks::format(file, tables_end, key)?;
-        clusters += luks::LENGTH.div_ceil(cluster);
+        cluster_count += luks::LENGTH.div_ceil(cluster_bytes);
     }
-    debug_assert!(clusters <= cluster / 2, "one block of 16-bit refcounts covers the clusters");
+    debug_assert!(
+        cluster_count <= cluster_bytes / 2,
+        "one block of 16-bit refcounts covers the clusters"
+    );
 
     // Each of these clusters is referenced once.
-    let refcounts = 1_u16.to_be_bytes().repeat(usize::try_from(clusters).map_err(Error::other)?);
-    let refcount_table_at = cluster;
-    let refcount_block_at = 2 * cluster;
+    let refcounts =
+        1_u16.to_be_bytes().repeat(usize::try_from(cluster_count).map_err(Error::other)?);
+    let refcount_table_at = cluster_bytes;
+    let refcount_block_at = 2 * cluster_bytes;
     file.write_all_at(&header(geometry, backing, luks_at), 0)?;
     file.write_all_at(&refcount_block_at.to_be_bytes(), refcount_table_at)?;
     file.write_all_at(&refcounts, refcount_block_at)?;
 
     // The L1 table of an empty disk is all zeros, so it needs no write.
-    file.set_len(clusters * cluster)
+    file.set_len(cluster_count * cluster_bytes)
 }
 
-/// Encodes a version 3 header, followed by its extensions and the backing file's name.
+/// Encodes a version 3 header, followed by its extensions and the backing file's name. `luks_at` is
+/// the offset of the LUKS header, if the disk is encrypted.
 fn header(
     geometry: Geometry,
     backing: Option<(&str, DiskFormat)>,
     luks_at: Option<u64>,
 ) -> Vec<u8> {
-    let Geometry { size, cluster_size: Bytes(cluster) } = geometry;
+    let Geometry { size, cluster_size: Bytes(cluster_bytes) } = geometry;
     let crypt_method = if luks_at.is_some() { CRYPT_LUKS } else { 0 };
     let incompatible_features = if geometry.has_subclusters() { EXTENDED_L2 } else { 0 };
     let extensions = extensions(backing.map(|(_, format)| format), luks_at);
     let name = backing.map_or("", |(name, _)| name).as_bytes();
     let name_at = if name.is_empty() { 0 } else { HEADER_LENGTH as usize + extensions.len() };
 
+    // The conversions to `u32` cannot fail: the caller has limited the name and the disk's size.
     let mut out = Vec::with_capacity(name_at + name.len());
     out.extend(MAGIC);
     out.extend(3_u32.to_be_bytes()); // version
     out.extend((name_at as u64).to_be_bytes());
     out.extend(u32::try_from(name.len()).unwrap_or(0).to_be_bytes());
-    out.extend(cluster.ilog2().to_be_bytes());
+    out.extend(cluster_bytes.ilog2().to_be_bytes());
     out.extend(size.0.to_be_bytes());
     out.extend(crypt_method.to_be_bytes());
 
     out.extend(u32::try_from(geometry.l1_entries()).unwrap_or(0).to_be_bytes());
-    out.extend((3 * cluster).to_be_bytes()); // L1 table
-    out.extend(cluster.to_be_bytes()); // refcount table
+    out.extend((3 * cluster_bytes).to_be_bytes()); // L1 table
+    out.extend(cluster_bytes.to_be_bytes()); // refcount table
     out.extend(1_u32.to_be_bytes()); // its clusters
     out.extend([0; 4 + 8]); // no snapshots
 
     out.extend(incompatible_features.to_be_bytes());
     out.extend([0; 2 * 8]); // no compatible or autoclear features
-    out.extend(4_u32.to_be_bytes()); // counts of 2^4 bits
+    out.extend(4_u32.to_be_bytes()); // refcounts of 2^4 bits
     out.extend(HEADER_LENGTH.to_be_bytes());
 
     out.extend(extensions);

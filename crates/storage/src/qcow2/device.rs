@@ -111,6 +111,7 @@ pub fn erase(path: &Path) -> Result<()> {
 }
 
 /// The end of the last cluster that the image uses, by the refcounts that QEMU has written so far.
+/// Zero if the device has no qcow2 image.
 pub fn image_end(path: &Path) -> Result<Bytes> {
     let file = open(path)?;
     let header = first_sector(&file)?;
@@ -128,26 +129,27 @@ pub fn image_end(path: &Path) -> Result<Bytes> {
         let mut bytes = vec![0; usize::try_from(length).map_err(std::io::Error::other)?];
         file.read_exact_at(&mut bytes, offset).map(|()| bytes)
     };
-    let cluster = 1 << cluster_bits;
+    let cluster_size = 1 << cluster_bits;
     let table_clusters = u64::from(u32_at(&header, field::REFCOUNT_TABLE_CLUSTERS));
-    let table_length = (table_clusters * cluster).min(REFCOUNT_TABLE_MAX);
+    let table_length = (table_clusters * cluster_size).min(REFCOUNT_TABLE_MAX);
     let table = read(u64_at(&header, field::REFCOUNT_TABLE_OFFSET), table_length)?;
 
     // The allocated refcount blocks, last first.
     let blocks = table.chunks_exact(8).map(|entry| u64_at(entry, 0)).enumerate();
     let blocks = blocks.rev().filter(|(_, offset)| *offset != 0);
-    // Each block has a cluster of its own, which also bounds the work.
-    if blocks.clone().count() as u64 > length(&file)? / cluster {
+    // Each refcount block takes a cluster of its own, so a valid table lists no more blocks than
+    // the device has clusters. This also bounds the work.
+    if blocks.clone().count() as u64 > length(&file)? / cluster_size {
         return Err(ErrorKind::InvalidData.into());
     }
 
     for (index, offset) in blocks {
-        let refcounts = read(offset, cluster)?;
+        let refcounts = read(offset, cluster_size)?;
         let Some(last_byte) = refcounts.iter().rposition(|byte| *byte != 0) else { continue };
 
         // The blocks form one array, with 2^`refcount_order` bits for each cluster.
-        let bits = (index as u64 * cluster + last_byte as u64 + 1) * 8;
-        let end = bits.div_ceil(1 << refcount_order).saturating_mul(cluster);
+        let bits = (index as u64 * cluster_size + last_byte as u64 + 1) * 8;
+        let end = bits.div_ceil(1 << refcount_order).saturating_mul(cluster_size);
         return Ok(Bytes(end.min(length(&file)?)));
     }
     Ok(Bytes(0))

@@ -61,8 +61,9 @@ impl Header {
     pub fn read(file: &File) -> Result<Self> {
         let length = super::device::length(file).map_err(|error| io_error::unreadable(&error))?;
         let mut bytes = [0; VERSION_3 as usize];
-        let read = read_up_to(file, &mut bytes, 0).map_err(|error| io_error::unreadable(&error))?;
-        if read < COMMON || bytes[..4] != MAGIC {
+        let bytes_read =
+            read_up_to(file, &mut bytes, 0).map_err(|error| io_error::unreadable(&error))?;
+        if bytes_read < COMMON || bytes[..4] != MAGIC {
             return Err(damaged_header("it is too short for one"));
         }
 
@@ -71,7 +72,7 @@ impl Header {
         if !(2..=3).contains(&version) {
             return Err(damaged_header(&format!("version {version} is unknown")));
         }
-        if version == 3 && read < bytes.len() {
+        if version == 3 && bytes_read < bytes.len() {
             return Err(damaged_header("it is too short for version 3"));
         }
         fields.check_layout(version, length)?;
@@ -118,10 +119,13 @@ pub fn check_names((path, format): (&Path, DiskFormat), may_name_image: bool) ->
     if let Err(error) = File::open(path).and_then(|file| read_up_to(&file, &mut bytes, 0))
         && error.kind() != io::ErrorKind::NotFound
     {
-        // The error may be over by the time that QEMU reads the unchecked header.
+        // A failed read must not pass: QEMU's own read of the unchecked header might succeed.
         let message = format!("cannot read {}: {error}", path.display());
         return Err(Error::unavailable(message).with_source(error));
     }
+
+    // A missing file has left the buffer zeroed. QEMU does not open a file without the magic as
+    // qcow2.
     if bytes[..4] != MAGIC {
         return Ok(());
     }
@@ -166,10 +170,11 @@ impl Fields<'_> {
                 "clusters of 2^{cluster_bits} bytes are impossible"
             )));
         }
-        let cluster = 1_u64 << cluster_bits;
+        let cluster_size = 1_u64 << cluster_bits;
 
+        // Version 2 has no length field, so it gets a value that passes: the minimum of version 3.
         let header_length = if version == 3 { self.u32(field::HEADER_LENGTH) } else { VERSION_3 };
-        if !(VERSION_3..=4096).contains(&header_length) || u64::from(header_length) > cluster {
+        if !(VERSION_3..=4096).contains(&header_length) || u64::from(header_length) > cluster_size {
             return Err(damaged_header(&format!("its length of {header_length} is invalid")));
         }
         if version == 3 && self.u32(field::REFCOUNT_ORDER) > 6 {
@@ -188,17 +193,25 @@ impl Fields<'_> {
         let l1_entries = u64::from(self.u32(field::L1_SIZE));
         let has_subclusters = self.incompatible_features() & EXTENDED_L2 != 0;
         let l2_entry_bytes = if has_subclusters { 16 } else { 8 };
-        let covered = l1_entries.saturating_mul(cluster / l2_entry_bytes).saturating_mul(cluster);
+        let covered =
+            l1_entries.saturating_mul(cluster_size / l2_entry_bytes).saturating_mul(cluster_size);
         if covered < virtual_size {
             return Err(damaged_header("its L1 table is too small for the disk"));
         }
 
         let at = self.u64(field::L1_TABLE_OFFSET);
-        check_table("L1 table", at, l1_entries * 8, L1_BYTES_MAX, cluster, length)?;
+        check_table("L1 table", at, l1_entries * 8, L1_BYTES_MAX, cluster_size, length)?;
 
         let at = self.u64(field::REFCOUNT_TABLE_OFFSET);
-        let refcount_bytes = u64::from(self.u32(field::REFCOUNT_TABLE_CLUSTERS)) * cluster;
-        check_table("refcount table", at, refcount_bytes, REFCOUNT_TABLE_BYTES_MAX, cluster, length)
+        let refcount_bytes = u64::from(self.u32(field::REFCOUNT_TABLE_CLUSTERS)) * cluster_size;
+        check_table(
+            "refcount table",
+            at,
+            refcount_bytes,
+            REFCOUNT_TABLE_BYTES_MAX,
+            cluster_size,
+            length,
+        )
     }
 
     /// The features that the fixed fields show.
@@ -227,19 +240,21 @@ fn check_table(name: &str, at: u64, bytes: u64, max: u64, cluster: u64, length: 
     Ok(())
 }
 
-/// Walks the header extensions, which end with a zero or with the first cluster.
+/// Adds the features that the header extensions from offset `at` show to `found`, and skips all
+/// other extensions. The list ends with an end marker, with the file, or with the first cluster.
 fn scan_extensions(
     file: &File,
     mut at: u64,
-    cluster: u64,
+    cluster_size: u64,
     found: &mut Vec<Extension>,
 ) -> Result<()> {
-    while at + 8 <= cluster {
+    while at + 8 <= cluster_size {
         let mut bytes = [0; 8];
         if read_up_to(file, &mut bytes, at).map_err(|error| io_error::unreadable(&error))? < 8 {
             break;
         }
 
+        // An extension has a type, a length, and data that is padded to eight bytes.
         let kind = u32_at(&bytes, 0);
         let length = u64::from(u32_at(&bytes, 4));
         let feature = match kind {
@@ -256,7 +271,7 @@ fn scan_extensions(
         }
 
         at += 8 + length.next_multiple_of(8);
-        if at > cluster {
+        if at > cluster_size {
             return Err(damaged_header("its extensions leave the first cluster"));
         }
     }

@@ -53,7 +53,8 @@ const fn material_offset(slot: usize) -> usize {
     4096 + slot * (KEY_BYTES * STRIPES).next_multiple_of(4096)
 }
 
-/// Writes a header with a new master key at `offset`, where the file must read as zeros.
+/// Writes a LUKS1 header with a new master key at `offset`, where the file must read as zeros.
+/// `key` opens slot 0, and the other slots are disabled. Does not sync.
 pub(super) fn format(file: &File, offset: u64, key: &VolumeKey) -> Result<()> {
     let master: MasterKey = random()?;
     let digest_salt: [u8; 32] = random()?;
@@ -220,7 +221,9 @@ impl<'a> Header<'a> {
     }
 }
 
-/// The offset of the LUKS header, from the qcow2 header's extensions.
+/// The offset of the LUKS header, from the qcow2 header's extensions. Only the first 4 KiB are
+/// searched. A header with another length than ours, or beyond the end of the file, counts as
+/// missing.
 fn find_header(file: &File) -> Result<u64> {
     // The type and the length of the extension, then the offset and the length of the header.
     const EXTENSION_BYTES: usize = 24;

@@ -32,17 +32,20 @@ pub fn snapshot_size(file: &File, name: &str) -> io::Result<Option<Bytes>> {
     };
 
     let l1_table = read_table(file, snapshot.l1_offset, u64::from(snapshot.l1_entries) * 8)?;
-    let tables = table_entries(&l1_table).map(|entry| entry & OFFSET).filter(|at| *at != 0);
-    // Each table has a cluster of its own, which also bounds the work.
-    if tables.clone().count() as u64 > super::device::length(file)? >> cluster_bits {
+    let l2_offsets = table_entries(&l1_table).map(|entry| entry & OFFSET).filter(|at| *at != 0);
+    // Each L2 table takes a cluster of its own, so a valid snapshot has no more of them than the
+    // file has clusters. This also bounds the work.
+    if l2_offsets.clone().count() as u64 > super::device::length(file)? >> cluster_bits {
         return Err(ErrorKind::InvalidData.into());
     }
 
+    // The unit is the subcluster. Without extended L2 entries, an allocated cluster counts as all
+    // of its subclusters.
     let is_extended = u32_at(&header, field::VERSION) > 2
         && u64_at(&header, field::INCOMPATIBLE_FEATURES) & EXTENDED_L2 != 0;
     let mut subclusters = 0;
-    for table in tables {
-        let table = read_table(file, table, 1 << cluster_bits)?;
+    for l2_offset in l2_offsets {
+        let table = read_table(file, l2_offset, 1 << cluster_bits)?;
         let entries = table.chunks_exact(if is_extended { 16 } else { 8 });
         subclusters += entries.map(allocated_subclusters).sum::<u64>();
     }

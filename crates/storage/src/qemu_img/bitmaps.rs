@@ -75,7 +75,9 @@ impl QemuImg {
         Ok(())
     }
 
-    /// Runs a command that leaves the backing file closed, and returns its output.
+    /// Runs a `qemu-img` subcommand that leaves the backing file of the qcow2 disk at `path`
+    /// closed, and returns its standard output. `bitmap_name` is the last operand, for the
+    /// subcommands that take one.
     async fn run_on_top_layer(
         &self,
         args: &[&str],
@@ -83,6 +85,8 @@ impl QemuImg {
         key: Option<&VolumeKey>,
         bitmap_name: Option<&str>,
     ) -> Result<Vec<u8>> {
+        // A compromised QEMU can put any file's name into the header. That of a backing file is
+        // harmless here, because the file is not opened.
         let may_name_image = true;
         check_names((path, DiskFormat::Qcow2), may_name_image)?;
 

@@ -20,12 +20,14 @@ pub struct Layers<'a> {
 }
 
 impl QemuImg {
-    /// Creates `to`, without syncing. `size` is the disk's virtual size. The disk must not be
-    /// written meanwhile, unless a snapshot is read: its clusters do not change, so a guest may be
-    /// running.
+    /// Merges an unencrypted disk, or one of its snapshots, with its backing image into the new
+    /// standalone file `to`, without syncing. `size` is the disk's virtual size. The disk must not
+    /// be written meanwhile, unless a snapshot is read: its clusters do not change, so a guest may
+    /// be running.
     pub async fn flatten(&self, from: Layers<'_>, to: (&Path, Format), size: Bytes) -> Result<()> {
         let (target, target_format) = to;
-        qcow2::check_names((&from.top.path, from.top.format), from.backing.is_some())?;
+        let may_name_image = from.backing.is_some();
+        qcow2::check_names((&from.top.path, from.top.format), may_name_image)?;
 
         // Skip locking (`-U`): a guest may hold the file while its snapshot is read, and a killed
         // `qemu-img` would briefly keep its lock and prevent a guest from starting.

@@ -25,13 +25,14 @@ pub struct DiskCopy<'a> {
 }
 
 impl QemuImg {
-    /// Copies a disk, and returns once the data is durable. A thin target stays thin.
+    /// Copies a disk into an existing, empty one, and returns once the data is durable. A thin
+    /// target stays thin.
     pub async fn write_disk(&self, copy: DiskCopy<'_>, progress: Percent<'_>) -> Result<()> {
         let from = layers::checked_options(copy.from)?;
         let to = layers::checked_options(copy.to)?;
 
-        // The default cache mode never flushes. A block device reports a full thin pool at once
-        // only without the page cache.
+        // `-t` sets the target's cache mode, whose default never flushes. Block storage bypasses
+        // the page cache, which would delay the error of a full thin pool.
         let mut args = vec!["convert", "-p", "-n"];
         if matches!(copy.to.source, DiskSource::File(_)) {
             args.extend(["-t", "writeback"]);
@@ -71,7 +72,8 @@ impl QemuImg {
             return Err(Error::unavailable(result.failure("convert").message));
         }
 
-        // `qemu-img` ignores errors of its final flush. Ceph has acknowledged each write.
+        // `qemu-img` ignores errors of its final flush, so the target is synced again. A target
+        // without a path is a Ceph image, and Ceph has acknowledged each write.
         let Some(path) = copy.to.source.path() else { return Ok(()) };
         let file = tokio::fs::File::open(path).await.map_err(io_error::at(path, "open"))?;
         file.sync_all().await.map_err(io_error::at(path, "write"))
