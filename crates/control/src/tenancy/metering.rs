@@ -120,15 +120,18 @@ fn is_lost(state: &Snapshot, vm: &str) -> bool {
     lost.any(|health| health.object_key().rsplit('/').next() == Some(node.as_str()))
 }
 
-/// The transaction that updates a meter, if an hour has ended or the resources have changed.
+/// Returns the transaction that advances a project's usage meter to `now`, and appends the hours
+/// that have ended to the usage stream. `holding` is the resources that the project uses now.
 fn update_meter(
     state: &Snapshot,
     mut meter: Meter,
     holding: Holding,
     now: Time,
 ) -> Result<Option<Txn>> {
-    let ended = meter.advance(now);
-    if ended.is_empty() && meter.holding == holding {
+    // While the hour and the resources stay the same, the usage can be computed again from the
+    // stored meter, so the advanced one is not written.
+    let ended_hours = meter.advance(now);
+    if ended_hours.is_empty() && meter.holding == holding {
         return Ok(None);
     }
 
@@ -136,10 +139,11 @@ fn update_meter(
     let mut txn = Txn::new();
     let key = Key::from(format!("{METERS}{}", meter.hour.uid));
     require_unchanged_record(&mut txn, state, key.as_str());
-    for hour in ended.into_iter().filter(has_usage) {
+    for hour in ended_hours.into_iter().filter(has_usage) {
         txn.append_entry(STREAM, KEEP, &hour)?;
     }
 
+    // A project without resources needs no meter, once all its usage is in the stream.
     if holding == Holding::default() && !has_usage(&meter.hour) {
         return Ok(Some(txn.delete(key)));
     }

@@ -44,6 +44,8 @@ impl Resource for Organization {
         token::check_description(&new.spec.description)
     }
 
+    /// Deletes an organization that has no projects or users, together with its grants and its
+    /// quota.
     fn delete(
         request: &mut Request<'_>,
         old: &Object<Self>,
@@ -56,6 +58,7 @@ impl Resource for Organization {
             )));
         }
 
+        // Each object of the organization has this index row. An empty start key lists them all.
         let (key, value) = row(index::ORGANIZATION, &old.meta.uid);
         let contents = request.state.indexed(&key, &value, "");
         if !contents.is_empty() {

@@ -56,7 +56,8 @@ impl Resource for Project {
         let mut txn = Txn::new();
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
 
-        // The row blocks the deletion of the organization. The default one cannot be deleted.
+        // A project's name determines its organization, whose deletion the index row blocks. The
+        // default organization cannot be deleted, so it needs no row.
         let rows = match project::organization_of(&meta.name) {
             organization::DEFAULT => Vec::new(),
             other => {
@@ -99,7 +100,8 @@ impl Resource for Project {
         Ok(Admitted::done(txn))
     }
 
-    /// Deletes an empty project with its grants, its quota and its cascading objects.
+    /// Deletes an empty project with its grants, its quota, and the objects of those kinds that do
+    /// not block a deletion, such as tasks and backup keys.
     fn delete(
         request: &mut Request<'_>,
         old: &Object<Self>,
@@ -136,6 +138,7 @@ impl Resource for Project {
             txn.deletes.extend(records.map(|record| record.key.clone()));
         }
 
+        // The tasks were deleted above, so the project's count of finished tasks returns to zero.
         txn.counters.extend(crate::task::forget_all(request.state, uid));
         grant::forget(request.state, &mut txn, uid);
         quota::delete_for(request.state, &mut txn, &QuotaSubject::Project(ProjectName::new(name)?));

@@ -85,7 +85,8 @@ struct Ownership {
 }
 
 impl Ownership {
-    /// The subjects whose quotas the object counts against.
+    /// Returns the subjects whose quotas an object counts against: the system, and the object's
+    /// organization, project and owning user, as far as it has them.
     fn subjects(&self, kind: KindId, spec: &RawValue) -> impl Iterator<Item = QuotaSubject> {
         /// The optional scope in the spec of users, grants and tokens, which belong to no project.
         #[derive(Default, Deserialize)]
@@ -94,6 +95,8 @@ impl Ownership {
             project: Option<ProjectName>,
         }
 
+        // An object outside any project may name its scope in its spec. A spec of another shape has
+        // no scope.
         let SpecScope { organization, project } = match self.project.clone() {
             None => serde_json::from_str(spec.get()).unwrap_or_default(),
             project => SpecScope { organization: None, project },
@@ -118,10 +121,11 @@ impl Ownership {
     }
 }
 
-/// Adds the quota counter updates for a transaction. Fails if a quota is already exceeded; the
-/// counter limits catch concurrent requests at commit.
+/// Adds the quota counter updates for the objects that a transaction writes or deletes. Fails if
+/// they would exceed a quota in `state`; the counters' limits catch concurrent requests at commit.
 pub fn charge(state: &Snapshot, txn: &mut Txn, now: Time) -> Result<()> {
-    // Each object releases its old usage, and is charged its new usage.
+    // Each object releases its old usage (-1), and is charged its new usage (1) unless it is
+    // deleted. `add_usage` returns whether the record counts against quotas at all.
     let mut changes = UsageDeltas::new();
     let mut preconditions = Vec::new();
     for (key, after) in written_objects(txn) {
@@ -136,7 +140,8 @@ pub fn charge(state: &Snapshot, txn: &mut Txn, now: Time) -> Result<()> {
         }
     }
 
-    // Without these, two concurrent changes of an object would both release its old usage.
+    // Without the preconditions, two concurrent changes of an object would both release its old
+    // usage.
     for precondition in preconditions {
         if !txn.preconditions.contains(&precondition) {
             txn.preconditions.push(precondition);
@@ -186,7 +191,9 @@ fn written_objects(txn: &Txn) -> BTreeMap<Key, Option<&RawValue>> {
     both.map(|(key, value)| (key.clone(), value)).collect()
 }
 
-/// Adds one subject's counter updates with their limits, and tracks its exceeded soft limits.
+/// Adds the changes in `amounts` to one subject's usage counters, and records since when each soft
+/// limit has been exceeded. Fails if usage would grow beyond a hard limit, or beyond a soft limit
+/// that has been exceeded for longer than the quota's burst period.
 fn charge_subject(
     state: &Snapshot,
     txn: &mut Txn,
@@ -233,11 +240,13 @@ fn charge_subject(
             warn_soft_limit(txn, now, quota.reference(), subject, *resource, after)?;
         }
 
+        // The store checks `max` again at commit, which catches concurrent requests.
         txn.counters.push(CounterAdd { name, delta: *delta, min: None, max });
     }
 
-    // A write would get a pure deletion refused on a full disk, so the section then waits for the
-    // next change.
+    // On a full disk, the store accepts only transactions that write nothing or are marked `frees`.
+    // A write must not get a deletion refused, so the stored times then stay as they are until the
+    // resource's next change.
     let may_write = grows || txn.frees;
     if may_write && over_since != quota.status.over {
         object::put_section(txn, state, &object_key, OVER, &over_since, Vec::new())?;
@@ -352,6 +361,7 @@ pub fn rate_limit(state: &Snapshot, subject: &QuotaSubject) -> Option<u32> {
 /// Adds corrections for quota counters that differ from the actual objects. Other transactions
 /// change objects and counters together, so the difference is still valid at commit.
 pub(crate) fn recount(state: &Snapshot, txn: &mut Txn, now: Time) -> Result<()> {
+    // Only an object's spec record counts, not its status sections.
     let mut usage = UsageDeltas::new();
     for kind in KindId::all().filter(|kind| is_counted(*kind)) {
         let prefix = format!("{}/", kind.name());
