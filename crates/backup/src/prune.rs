@@ -81,30 +81,39 @@ impl Namespace {
     /// Fails without deleting any pack if a backup object or a map node is damaged or absent, because
     /// its chunks are then unknown. In a full repository, a run does as much as fits.
     pub async fn prune(&self, options: &PruneOptions) -> Result<PruneReport> {
+        // Prune writes packs, so it holds a lease like any writer. An early return drops the
+        // session, which releases the lease.
         let session = Session::start(self).await?;
         let survey = session.survey(options.lease_timeout).await?;
         self.delete_temporary_files(survey.now, options.lease_timeout).await?;
+
+        // Only the packs in `due` may be deleted: every writer has seen their mark, and their grace
+        // period has passed. Other packs can only be marked by this run.
         let mut due = self.list_due_marks(&survey, options.grace).await?;
 
         // Without the index, each backup that is committed meanwhile would need a new scan.
         if !segment::list(self).await?.is_complete {
+            // The empty set exempts no running writer, so all packs are indexed.
             self.rebuild_index(&BTreeSet::new()).await?;
         }
 
         // The order matters. The writer of each scanned pack is either still among `writers`, which
         // keeps the pack, or has ended, and then `find_references` sees its backup.
         let earlier_backups = self.backup_ids().await?;
-        let scan = Arc::new(PackScan::read(self, None).await?);
+        let chunk_filter = None;
+        let scan = Arc::new(PackScan::read(self, chunk_filter).await?);
         let writers = list_names(self, SESSIONS).await?;
 
         let references = self.find_references(&scan, earlier_backups, options).await;
         if matches!(references, Err(Error::DamagedManifest(_))) {
-            // The repair may be weeks away, and each backup until then adds a segment.
+            // Every prune fails until that backup is repaired, which may take weeks. The index is
+            // compacted anyway, because each new backup adds a segment to it.
             self.rebuild_index(&writers).await?;
         }
         let references = references?;
 
-        // A copy that is to stay may have been found damaged since the scan.
+        // A pack that counts as unused may have the last intact copy of a chunk, if another pack
+        // was found damaged since the scan. `MISSING_CHUNKS` is a flag, and names no pack.
         let damaged = list_names(self, DAMAGED).await?;
         if damaged.difference(&scan.index.damaged).any(|name| name != MISSING_CHUNKS) {
             tracing::warn!(namespace = ?self, "this prune deletes no pack: new damage was found");
@@ -114,7 +123,8 @@ impl Namespace {
         let mut actions = choose_actions(&scan, &references, &writers, options);
         self.keep_locked_packs(&scan, &mut actions, survey.now).await?;
 
-        // A directory that was unmounted meanwhile lists no backups, and has no lease.
+        // If the repository's directory was unmounted meanwhile, it listed no backups, and all
+        // packs seem unused. The lease is then missing too, so this check stops the run.
         session.check_lease().await?;
 
         // Unused packs go first, to make space for repacking in a full repository.
@@ -182,8 +192,8 @@ impl Namespace {
         Ok(())
     }
 
-    /// Copies the used chunks out of the packs to repack, a few packs at a time, and then marks or
-    /// deletes those packs.
+    /// Copies the used chunks out of the packs to repack, a few packs at a time. It then deletes
+    /// those packs if they are `due` for deletion, and otherwise marks them.
     async fn repack(
         &self,
         writer: &mut PackWriter,
@@ -196,7 +206,8 @@ impl Namespace {
         let step_bytes = (REPACK_STEP * self.pack_size()) as u64;
         for step in plan_repack(references, actions, step_bytes) {
             let copied = match self.copy_used_chunks(writer, scan, references, step).await {
-                // A later run continues in the space that this one frees.
+                // A later run continues in the space that this one frees. The packs of this step
+                // stay. If the run frees nothing, the full repository is reported as an error.
                 Err(Error::Full(_)) if report.deleted_bytes + report.pending_bytes > 0 => {
                     tracing::warn!(namespace = ?self, "stopped repacking: the repository is full");
                     break;
@@ -204,6 +215,7 @@ impl Namespace {
                 other => other?,
             };
 
+            // The writer's count already includes the earlier steps.
             report.repacked_bytes = writer.stored_bytes;
             self.remove_packs(scan, &copied, due, report).await?;
         }
@@ -226,7 +238,8 @@ impl Namespace {
         Ok(())
     }
 
-    /// The ids of all backups, from a listing that is shown to be complete.
+    /// Lists the ids of all backups. Fails on any sign that the listing is incomplete, because
+    /// prune would delete the data of an unlisted backup.
     async fn list_completely(
         &self,
         scan: &PackScan,
@@ -238,7 +251,8 @@ impl Namespace {
             return Err(Error::Unlisted(unlisted));
         }
 
-        // An empty listing would make every pack unused, so it must at least show the marker.
+        // An empty listing would make every pack unused. It is trusted only if it shows the marker,
+        // a hidden object that is stored among the backups for this purpose.
         if ids.is_empty() && !scan.packs.is_empty() {
             let objects = self.list_with_hidden(BACKUPS).await?;
             if objects.iter().all(|object| object.name != LISTING_MARKER) {
@@ -246,6 +260,7 @@ impl Namespace {
                     return Err(Error::EmptyListing);
                 }
 
+                // Once the marker is written, later prunes do not need `allow_empty`.
                 tracing::info!(namespace = ?self, "trusting an empty backup listing, as requested");
                 self.storage().put_new(&self.path(BACKUPS, LISTING_MARKER), Bytes::new()).await?;
             }
@@ -264,6 +279,8 @@ impl Namespace {
         let listed = self.list_completely(scan, options).await?;
         let mut references = References::new(self, scan);
 
+        // While the flag `MISSING_CHUNKS` is set, a new backup looks up the chunks that it inherits
+        // from its parent, instead of assuming that they exist.
         references.add_backups(earlier_backups, &options.expected).await?;
         if references.has_missing {
             if !scan.index.damaged.contains(MISSING_CHUNKS) {
@@ -278,7 +295,8 @@ impl Namespace {
         references.add_backups(listed, &options.expected).await?;
 
         // A new backup may have inherited chunks from one that was deleted before it was read here.
-        // The new one was committed before that deletion, so the next listing has it.
+        // The new one was committed before that deletion, so the next listing has it. The loop ends
+        // when a listing has no backup that was not read before.
         while references.add_backups(self.backup_ids().await?, &options.expected).await? {}
         Ok(references)
     }
@@ -309,10 +327,13 @@ impl Namespace {
     ) -> Result<Vec<usize>> {
         let mut copied = Vec::new();
         for pack in packs {
+            // A pack that is gone, or whose table of chunks is damaged, is left out of the result.
             let Some(used) = readable(references.used_chunks(pack).await)? else { continue };
 
             let mut is_complete = true;
             for ids in used.chunks(4 * BATCH) {
+                // `fetch` fills the slots in the order of `ids`, and leaves `None` for a chunk
+                // without an intact copy. The other chunks are still copied.
                 let mut blobs = vec![None; ids.len()];
                 is_complete &= fetch(self, &scan.index, ids, Form::Encoded, &mut blobs).await?;
                 for (id, blob) in ids.iter().zip(blobs) {
@@ -322,7 +343,8 @@ impl Namespace {
                 }
             }
 
-            // A read error may be temporary, and the pack may have the only copy of that chunk.
+            // A pack with an unreadable chunk must stay: the error may be temporary, and the pack
+            // may have the only copy of that chunk.
             if is_complete {
                 copied.push(pack);
             }

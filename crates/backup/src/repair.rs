@@ -62,7 +62,8 @@ impl Namespace {
         stored_bytes: &mut u64,
     ) -> Result<bool> {
         if self.is_intact(id, transfer).await? {
-            // A locked backup still needs a pass: an interrupted repair leaves its packs unlocked.
+            // An intact backup under Object Lock still needs a pass, which locks any packs that an
+            // interrupted repair has written but not locked.
             let is_locked = self.locked_until(id).await?.is_some_and(|end| end > SystemTime::now());
             if !is_locked {
                 return Ok(true);
@@ -70,6 +71,7 @@ impl Namespace {
         }
 
         tracing::info!(namespace = ?self, backup = id, from = ?source, "repairing a backup");
+        // Damage to the chunks that a map node lists is found only once that node is repaired.
         for _ in 0..REPAIR_PASSES {
             let written_bytes = self.repair_backup(source, id, transfer).await?;
             *stored_bytes += written_bytes;
@@ -78,6 +80,7 @@ impl Namespace {
                 tracing::info!(namespace = ?self, backup = id, "repaired a backup");
                 return Ok(true);
             }
+            // The source had none of the missing data, so another pass would not help.
             if written_bytes == 0 {
                 break;
             }
@@ -118,11 +121,17 @@ impl Namespace {
     }
 
     /// Copies what a backup lacks from `source`, and returns the size of the packs that it wrote.
+    ///
+    /// Data that is also damaged or absent in `source` is skipped without an error, so the caller
+    /// must verify the backup afterwards.
     async fn repair_backup(&self, source: &Self, id: &str, transfer: &Transfer) -> Result<u64> {
         let mut copier = Copier::start(source, self, transfer).await?;
+        // The backup object names the map nodes, which in turn list the chunks of the disks.
         if let Some(nodes) = readable(self.nodes_of(id).await)? {
             let are_readable = repair_nodes(&mut copier, nodes.clone()).await?;
             if !are_readable {
+                // A source of format 1 has no stored nodes to copy. They are rebuilt from its
+                // backup object, and then their chunks can be repaired.
                 store_inline_nodes(&mut copier, id).await?;
                 repair_nodes(&mut copier, nodes).await?;
             }
@@ -133,7 +142,8 @@ impl Namespace {
             self.put_object(BACKUPS, id, backup.object).await?;
         }
 
-        // The data must stay for as long as the backup is locked.
+        // The packs that the repair wrote or reused must be locked for as long as the backup is.
+        // `until` is `None`, and nothing is locked, if the backup is absent or has no active lock.
         let writer = copier.writer;
         writer.session.check_lease().await?;
         let until = optional(self.locked_until(id).await)?.flatten();

@@ -77,7 +77,8 @@ impl DiskReader {
                 return Err(io::Error::other("it exists and is not a regular file"));
             }
 
-            // Holes are not written, so the file of an interrupted restore cannot be reused.
+            // Holes are not written, so the file of an interrupted restore cannot be reused. If it
+            // cannot be removed, `create_new` fails.
             let _ = fs::remove_file(&temporary);
             let file =
                 OpenOptions::new().write(true).create_new(true).mode(0o600).open(temporary)?;
@@ -85,10 +86,12 @@ impl DiskReader {
             Ok(Arc::new(file))
         });
 
+        // After an error or a cancellation, dropping the sink removes the partial file.
         let sink = PartialFile { file: file.await?, path: partial.clone() };
         self.restore(&sink, transfer).await?;
 
         file_io(&target, move |target| {
+            // `restore` has synced the data. Syncing the directory makes the rename durable.
             fs::rename(partial, target)?;
             File::open(target.parent().unwrap_or(target))?.sync_all()
         })

@@ -38,6 +38,9 @@ pub(crate) struct SessionSurvey {
 
 impl Session {
     /// Takes a lease, publishes the marks that exist now, and starts the heartbeat.
+    ///
+    /// A mark announces that prune will delete a pack, and a writer that has seen it does not reuse
+    /// that pack. The session's state object lists those marks, and the heartbeat rewrites it.
     pub async fn start(namespace: &Namespace) -> Result<Self> {
         namespace.check_present().await?;
 
@@ -60,7 +63,8 @@ impl Session {
         let state = session.seal_state()?;
         if !session.marks.is_empty() {
             match namespace.put_object(SESSIONS, &name, state.clone()).await {
-                // Prune must be able to run in a full repository.
+                // Prune must be able to run in a full repository. A missing state is safe, because
+                // it only makes other prunes postpone their deletions.
                 Err(Error::Full(_)) => {}
                 other => other?,
             }
@@ -78,7 +82,7 @@ impl Session {
     }
 
     /// Writes a backup object. Returns false if one with this id exists. `packs` are the paths of
-    /// the packs to lock.
+    /// the backup's packs, which are locked first if the repository has Object Lock.
     pub async fn commit(&mut self, id: &str, object: Bytes, packs: Vec<String>) -> Result<bool> {
         self.check_lease().await?;
 
@@ -93,11 +97,13 @@ impl Session {
         self.release_on_drop = false;
         let path = self.namespace.path(BACKUPS, id);
         let written = self.namespace.storage().put_new(&path, object).await;
-        // A refused write cannot, and its lease would keep prune from making space.
+        // A write that the storage has refused cannot arrive later, and keeping the lease would
+        // prevent prune from making space.
         self.release_on_drop = matches!(written, Ok(_) | Err(Error::Full(_) | Error::Denied(_)));
         let created = written?;
 
         // If prune revoked the lease during the write, it may delete packs that the backup needs.
+        // If the lease only cannot be read, the backup stays, and that error is returned.
         let lease = self.check_lease().await;
         if created && lease == Err(Error::LeaseExpired) {
             tracing::warn!(backup = id, "deleting a backup whose lease expired during its commit");
@@ -119,6 +125,10 @@ impl Session {
 
     /// Revokes the expired leases of other sessions, and finds the marks that this and all
     /// remaining sessions have seen.
+    ///
+    /// A mark announces that prune will delete a pack. A session that has not seen it may still
+    /// reuse the pack. Each session has up to two objects: its lease, which is named by its id, and
+    /// its state, which lists the marks that it has seen and is rewritten as a heartbeat.
     pub async fn survey(&self, timeout: Duration) -> Result<SessionSurvey> {
         let objects = self.namespace.list_objects(SESSIONS).await?;
 
@@ -135,7 +145,7 @@ impl Session {
             }
 
             let is_expired = session.iter().all(|object| age(object.modified, now) >= timeout);
-            // A session without its lease cannot commit, so it holds no mark back.
+            // A session without its lease cannot commit, so it need not have seen any mark.
             let has_lease = session[0].name == id;
             if is_expired {
                 delete_session(&self.namespace, id).await?;

@@ -41,6 +41,7 @@ impl Namespace {
             |id: &String| !present.contains(id) && only.is_none_or(|ids| ids.contains(id));
 
         let listing = self.list().await?;
+        // A damaged backup is only reported, and does not keep the others from being copied.
         let damaged = listing.damaged.into_iter().filter(is_wanted).collect();
         let mut report = SyncReport { damaged, ..SyncReport::default() };
         // Without work, no session is started and no index is loaded.
@@ -48,8 +49,11 @@ impl Namespace {
             return Ok(report);
         }
 
+        // The copier holds a lease in the target, which is also released if an error drops it.
         let mut copier = Copier::start(self, target, transfer).await?;
-        // The latest backup of each source id in the target. The next copy inherits its chunks.
+        // Maps each `source_id`, which identifies what was backed up, to its latest backup in the
+        // target. The next copy with that `source_id` skips the data that it shares with this
+        // parent.
         let mut parents: HashMap<String, String> = HashMap::new();
         for backup in listing.backups {
             let is_in_target = if is_wanted(&backup.id) {
@@ -112,6 +116,9 @@ impl<'a> Copier<'a> {
     }
 
     /// Copies one backup, and adds the outcome to `report`. Returns whether the target has it now.
+    ///
+    /// A damaged or deleted backup is skipped without an error, so that the sync continues.
+    /// `parent` is a backup in the target whose data need not be copied again.
     async fn sync_backup(
         &mut self,
         id: &str,
@@ -127,6 +134,8 @@ impl<'a> Copier<'a> {
 
         match self.copy_backup(id, parent).await {
             Ok(created) => {
+                // If another writer has committed the backup meanwhile, it is not reported as
+                // copied.
                 if created {
                     tracing::info!(backup = id, to = ?self.writer.namespace, "copied a backup");
                     report.copied.push(id.to_owned());
@@ -154,7 +163,8 @@ impl<'a> Copier<'a> {
         let backup = self.read_backup(id).await?;
         let mut nodes = backup.maps.concat();
 
-        // Only stored nodes, which have an id, can be shared.
+        // A map node lists the chunks of one part of a disk. Only a node that is stored outside the
+        // backup object has an id, and can be shared. An unreadable parent shares nothing.
         let mut inherited = Vec::new();
         if let Some(parent) = parent
             && nodes.iter().any(|node| node.id().is_some())
@@ -170,6 +180,8 @@ impl<'a> Copier<'a> {
         }
 
         match self.writer.commit(id, backup.object.clone(), inherited).await {
+            // Some of the parent's data is missing, damaged or about to be pruned. The second
+            // attempt goes through all nodes, and inherits nothing.
             Err(reason @ Error::ParentUnusable { .. }) => {
                 tracing::info!(backup = id, %reason, "copying a backup again without a base");
                 self.copy_nodes(backup.maps.concat()).await?;

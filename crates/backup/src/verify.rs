@@ -62,12 +62,15 @@ impl Namespace {
     /// Reads all data of one backup. If it finds damage, it also names the other backups that
     /// this damage affects. Later backups do not use the damaged packs.
     pub async fn verify(&self, id: &str, transfer: &Transfer) -> Result<VerifyReport> {
-        // `check_backup` reports a damaged backup object below.
+        // The map nodes list the backup's chunks. `None` means that the backup object is damaged,
+        // which `check_backup` reports below.
         let nodes = match self.nodes_of(id).await {
             Err(Error::Damaged(_)) => None,
             other => Some(other?),
         };
 
+        // A chunk can have copies in several packs. If each chunk's preferred copy is in an intact
+        // pack, the other copies need not be found.
         let mut verifier = Verifier::new(self, transfer);
         if let Some(nodes) = &nodes
             && verifier.check_preferred_copies(nodes).await?
@@ -79,10 +82,12 @@ impl Namespace {
         tracing::debug!(backup = id, "scanning all packs to verify a backup");
         let mut others = self.backup_ids().await?;
         others.retain(|other| other != id);
+        // Without nodes, the empty list selects no pack, whereas `None` would select all of them.
         let mut checker = verifier.check_packs(Some(&nodes.unwrap_or_default())).await?;
         verifier.check_backup(&mut checker, id).await?;
 
-        // Backups share packs, so the damage may affect others.
+        // Backups share packs, so the damage may affect others. They are only compared with the
+        // damage found so far, and therefore do not count in `checked_backups`.
         if !verifier.report.is_clean() {
             for other in &others {
                 verifier.check_backup(&mut checker, other).await?;
@@ -196,6 +201,7 @@ impl<'a> Verifier<'a> {
                     continue;
                 }
                 Err(Error::Damaged(_)) => Some(Damage::Everything),
+                // An intact pack yields `None`. A failure of the storage is no proof of damage.
                 other => other?,
             };
 

@@ -93,6 +93,9 @@ impl BackupWriter {
     ) -> Result<bool> {
         self.packs.flush().await?;
 
+        // `check_inherited` looks up all chunks of the parts whose parent cannot be relied on, and
+        // returns the other parts. Of those, a sample is looked up to detect the loss of many
+        // packs.
         let trusted = self.check_inherited(inherited).await?;
         for part in &trusted {
             self.check_present(&part.parent, part.sample()).await?;
@@ -103,6 +106,8 @@ impl BackupWriter {
             return Ok(false);
         }
 
+        // The parent may have been deleted during the write. The new backup is removed only if its
+        // data is known to be unusable; after any other error it stays.
         let checked = self.check_inherited(trusted).await;
         if matches!(checked, Err(Error::ParentUnusable { .. })) {
             tracing::warn!(backup = id, "deleting a new backup whose inherited data is unusable");

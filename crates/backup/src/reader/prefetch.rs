@@ -66,18 +66,21 @@ impl Drop for DemandFetch<'_> {
 }
 
 impl Namespace {
-    /// Like [`Self::open_disk_without`], with predictive prefetching in place of read-ahead.
+    /// Opens a disk of a backup for a running guest. It is like [`Self::open_disk_without`], but
+    /// prefetches by profiles, which record the order of the reads in earlier boots.
     pub async fn open_disk_for_guest(
         &self,
         id: &str,
         disk: &str,
         lost: &[Range<u64>],
     ) -> Result<PrefetchingReader> {
+        // The name leaves out the backup's id, so all backups of one disk share their profiles.
         let source = self.manifest(id).await?.source_id;
         let profile_name =
             hex(&self.cipher.chunk_id(format!("profile/{source}/{disk}").as_bytes()));
 
-        // Profiles are only hints, so the guest does not wait long for them.
+        // Profiles are only hints, so the guest does not wait long for them. If they are late,
+        // missing or damaged, the model starts without any.
         let earlier = tokio::time::timeout(PROFILE_TIMEOUT, self.read_profiles(&profile_name));
         let earlier = earlier.await.ok().flatten().unwrap_or_default();
         let mut state = State::default();
@@ -90,6 +93,7 @@ impl Namespace {
         let shared = Shared { disk, namespace, profile_name, earlier, state: Mutex::new(state) };
         let reader = PrefetchingReader(Arc::new(shared));
 
+        // The task has only a weak reference, so it ends after the reader has been dropped.
         tokio::spawn(save_periodically(Arc::downgrade(&reader.0)));
         Ok(reader)
     }

@@ -8,7 +8,8 @@ use object_store::client::HttpError;
 
 use crate::Error;
 
-/// Converts the error of a request for `path`. The server's message loses the `private` texts.
+/// Converts the S3 error of a request for `path` to a repository error. Words of the server's
+/// message that contain one of the `private` texts are redacted.
 pub(super) fn classify(path: &str, error: &S3Error, private: &[String]) -> Error {
     let outermost: &(dyn std::error::Error + 'static) = error;
     let causes = || std::iter::successors(Some(outermost), |cause| (*cause).source());
@@ -16,10 +17,12 @@ pub(super) fn classify(path: &str, error: &S3Error, private: &[String]) -> Error
         return Error::Certificate(problem);
     }
 
-    // The URL and the body have the object's key, whose prefix may look like an error code.
+    // Codes are searched only in the server's status, code and message: the full text also has the
+    // object's key, which may look like a code. The search precedes redaction, which could hide
+    // one.
     let text = error.to_string();
-    let answer = stable_description(&text, &[]);
-    let mentions = |codes: &[&str]| codes.iter().any(|code| answer.contains(code));
+    let unredacted = stable_description(&text, &[]);
+    let mentions = |codes: &[&str]| codes.iter().any(|code| unredacted.contains(code));
     let detail = stable_description(&text, private);
 
     // These codes take precedence over the status. A missing bucket has the status 404, but must
@@ -36,6 +39,7 @@ pub(super) fn classify(path: &str, error: &S3Error, private: &[String]) -> Error
         S3Error::PermissionDenied { .. } | S3Error::Unauthenticated { .. } => Error::Denied(detail),
         // Listings report every status as a generic error.
         _ if mentions(&["403 Forbidden", "401 Unauthorized"]) => Error::Denied(detail),
+        // The object ends before the range that was requested.
         _ if mentions(&["416 Range"]) => Error::Damaged(format!("a truncated object ({detail})")),
         _ if causes().any(<dyn std::error::Error>::is::<HttpError>) => Error::Unreachable(detail),
         _ if detail.contains(" 400 ") => Error::Rejected(detail),

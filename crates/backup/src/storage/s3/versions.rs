@@ -145,8 +145,10 @@ impl VersionedBucket {
         }
     }
 
-    /// The versions of the objects whose path starts with `prefix`, each object's newest first.
+    /// Lists the versions and delete markers of the objects whose path starts with `prefix`. They
+    /// are in the server's order, which has each object's newest version first.
     pub async fn list(&self, prefix: &str) -> Result<Vec<Version>> {
+        // A key in the bucket starts with the repository's root, which `read_version` strips again.
         let root = self.plain.prefix.as_ref();
         let root = if root.is_empty() { String::new() } else { format!("{root}/") };
         let prefix = format!("{root}{prefix}");
