@@ -74,16 +74,19 @@ impl Resource for Bmc {
         let address = check_spec(request, &mut new.spec, Some(&old.spec))?;
 
         let mut txn = Txn::new();
-        let has_moved = address != BmcAddress::parse(&old.spec.url)?;
-        if has_moved {
+        let has_new_address = address != BmcAddress::parse(&old.spec.url)?;
+        if has_new_address {
             claim_address(&mut txn, state, old.name(), &address)?;
         }
 
-        // Giving the password again confirms that the node's current member is this BMC's machine.
-        // What was observed under the previous binding may be about another machine.
+        // A BMC is bound to the cluster member that had its node's name when it was set up. If that
+        // binding no longer holds, giving the password again confirms that the current member is
+        // the same machine.
         let confirms_member = has_new_password && check_member(state, old).is_err();
-        if has_moved || confirms_member {
+        if has_new_address || confirms_member {
             bind_to_member(&mut txn, state, old.name())?;
+
+            // What was observed under the previous binding may be about another machine.
             let outdated = [VERIFIED_AT, power::POWER_ON];
             txn.deletes.extend(outdated.map(|section| Key::from(section_key(old.name(), section))));
         }
@@ -182,7 +185,8 @@ pub(crate) fn remove_with_node(txn: &mut Txn, state: &Snapshot, node: &str) -> R
     Ok(())
 }
 
-/// Validates the spec and encrypts its password.
+/// Validates the spec, encrypts its password in place, and returns the BMC's parsed address. `old`
+/// is the stored spec, if this is an update.
 fn check_spec(
     request: &Request<'_>,
     spec: &mut BmcSpec,

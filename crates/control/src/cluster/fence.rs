@@ -54,7 +54,8 @@ pub(super) struct Confirmation<'a> {
     pub loss: u64,
 }
 
-/// Marks a lost node as fenced.
+/// Marks a node as fenced: its machine is confirmed to be off. The fence applies only to the loss
+/// whose number `confirmation` gives, so it ends when the node returns.
 pub(super) fn record(
     txn: &mut Txn,
     state: &Snapshot,

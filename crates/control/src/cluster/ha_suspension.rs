@@ -43,6 +43,7 @@ pub fn status(state: &Snapshot) -> Result<HaStatus> {
         suspensions.extend(state.read::<HaSuspension>(record.key.as_str())?);
     }
 
+    // A node announces an extension of its lease by storing an absence of that length.
     let extended = object::iter::<Node>(state, None)
         .filter(|node| node.status.absence.is_some_and(|absence| absence.seconds > Seconds(0)))
         .filter(|node| !node.status.is_lost());
@@ -205,10 +206,13 @@ impl Countdown {
         longest.filter(|remaining| *remaining > Seconds(0))
     }
 
-    /// Deletes the suspensions that have run out, and records the time left of the others.
+    /// Deletes the suspensions of HA that have run out, and periodically stores the time left of
+    /// the others, from which a new leader continues. `now` is the monotonic time that counts them
+    /// down; `time` is the wall clock, for timestamps.
     pub fn checkpoint(&mut self, state: &Snapshot, now: Duration, time: Time) -> Result<Txn> {
         self.observe(state, now);
 
+        // `freeing` lets a suspension end even if the store's disk is full.
         let mut txn = Txn::new().freeing();
         for (key, observed) in &self.0 {
             let mut remaining = observed.remaining(now);
@@ -226,8 +230,9 @@ impl Countdown {
                 continue;
             }
 
-            // If this commits, the cluster has a quorum again, and a voter's restart no longer
-            // needs its long suspension.
+            // Every suspension but the one that users request covers the restart of a voter that
+            // the quorum needs. If this commits, there is a quorum, so a short grace period is
+            // enough.
             let is_for_restart = key.as_str() != REQUESTED;
             if is_for_restart {
                 remaining = remaining.min(RESTART_GRACE);

@@ -133,7 +133,8 @@ impl LeaseTable {
     }
 
     /// Returns the health changes that are due. `leader` is the leader's node, which is always
-    /// ready.
+    /// ready. `now` is the monotonic time that leases use; `time` is the wall clock, for
+    /// timestamps.
     pub fn evaluate_health(
         &mut self,
         state: &Snapshot,
@@ -144,6 +145,8 @@ impl LeaseTable {
         let prefix = key::prefix::<Node>(None);
         let records: Vec<&Record> = state.scan(&prefix, &prefix).collect();
 
+        // A node's records are adjacent in key order. They are decoded in full only if the cheap
+        // check does not find the node healthy.
         let mut changes = Vec::new();
         for node_records in
             records.chunk_by(|one, next| one.key.object_key() == next.key.object_key())
@@ -153,6 +156,8 @@ impl LeaseTable {
                 continue;
             }
 
+            // A node that cannot be decoded keeps its health, and does not hold up the others. A
+            // node whose agent has never reported is not monitored.
             let Ok(Some(node)) = object::assemble::<Node>(node_records) else { continue };
             if node.status.report.is_some() {
                 changes.extend(self.health_change(state, &node, leader, now, time));
@@ -185,7 +190,9 @@ impl LeaseTable {
         node_records.iter().all(is_ready) && state.get(&key::object::<Member>(None, node)).is_some()
     }
 
-    /// Decides a node's state, and returns the change to commit, if any.
+    /// Decides a node's state, and returns the change to commit, if any. A node whose member record
+    /// cannot be read keeps its state. `now` is monotonic; `time` is the wall clock, for
+    /// timestamps.
     fn health_change(
         &mut self,
         state: &Snapshot,
@@ -202,6 +209,7 @@ impl LeaseTable {
             let deadline = self.deadline(state, node, now);
             self.next_state(node.name(), previous, now, deadline)
         } else if node.status.report.as_ref().is_some_and(|report| report.simulated) {
+            // A simulated node is not a member, so its lack of a member record means nothing.
             return None;
         } else {
             // The node comes from a restored backup of another cluster; its state is unknown.
@@ -215,6 +223,7 @@ impl LeaseTable {
             return None;
         }
 
+        // Losses are numbered, so that a fence applies to only one of them.
         let mut losses = before.map_or(0, |health| health.losses);
         if node_state == NodeState::Lost {
             // Renewals are refused from now on, so that no lease is valid when the loss commits.
@@ -232,9 +241,11 @@ impl LeaseTable {
         }
     }
 
-    /// The time at which the node is declared lost if it does not renew.
+    /// The monotonic time at which the node is declared lost if it does not renew its lease;
+    /// `Duration::MAX` while a suspension of HA protects it.
     fn deadline(&mut self, state: &Snapshot, node: &Object<Node>, now: Duration) -> Duration {
-        // Both this leader's last lease and any lease of an earlier leader must have run out.
+        // Both this leader's last lease and any lease of an earlier leader must have run out. An
+        // earlier leader may have granted one of the `longest` length just before this one started.
         let LeaseLengths { granted, longest } = self.lengths;
         let lease = self.nodes.entry(node.name().to_owned()).or_default();
         let last_renewal = lease.last_renewal.unwrap_or(self.started);
@@ -252,7 +263,8 @@ impl LeaseTable {
             deadline = deadline.max(expiry(returned, Seconds(granted.0 * TIMEOUTS_TO_RETURN)));
         }
 
-        // An absence counts from when this leader first saw it, since wall clocks may be wrong.
+        // An absence is a lease extension that the node has announced. It counts from when this
+        // leader first saw that revision of the record, since wall clocks may be wrong.
         let record = state.get(&key::section(&key::object::<Node>(None, node.name()), ABSENCE));
         if let Some(absence) = node.status.absence
             && let Some(record) = record
@@ -289,7 +301,8 @@ impl LeaseTable {
         }
     }
 
-    /// Stores a node's health with an event, unless another tenure has begun.
+    /// Builds the transaction that stores a node's health with an event. It requires this leader's
+    /// tenure record, so it cannot commit after another leader has taken over.
     fn health_txn(
         &self,
         state: &Snapshot,
@@ -299,7 +312,8 @@ impl LeaseTable {
     ) -> Result<Txn> {
         let node_key = key::object::<Node>(None, node.name());
 
-        // A node that is marked as lost gets no lease, so its return is allowed on a full disk.
+        // `freeing` lets this commit on a full disk, because a node that is marked as lost gets no
+        // lease until its return is stored.
         let mut txn = Txn::new()
             .freeing()
             .require(Precondition::At(Key::new(tenure::KEY), self.tenure))

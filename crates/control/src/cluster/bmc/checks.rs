@@ -95,7 +95,9 @@ impl CheckBasis {
     }
 }
 
-/// Stores what `checker` has read from the BMC of `node`, if that is new and still applies.
+/// Stores the power state or the error that node `checker` has read from the BMC of `node`, and
+/// updates whether the BMC is verified to be that node's. `basis` describes the BMC and its node
+/// before the read. If it has changed since, the result is stale and the transaction is empty.
 pub fn record(
     state: &Snapshot,
     node: &str,
@@ -134,6 +136,9 @@ pub fn record(
     if !is_verified && agrees_with_node {
         object::put_section(&mut txn, state, &bmc_key, VERIFIED_AT, &now, Vec::new())?;
     }
+
+    // A lasting `off` for a node that keeps responding revokes the verification, unless the node's
+    // health changes before the commit.
     if is_verified && same_result.is_some_and(|old| shows_wrong_machine(state, node, old, now)) {
         txn.deletes.push(Key::from(section_key(node, VERIFIED_AT)));
         require_unchanged_record(&mut txn, state, &key::section(&node_key(node), HEALTH));

@@ -21,7 +21,7 @@ use crate::index::{self, OPEN};
 /// No cluster fences more nodes at once, nor several that are a third of it.
 const CONCURRENT_MAX: usize = 3;
 
-/// Why the node must not be powered off automatically now.
+/// Why the node must not be powered off automatically now; `None` if nothing suspends its fencing.
 pub(super) fn suspension(
     state: &Snapshot,
     bmc: &Object<Bmc>,
@@ -34,6 +34,8 @@ pub(super) fn suspension(
         return Some("the BMC has never reported \"on\" while the node was responding".to_owned());
     }
 
+    // The marker holds the daemon's start time from before the last power-on. While the node has
+    // reported no newer one, its machine may still be booting.
     let started_at = daemon_started_at(node);
     if bmc.status.power_on.is_some_and(|marker| marker.daemon_started_at == started_at) {
         return Some("the node was powered on, and has not come back yet".to_owned());
@@ -45,6 +47,7 @@ pub(super) fn suspension(
         return Some(reason.to_owned());
     }
 
+    // If many nodes are silent at once, the network has more likely failed than this host.
     if node.status.is_lost() { general_outage(state) } else { None }
 }
 

@@ -82,7 +82,7 @@ fn admit(
     }
 
     let mut txn = Txn::new();
-    let number = put_operation(&mut txn, state, bmc, &node, action, request.now)?;
+    let operation_number = put_operation(&mut txn, state, bmc, &node, action, request.now)?;
 
     let (task_action, verb) = match action {
         PowerAction::On => (Action::PowerOn, "powered on"),
@@ -91,7 +91,7 @@ fn admit(
     };
     let text = format!("node \"{name}\" is being {verb}");
     request.record_event(&mut txn, "node.power_requested", &node.reference(), text)?;
-    let task = task::start(request, &mut txn, task_action, bmc, number)?;
+    let task = task::start(request, &mut txn, task_action, bmc, operation_number)?;
     Ok(Admitted::task(txn, task))
 }
 
@@ -179,7 +179,8 @@ impl PendingOperation {
         Ok(bmc)
     }
 
-    /// The last check before the power is cut. `voters` are the numbers of Raft's voters.
+    /// Fails if the operation must no longer cut the power. The leader calls this just before it
+    /// does so. `voters` are the member numbers of Raft's voters.
     pub fn check_power_off(
         &self,
         state: &Snapshot,
@@ -190,7 +191,10 @@ impl PendingOperation {
         let node = object::expect::<Node>(state, None, bmc.name())?;
         let operation = &self.operation;
 
-        let is_back = operation.loss.is_some() && operation.loss != current_loss(&node);
+        // Each loss of a node has a number. If the node is no longer in the same loss as at the
+        // request, it has responded in between.
+        let was_lost = operation.loss.is_some();
+        let is_back = was_lost && operation.loss != current_loss(&node);
         let has_restarted = operation.daemon_started_at != daemon_started_at(&node);
         if is_back || has_restarted {
             return Err(Error::conflict("the node has come back meanwhile, and was left on"));
@@ -199,6 +203,7 @@ impl PendingOperation {
             return Err(Error::conflict("the request expired while the cluster had no leader"));
         }
 
+        // Fencing needs no quorum check, because its node is lost already.
         if operation.action != PowerAction::Fence {
             return check_quorum(state, voters, bmc.name(), now);
         }
@@ -230,13 +235,14 @@ impl PendingOperation {
             self.finish(state, Ok(()), now)?
         };
 
-        // A node that has responded since the request may be running again, so the fence needs the
-        // same loss. An unverified BMC may belong to another machine.
-        let is_trusted =
+        // A node that has responded since the request may be running again, so it is fenced only if
+        // it has been lost ever since. An unverified BMC may belong to another machine, and a plain
+        // power-on never fences.
+        let may_fence =
             bmc.status.verified_at.is_some() && self.operation.action != PowerAction::On;
         if let Some(loss) = self.operation.loss
             && current_loss(&node) == Some(loss)
-            && is_trusted
+            && may_fence
             && !node.status.is_off()
         {
             let confirmation = fence::Confirmation { actor: CONTROL, source: "its BMC", loss };
