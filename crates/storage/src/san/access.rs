@@ -34,8 +34,9 @@ pub(super) fn is_gone(coordinator: &dyn Coordinator, own: &Holder, other: &Holde
     if other.node == own.node { other != own } else { coordinator.is_gone(other) }
 }
 
-/// The change that makes `own` a holder. Fails with a conflict while another node must keep it.
-/// `is_open` says whether a process on this node has the volume open.
+/// Plans the change of LVM tags that makes this node, `own`, a holder: a node that may map and use
+/// the logical volume. `None` if the tags are right already. Fails with a conflict while another
+/// node must remain the holder. `is_open` says whether a process on this node has the volume open.
 fn plan_hold(
     coordinator: &dyn Coordinator,
     own: &Holder,
@@ -49,6 +50,7 @@ fn plan_hold(
     let mut remove = vec![format!("{EVICTED}{own}")];
     let mut add = vec![format!("{HOLDER}{own}")];
     for other in holders.iter().filter(|other| *other != own) {
+        // A node that has been fenced, removed or rebooted has no mapping any more.
         if is_gone(coordinator, own, other) {
             remove.push(format!("{HOLDER}{other}"));
             continue;
@@ -111,7 +113,8 @@ impl SanPool {
         }
     }
 
-    /// Like [`Self::hold`], without waiting for another holder.
+    /// Tags this node as a holder of the volume, and maps the volume. Fails with a conflict,
+    /// without waiting, if another node must remain the holder. The caller has locked the volume.
     pub(super) async fn try_hold(&self, uid: Uuid) -> Result<Mapping> {
         // With an outdated assignment, this node could take a volume that has moved away.
         self.coordinator.catch_up().await?;
@@ -127,8 +130,11 @@ impl SanPool {
             plan_hold(&*coordinator, &own, volume, is_open)
         };
 
+        // While the layout is pinned, this node changes no metadata, so it cannot remove the tag or
+        // the extents that are being mapped.
         let mut layout = self.group.read_pinned().await?;
-        if plan(&layout)?.is_some() {
+        let needs_change = plan(&layout)?.is_some();
+        if needs_change {
             // A change waits for every pinned layout, including this one.
             drop(layout);
             self.group.change(plan).await?;
@@ -139,7 +145,8 @@ impl SanPool {
         self.map(volume).await
     }
 
-    /// Maps all of a logical volume that this node holds.
+    /// Creates or resizes the device-mapper device of a logical volume that this node holds, so
+    /// that it covers all of the logical volume.
     pub(super) async fn map(&self, volume: &LogicalVolume) -> Result<Mapping> {
         // Only the tag keeps other nodes from writing to the extents, or from freeing them.
         if !volume.nodes(HOLDER).contains(&self.holder) {
@@ -158,8 +165,9 @@ impl SanPool {
         let vanished = || Error::unavailable(format!("the device {name} has disappeared"));
         let mapping = Mapping::find(&self.prefix, &name)?.ok_or_else(vanished)?;
 
-        // The threshold is derived from the image. A partial volume may have none yet, and still
-        // show the header of a deleted one.
+        // A write beyond the threshold makes the volume grow. The threshold is derived from the
+        // qcow2 image, but a volume that is not ready may still show the header of a deleted one,
+        // so `begin_creation` sets it later. `load` renews it for a resized device.
         if is_new && volume.is_ready() {
             self.set_threshold(&mapping).await?;
         } else if mapping.size() != volume.size() {

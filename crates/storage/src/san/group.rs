@@ -118,6 +118,7 @@ impl Change {
                 tracing::info!(%pool, volume = %uid(name), bytes, "created a logical volume");
             }
             Self::Retag { name, remove, add } => {
+                // Only the tags that decide which nodes may map the volume are logged.
                 let removed = access_tags(remove);
                 let added = access_tags(add);
                 if !removed.is_empty() || !added.is_empty() {
@@ -284,8 +285,11 @@ impl VolumeGroup {
         .await
     }
 
-    /// Runs `work` under the cluster's lock. It continues if the caller gives up, because the lock
-    /// must not be released while a command may still write.
+    /// Runs `work` under the pool's cluster-wide metadata lock. `work` gets a locked local file,
+    /// which its LVM commands must inherit, so that a restarted daemon can wait for them.
+    ///
+    /// The work continues if the caller gives up or times out, because the lock must not be
+    /// released while a command may still write. So a change may be made despite an error.
     async fn with_cluster_lock<F: Future<Output = Result<()>> + Send>(
         &self,
         work: impl FnOnce(Self, File) -> F + Send + 'static,
@@ -299,8 +303,9 @@ impl VolumeGroup {
             let task = tokio::spawn(async move {
                 let _busy = busy;
 
-                // The commands inherit a duplicate of the lock file. The original is kept until the
-                // unlock, in case the pool has been opened again.
+                // `work` consumes a duplicate of the lock file. The original is kept until the
+                // unlock: if this node has opened the pool again, that instance does not share
+                // `busy`, and must wait too.
                 let lock = wait_for_earlier_commands(&group.state_dir).await?;
                 let inherited = lock.try_clone().map_err(io_error::at(&group.state_dir, "lock"))?;
 
@@ -348,7 +353,8 @@ impl VolumeGroup {
         tool::run_holding(self.lvm(args), lock, operation, "lvm2").await
     }
 
-    /// Runs the LVM command for a change. The caller owns the cluster's lock.
+    /// Runs the LVM command for a change. The caller owns the cluster's lock. The command inherits
+    /// the local file `lock`, so that a restarted daemon can wait for it.
     async fn apply(&self, change: &Change, lock: &File) -> Result<()> {
         let path = |name: &str| format!("{}/{name}", self.name);
         let bytes = |size: &Bytes| format!("{}b", size.0);
@@ -373,7 +379,8 @@ impl VolumeGroup {
                 self.write(&["lvextend", "--size", &bytes(size), &path(name)], lock).await
             }
             Change::Reduce { name, size } => {
-                // LVM 2.03.17 added `--fs`, and refuses an inactive volume without it.
+                // LVM 2.03.17 added `--fs`, and refuses an inactive volume without it. Older
+                // versions reject the option, and get the command again without it.
                 let args = ["lvreduce", "--force", "--size", &bytes(size), &path(name)];
                 let with_option = [&args[..], &["--fs", "ignore"]].concat();
                 let output = self.run_locked(&with_option, lock).await?;
@@ -423,8 +430,9 @@ impl VolumeGroup {
         .await
     }
 
-    /// Finds out whose data the LUN holds, and fails if it must not be initialized. `pools` are the
-    /// pools whose LUNs are never erased.
+    /// Finds out whose data the LUN holds, and fails if it must not be initialized. `Foreign` is
+    /// returned only if that data may be wiped. `lun` is the LUN's size, and `pools` are the pools
+    /// whose LUNs are never erased.
     pub async fn check_vacant(
         &self,
         lun: Bytes,
@@ -470,13 +478,16 @@ impl VolumeGroup {
             .hint("choose an empty LUN, or erase it: `novacron pool set POOL --wipe`"))
     }
 
-    /// Creates the physical volume and the volume group, after a wipe if that is allowed.
+    /// Creates the physical volume and the volume group, after a wipe if that is allowed. `lun` is
+    /// the LUN's size. The caller owns the cluster's lock.
     async fn create(&self, lun: Bytes, initialization: Initialization, lock: &File) -> Result<()> {
+        // The cluster's other pools are not known here. Refusing their LUNs is left to the earlier
+        // `SanPool::check_vacant`.
         let content = self.check_vacant(lun, initialization, &[]).await?;
         if content == LunContent::Foreign {
             partitions::unmap(Path::new(&self.device)).await?;
 
-            // Without `--force`, it refuses a LUN that is mounted or otherwise claimed.
+            // Without `--force`, `wipefs` refuses a LUN that is mounted or otherwise claimed.
             let mut wipe = Command::new("wipefs");
             wipe.args(["--all", &self.device]);
             tool::run_holding(wipe, lock, "wipefs", "util-linux").await?.text()?;

@@ -85,8 +85,9 @@ impl SanPool {
         mapping.set_threshold(margin).await
     }
 
-    /// Grows each volume whose writer has crossed its threshold. It returns the first error, after
-    /// it has tried all of them.
+    /// Grows each mapped volume that has been written beyond its threshold, which is near the end
+    /// of its device. Returns the first error, after it has tried all of them. A volume that is
+    /// skipped is left for a later call.
     pub async fn grow_ahead(&self) -> Result<()> {
         let mut result = Ok(());
         for mapping in Mapping::list(&self.prefix)? {
@@ -97,6 +98,7 @@ impl SanPool {
             let written = mapping.sectors_written();
             let is_check_due = match (written, local.checked_at_sectors) {
                 (Some(now), Some(checked)) => now.abs_diff(checked) >= CHECK_INTERVAL.0 / SECTOR,
+                // The counter is unreadable, or no earlier check still counts.
                 _ => true,
             };
             let is_backing_off = Instant::now() < local.grow_at;
@@ -104,8 +106,8 @@ impl SanPool {
                 continue;
             }
 
-            // A paused guest writes nothing. So after a growth or a failure, the next check must
-            // not wait for more writes.
+            // A guest that has reached the end of its device is paused, and writes nothing. So
+            // after a growth or a failure, the next check must not wait for more writes.
             local.checked_at_sectors = None;
             match self.grow_if_crossed(&mapping).await {
                 Ok(has_grown) => {
@@ -220,7 +222,10 @@ impl SanPool {
         }
     }
 
-    /// Shrinks a closed volume to its image and two margins. The caller has locked the volume.
+    /// Shrinks a closed logical volume to the end of its qcow2 image plus two margins. A margin is
+    /// the room that a writer has left when its volume begins to grow. Succeeds without shrinking
+    /// if the volume is gone, is shared with another node, or is written meanwhile. The caller has
+    /// locked the volume.
     pub(super) async fn trim(&self, mapping: &Mapping) -> Result<()> {
         let layout = self.group.read_pinned().await?;
         let Some(volume) = layout.with_id(&mapping.id).cloned() else { return Ok(()) };
@@ -264,7 +269,8 @@ impl SanPool {
         }
 
         // By the time that this node has the metadata lock, the volume may have another holder, or
-        // its device may have grown again.
+        // its device may have grown again. If no extents are freed, the next `map` gives the device
+        // its full size again.
         let plan = move |layout: &Layout| {
             let is_unchanged =
                 layout.with_id(&volume.id) == Some(&volume) && mapping.size() == size;

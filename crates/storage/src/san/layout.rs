@@ -135,8 +135,8 @@ pub(super) struct Layout {
 }
 
 impl Layout {
-    /// Parses a report with one row for each segment of the LUN. Fails unless it is that of a
-    /// volume group named `group` on exactly one device.
+    /// Parses the output of `pvs --segments`, which has one row for each segment of the LUN. Fails
+    /// unless it describes a volume group named `group` on exactly one device.
     pub fn parse(report: &str, group: &str) -> Result<Self> {
         let mut layout = Self::default();
 
@@ -151,6 +151,7 @@ impl Layout {
                 layout.free.0 += row.range.end - row.range.start;
             }
 
+            // Skip free segments, and logical volumes that NovaCron did not create.
             let Some(volume) = volume_of(row.name) else { continue };
 
             // Nodes build their own device-mapper tables, and only linear ones.
@@ -223,22 +224,23 @@ impl<'a> Row<'a> {
         let number = |text: &str| text.parse::<u64>().map_err(|_| unreadable());
 
         let fields: Vec<&str> = line.split('|').collect();
-        let [owner, devices, start, extent, first, count, kind, name, id, logical, tags] =
+        let [vg_name, pv_count, start, extent, first, count, kind, name, id, logical, tags] =
             fields[..]
         else {
             return Err(unreadable());
         };
 
-        if owner != group {
+        if vg_name != group {
             return Err(not_ours(group));
         }
         // Mappings can refer only to the pool's one LUN.
-        if devices != "1" {
+        if pv_count != "1" {
             return Err(Error::unavailable(format!(
                 "the volume group {group} has several devices"
             )));
         }
 
+        // `start` and `extent` are in bytes. `first`, `count` and `logical` are in extents.
         let data_start = number(start)?;
         let extent = number(extent)?;
         let offset = data_start + number(first)? * extent;

@@ -283,6 +283,8 @@ async fn find_disk(connection: &Connection) -> Result<Option<Disk>> {
                 return Err(Error::unavailable("the portals lead to different LUNs"));
             }
 
+            // The configured paths count, not the working ones, so that a path that is down now can
+            // join the map later.
             let needs_map = paths.len() > 1;
             multipath::resolve(first, needs_map).await.map(Some)
         }

@@ -31,7 +31,7 @@ const RELEASE_DELAY: Duration = Duration::from_mins(10);
 const DISCARD_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// Plans the removal of the tags of all nodes that can no longer map the logical volume. A deleted
-/// or unfinished one that no node can map is removed altogether.
+/// or unfinished one that no node can map is removed altogether. `None` if nothing would change.
 fn plan_release(
     coordinator: &dyn Coordinator,
     this_node: &Holder,
@@ -40,9 +40,11 @@ fn plan_release(
 ) -> Option<Change> {
     let mut stale_tags = Vec::new();
     let mut may_be_mapped = false;
+    // An evicted node must not use the volume, but may still map it, just as a holder may.
     for prefix in [HOLDER, EVICTED] {
         for node in volume.nodes(prefix) {
-            // Another node's mappings cannot be seen from here, so they count until it is gone.
+            // Another node's mappings cannot be seen from here, so they count until that node is
+            // fenced, removed or rebooted.
             let is_stale = if node == *this_node {
                 !is_mapped_here
             } else {
@@ -78,7 +80,8 @@ impl SanPool {
         result
     }
 
-    /// Trims and releases a volume that nothing has open.
+    /// Trims and releases a volume that nothing has open. Trimming frees its unused extents, and
+    /// releasing removes this node's device and tag, so that another node can map it.
     ///
     /// One that is no longer assigned to this node is released at once, because its next node may
     /// be waiting. An assigned one takes two calls: it is trimmed after [`TRIM_DELAY`], and
@@ -104,8 +107,8 @@ impl SanPool {
             return Ok(());
         }
 
-        // A partial volume may have no image to measure. A failed trim must not keep the volume
-        // from its next node, so it is reported last.
+        // A volume whose creation is unfinished may have no image to measure. A failed trim must
+        // not keep the volume from its next node, so it is reported last.
         let trim_result = if mapping.is_partial() { Ok(()) } else { self.trim(mapping).await };
         local.has_tried_trim = true;
 
@@ -233,8 +236,9 @@ impl SanPool {
         crate::dir::migration_owner::forget(&self.state_dir, uid)
     }
 
-    /// Tags a logical volume as deleted, and releases it unless it is open on this node. The caller
-    /// has locked the volume.
+    /// Tags the logical volume with the LVM identifier `id` as deleted, and releases it: this node
+    /// removes its device and its tag. The last node to do so frees the extents. If the volume is
+    /// open here, [`Self::reclaim`] releases it later. The caller has locked the volume.
     pub(super) async fn delete_logical_volume(&self, id: &str) -> Result<()> {
         // The tag is the commit point, so it comes before the discard destroys the data. After a
         // crash, `reclaim` frees the extents.
@@ -256,7 +260,8 @@ impl SanPool {
                 return Ok(());
             }
 
-            // After the release, the extents may belong to another volume.
+            // The discard must come before the release, after which the extents may belong to
+            // another volume.
             discard(&mapping).await;
             mapping.remove("deleted").await?;
         }

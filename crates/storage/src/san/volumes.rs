@@ -62,7 +62,7 @@ impl SanPool {
 
         let size = volume_size(wanted)?;
         let base_data = if wanted.base.is_some() {
-            // A request without a size takes that of its base.
+            // For a request of size zero, `volume_size` returns the size of the base image.
             let base_size = volume_size(&VolumeRequest { size: Bytes(0), ..wanted.clone() })?;
             full_image_size(base_size)
         } else {
@@ -73,6 +73,7 @@ impl SanPool {
             return Ok(());
         };
 
+        // An error of the copy must reach `finish_creation`, which removes the logical volume.
         let copy_base = async {
             let Some(base) = &wanted.base else { return Ok(()) };
             let from = base.layers();
@@ -96,20 +97,24 @@ impl SanPool {
             return Ok(());
         }
 
+        // While its device is open, the original is neither released nor trimmed.
         let (from, _open) = self.open_device(original.uid).await?;
         let size = wanted.size.max(device::required_size(&from).await?);
-        let data = on_device(&from, device::image_end).await?;
+        let data_size = on_device(&from, device::image_end).await?;
 
         // With larger clusters, scattered data takes more space than in the original.
-        let original_cluster = geometry(&from).await?.cluster_size;
-        let estimate = match wanted.geometry(size).cluster_size.0 / original_cluster.0 {
-            0 | 1 => DataEstimate::About(data),
-            ratio => DataEstimate::AtMost(Bytes(data.0 * ratio).min(full_image_size(size))),
+        let original_cluster_size = geometry(&from).await?.cluster_size;
+        let estimate = match wanted.geometry(size).cluster_size.0 / original_cluster_size.0 {
+            0 | 1 => DataEstimate::About(data_size),
+            ratio => DataEstimate::AtMost(Bytes(data_size.0 * ratio).min(full_image_size(size))),
         };
+
+        // The volume may have been created since the check above.
         let Some(partial) = self.begin_creation(wanted, size, estimate).await? else {
             return Ok(());
         };
 
+        // An error of the copy must reach `finish_creation`, which removes the logical volume.
         let to = partial.mapping.path();
         let snapshot = original.snapshot;
         let keys = [original.key.as_ref(), wanted.key.as_ref()];
@@ -125,7 +130,10 @@ impl SanPool {
         Ok((path, file))
     }
 
-    /// Returns a new logical volume with an empty image; `None` if the volume exists.
+    /// Creates and maps a logical volume with an empty qcow2 image of the virtual `size`, for the
+    /// caller to fill and pass to [`Self::finish_creation`]. `None` if the volume exists. The
+    /// result keeps the device open; once it is closed, or after an error, [`Self::reclaim`]
+    /// removes the unfinished logical volume.
     async fn begin_creation(
         &self,
         wanted: &VolumeRequest,
@@ -147,6 +155,7 @@ impl SanPool {
         // Without a holder from the start, another node would reclaim the unfinished volume.
         let mut tags = vec![format!("{HOLDER}{}", self.holder)];
         if let Some(task) = migration_owner::read(&self.state_dir, uid)? {
+            // A task is moving the volume here. With this tag, any node can undo that move.
             tags.push(format!("{INCOMING}{task}"));
         }
 
@@ -163,7 +172,8 @@ impl SanPool {
         let volume = layout.volumes.iter().find(|volume| volume.name == name);
         let mapping = self.map(volume.ok_or_else(|| missing(uid))?).await?;
 
-        // The image is marked complete at once: here, the tag `ready` says that it has been filled.
+        // The header is marked complete at once, because a SAN pool tells a filled volume by its
+        // tag `ready` instead.
         let key = wanted.key.clone();
         let path = mapping.path();
         let file = on_device(&path, move |path| {
@@ -178,6 +188,7 @@ impl SanPool {
     }
 
     /// Tags the logical volume `ready`, or removes it if filling failed or another node was faster.
+    /// Losing that race is a success, because the volume then exists.
     async fn finish_creation(&self, partial: PartialVolume, fill_result: Result<()>) -> Result<()> {
         let PartialVolume { mapping, file } = partial;
         let mut local = self.lock_volume(mapping.volume).await;
@@ -203,6 +214,7 @@ impl SanPool {
                 let reclaim_result = self.reclaim_volume(volume).await;
                 commit_result.and(reclaim_result)
             }
+            // The logical volume has been removed already, so there is nothing to clean up.
             None => commit_result,
         }
     }

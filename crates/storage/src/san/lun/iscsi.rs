@@ -67,8 +67,10 @@ fn is_outdated(session: &Path, chap: Option<&Chap>) -> bool {
     ["username", "password"].map(attribute) != credentials
 }
 
-/// Logs in through each path that has no session, or a failed one with outdated credentials.
-/// Leaves working sessions alone, and all of the operator's, since a logout removes their devices.
+/// Logs in through each path that has no session. A failed session of ours with outdated
+/// credentials is ended first, because `iscsid` would keep retrying with them. Working sessions and
+/// all of the operator's are left alone, since a logout removes their devices. Returns the first
+/// error, even if other logins have succeeded.
 pub(super) async fn log_in(paths: &[IscsiPath], chap: Option<&Chap>) -> Result<()> {
     for path in paths {
         if session(path).is_some_and(|session| is_outdated(&session, chap))

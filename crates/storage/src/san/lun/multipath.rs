@@ -25,7 +25,8 @@ pub(super) fn has_other_paths(disk: &Disk) -> bool {
     !own.is_empty() && others.iter().map(|path| Disk::from_path(path)).any(is_same)
 }
 
-/// The map that contains this path, or else the path itself. With `needs_map`, the map is created.
+/// Returns the multipath device that contains the SCSI disk `path`. If there is none, it creates
+/// one with `needs_map`, and otherwise returns `path` itself.
 pub(super) async fn resolve(path: &Disk, needs_map: bool) -> Result<Disk> {
     let find_map = || path.related("holders").into_iter().find(is_map);
     if let Some(map) = find_map() {

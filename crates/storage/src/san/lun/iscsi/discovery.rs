@@ -196,7 +196,8 @@ async fn add_luns(discovery: &mut SanDiscovery, path: &IscsiPath) -> Result<()> 
     Ok(())
 }
 
-/// Adds a path to the LUN with the same WWID and number, or else as a new LUN.
+/// Adds a path to the LUN in `luns` with the same WWID and number, or else as a new LUN. A disk
+/// without a WWID cannot be recognized on another path, so it is always a new LUN.
 fn add_path(luns: &mut Vec<DiscoveredLun>, path: &IscsiPath, lun: u32, disk: &Disk) {
     let wwid = multipath::wwid(disk);
     let portal = path.portal.to_string();
@@ -215,7 +216,8 @@ fn add_path(luns: &mut Vec<DiscoveredLun>, path: &IscsiPath, lun: u32, disk: &Di
         return;
     };
 
-    // A pool has one path through each portal.
+    // A pool has one path through each portal, so a second one is dropped. A path is listed as
+    // `PORTAL`, or as `PORTAL/TARGET` if its target differs from that of the first path.
     if known.portals.iter().any(|listed| listed.split('/').next() == Some(portal.as_str())) {
         return;
     }
