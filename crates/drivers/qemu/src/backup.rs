@@ -87,7 +87,7 @@ impl Backups for QemuHypervisor {
     }
 
     /// Starts the new dirty bitmap of each disk, and sets up copy-before-write for the disks that
-    /// the guest has open.
+    /// the guest has open. After an error, the caller's `release` removes all but the bitmaps.
     async fn prepare(&self, capture: &Capture) -> Result<()> {
         // A disk that no guest has open does not change, so it needs only its bitmap.
         let mut open_disks = Vec::new();
@@ -99,6 +99,7 @@ impl Backups for QemuHypervisor {
                     let key = disk.layers.key.as_ref();
                     self.image_tool().add_bitmap(path, key, &capture.new_bitmap).await?;
                 }
+                // The disk is raw, or its pool is full. The next backup just has to read more.
                 None => {
                     tracing::debug!(disk = %disk.layers.source, "cannot store a dirty bitmap");
                 }

@@ -47,15 +47,18 @@ impl Guest {
         self.export_node(node, id, json!({"allocation-depth": true})).await
     }
 
-    /// Removes the export and the backing image of a disk that has been filled.
+    /// Ends the instant restore of the disk at block node `node`, which has been filled with all
+    /// data of its backing image, the backup. Removes the disk's NBD export and its backing image.
     ///
-    /// Only `block-stream` can do that: `blockdev-reopen` would make QEMU open the disk's file again,
-    /// which its user may not do. The job ends where the backing image does, so that is cut off first.
+    /// Only `block-stream` can drop that image: `blockdev-reopen` would make QEMU open the disk's
+    /// file again, which its user may not do. The job ends where the backing image does, so the
+    /// image is first cut to one sector.
     pub(super) async fn finish_fill(&self, node: &str) -> Result<()> {
         let id = fill_id(node);
         self.call("block-export-del", json!({"id": id, "mode": "hard"})).await?;
 
-        // A guest of an earlier release has no such node, and its job is running already.
+        // A guest of an earlier release has no backing node of this name, and its job is running
+        // already.
         let backup = helper("served", node);
         if self.node_names().await?.contains(&backup) && self.fill_job(&id).await?.is_none() {
             let cut_off = json!({
@@ -68,6 +71,8 @@ impl Guest {
         loop {
             match self.fill_job(&id).await? {
                 Some(job) if job["status"] == "paused" && job["io-status"] != "ok" => {
+                    // The error is reported, but the job tries again, and a later call waits for
+                    // it.
                     self.call("job-resume", json!({"id": id})).await?;
                     return Err(copy_error(&"a read or write failed"));
                 }
@@ -140,9 +145,11 @@ fn copy_error(reason: &dyn std::fmt::Display) -> Error {
         .hint("check that the repository is reachable, and run `novacron backup verify`")
 }
 
-/// Makes QEMU copy the data that only the backing image has, and checks and flushes each window.
+/// Makes QEMU copy into the exported disk the data that only its backing image has. Each window of
+/// [`WINDOW_BYTES`] is checked and flushed before the next one starts.
 async fn copy_windows(export: NbdExport, mut throttle: Throttle) -> novacron_backup::Result<()> {
-    let client = NbdClient::connect(export.stream, &export.name, None).await?;
+    let dirty_bitmap = None;
+    let client = NbdClient::connect(export.stream, &export.name, dirty_bitmap).await?;
     for start in (0..client.size()).step_by(WINDOW_BYTES) {
         let window = start..client.size().min(start + WINDOW_BYTES as u64);
         let missing = client.backing_ranges(window.clone()).await?;
@@ -150,7 +157,8 @@ async fn copy_windows(export: NbdExport, mut throttle: Throttle) -> novacron_bac
             continue;
         }
 
-        // Several ranges may lie in one aligned request, which is sent only once. The throttle
+        // Requests are aligned, because QEMU before 8.1 can abort at one that starts inside a
+        // cluster. Several ranges may lie in one request, which is sent only once. The throttle
         // counts only the missing bytes.
         let mut requested_until = 0;
         for range in missing {
@@ -162,6 +170,7 @@ async fn copy_windows(export: NbdExport, mut throttle: Throttle) -> novacron_bac
                 throttle.admit(missing_bytes).await;
 
                 if request_end > requested_until {
+                    // QEMU serves NBD's cache command by copying the range from the backing image.
                     client.cache(request_start..request_end).await?;
                     requested_until = request_end;
                 }
@@ -169,7 +178,7 @@ async fn copy_windows(export: NbdExport, mut throttle: Throttle) -> novacron_bac
             }
         }
 
-        // NBD allows a server to ignore the request.
+        // NBD allows a server to ignore the cache command.
         if let Some(range) = client.backing_ranges(window).await?.first() {
             return Err(novacron_backup::Error::Disk(format!("QEMU did not copy bytes {range:?}")));
         }

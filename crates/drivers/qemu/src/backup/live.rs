@@ -145,7 +145,11 @@ impl Guest {
         self.call("blockdev-reopen", json!({"options": options})).await.map(drop)
     }
 
-    /// Exports a disk over NBD twice: as it was when the capture started, and as it is now.
+    /// Exports a disk over NBD twice: as it was when the capture started (`view`), and as it is now
+    /// (`current`). The view alone cannot tell holes from the data of a backing image.
+    ///
+    /// `release` removes the exports and helper nodes, also after an error, so the returned `close`
+    /// has nothing to do.
     pub(super) async fn export_capture(
         &self,
         node: &str,
@@ -168,7 +172,8 @@ impl Guest {
             bitmaps.push(json!({"node": node, "name": EXPORTED_BITMAP}));
         }
 
-        // The view refuses writes, but NBD trims only a writable export.
+        // The backup trims the ranges that it no longer needs, so that they take no scratch space.
+        // NBD trims only a writable export, but the view itself refuses writes.
         let options = json!({"bitmaps": bitmaps, "writable": true});
         Ok(DiskExport {
             view: self.export_node(&view, view.clone(), options).await?,
@@ -185,13 +190,15 @@ impl Guest {
         name: String,
         mut options: Value,
     ) -> Result<NbdExport> {
+        // The socket file shows that the NBD server for backups has been started.
         if !self.run.has(SOCKET) {
-            // QEMU has one NBD server. A guest that arrived paused still runs its migration's.
+            // QEMU has only one NBD server. A guest that was migrated here while paused still runs
+            // the one that received its disks.
             self.stop_nbd_server().await?;
             let socket = self.run.listen(SOCKET)?;
-            let name = self.pass_socket("backup", socket.as_fd()).await?;
-            let address = json!({"type": "fd", "data": {"str": name}});
-            self.call_on_socket(&name, "nbd-server-start", json!({"addr": address})).await?;
+            let fd_name = self.pass_socket("backup", socket.as_fd()).await?;
+            let address = json!({"type": "fd", "data": {"str": fd_name}});
+            self.call_on_socket(&fd_name, "nbd-server-start", json!({"addr": address})).await?;
         }
 
         options["type"] = json!("nbd");
@@ -243,13 +250,14 @@ impl Guest {
     }
 
     /// Removes whatever exists of a capture's helper nodes and bitmap copies, and frees its scratch
-    /// space.
+    /// space. The caller must have removed the capture's exports.
     pub(super) async fn release_capture(&self) -> Result<()> {
         // A removed export holds its node until its last request has ended.
         while self.export_ids().await?.iter().any(|id| id.starts_with(HELPER_PREFIX)) {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
 
+        // Any node may be a captured disk. Its helper nodes are named after it and their role.
         let names = self.node_names().await?;
         for node in &names {
             // QEMU deletes only unused nodes, so each role comes before those that it uses.
@@ -259,7 +267,9 @@ impl Guest {
                     continue;
                 }
                 if role == "switch" {
-                    // A filter that is in use blocks all other writers of the disk.
+                    // A filter that is in use blocks all other writers of the disk. So the switch
+                    // node first bypasses the filter, and then the guest's device returns to the
+                    // disk's own node.
                     let options = [switch_options(node, node)];
                     self.call("blockdev-reopen", json!({"options": options})).await?;
                     self.redirect_device(&name, node).await?;
@@ -274,6 +284,7 @@ impl Guest {
             }
         }
 
+        // Dropping the claim also stops the task that grows the scratch space.
         self.scratch_claim.lock().take();
         Ok(())
     }

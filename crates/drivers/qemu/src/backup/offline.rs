@@ -47,6 +47,7 @@ pub(super) async fn export(
 }
 
 /// Starts `qemu-nbd` for one client, and connects to it through `socket` in the run directory.
+/// Dropping the returned child kills the server.
 pub(crate) async fn start_server(
     qemu_img: &Path,
     run: &RunDir,
@@ -73,7 +74,8 @@ pub(crate) async fn start_server(
 
         let has_exited = !matches!(child.try_wait(), Ok(None));
         if has_exited || Instant::now() > deadline {
-            // It has usually exited already.
+            // The kill matters only after a timeout. If the tool has failed, `wait` returns its own
+            // message.
             let _ = child.start_kill();
             wait(child, &disk.source).await?;
             return Err(Error::unavailable("qemu-nbd exited without exporting the disk"));
@@ -87,7 +89,7 @@ pub(crate) async fn start_server(
 }
 
 /// Starts `qemu-img convert`, which copies into the disk what the caller serves over NBD on the
-/// returned stream.
+/// returned stream. `is_empty` says that nothing has been written to the disk yet.
 pub(super) fn write(qemu_img: &Path, disk: &DiskLayers, is_empty: bool) -> Result<DiskWriter> {
     let no_pair = |error| Error::internal(format!("no socket pair for a restore: {error}"));
     let (local, remote) = UnixStream::pair().map_err(no_pair)?;
@@ -99,14 +101,17 @@ pub(super) fn write(qemu_img: &Path, disk: &DiskLayers, is_empty: bool) -> Resul
     // The default cache mode of `convert` never flushes, and the result of its final flush is lost.
     // Only a path can be flushed again, so Ceph must acknowledge each write instead.
     let cache = if disk.source.path().is_some() { "writeback" } else { "none" };
+    // `-n` writes into the existing image, and `-W` allows writes out of order.
     command.args(["convert", "-n", "-W", "-t", cache, "--image-opts", "--target-image-opts"]);
-    // The most requests that it allows at once, which hides the latency of the repository.
+    // 16 is the most parallel requests that `qemu-img` allows. They hide the repository's latency.
     command.args(["-m", "16"]);
+    // Zeros need not be written to an empty disk, unless a backing image would show through.
     let reads_as_zeros = is_empty && disk.backing.is_none();
     if reads_as_zeros {
         command.arg("--target-is-zero");
     }
     keys::pass(&mut command, &disk.key)?;
+    // The source is the socket on the child's standard input, descriptor 0.
     command.arg("driver=nbd,server.type=fd,server.str=0").arg(layers::checked_options(disk)?);
 
     let child = spawn(command.stdin(remote), "qemu-img")?;

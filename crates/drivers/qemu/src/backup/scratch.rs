@@ -92,8 +92,11 @@ fn fit_windows(windows: &mut [Window], available: u64) -> Result<u64> {
 }
 
 impl QemuHypervisor {
-    /// Claims space until the capture is released, and adds a scratch image for each disk, which
-    /// comes with the name of its block node. `limit` is per disk.
+    /// Adds a scratch image for each disk, which takes the old data that the guest overwrites
+    /// during a backup. `disks` has each disk with the name of its block node, and `limit` is per
+    /// disk.
+    ///
+    /// The images' space stays claimed until the capture is released, also after an error.
     pub(super) async fn add_scratch_images(
         &self,
         guest: &Arc<Guest>,
@@ -106,12 +109,16 @@ impl QemuHypervisor {
         let stats = rustix::fs::statvfs(directory).map_err(|error| failed(error.into()))?;
         let free_mib = stats.f_bavail.saturating_mul(stats.f_frsize) / Bytes::MIB;
 
+        // A window is the part of a scratch file that QEMU may write. There is one for each of
+        // `disks`, in the same order.
         let mut windows: Vec<_> =
             disks.iter().map(|(node, disk)| Window::new(node, disk.size, limit)).collect();
+        // The guest holds the claim. Dropping it cancels `released`, which ends the task below.
         let released = self.shared.stop.child_token();
         let claim_mib = self.claim_scratch_space(guest, &mut windows, free_mib, &released)?;
         tracing::debug!(uid = %guest.handle.uid, claim_mib, free_mib, "claimed scratch space");
 
+        // All disks use the same path, because each file is unlinked once QEMU has opened it.
         let path = path::absolute(directory.join(format!("{}.scratch", guest.handle.uid)))
             .map_err(failed)?;
         for (window, (_, disk)) in windows.iter_mut().zip(disks) {
@@ -166,8 +173,9 @@ impl Guest {
         }
     }
 
-    /// Creates an empty qcow2 image of a disk's size at `path`, and opens it as the disk's `file`,
-    /// `window` and `scratch` nodes.
+    /// Creates an empty qcow2 image of a disk's size at `path`, and opens it as a stack of three
+    /// block nodes: `file`, then `window`, which limits how much of the file QEMU may write, then
+    /// `scratch`, the qcow2 image. After an error, the capture's release deletes the nodes.
     async fn add_scratch_image(
         &self,
         path: &Path,
@@ -185,13 +193,16 @@ impl Guest {
             // A daemon that died here left a file that QEMU may have open.
             let _ = fs::remove_file(path);
             let file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
-            qcow2::create_with_key(&file, qcow2::Geometry::new(Bytes(size)), None, key)?;
+            let backing = None;
+            qcow2::create_with_key(&file, qcow2::Geometry::new(Bytes(size)), backing, key)?;
             file.set_len(window.max_mib * Bytes::MIB)
         };
         create().map_err(|error| io_failed("create", path, &error))?;
 
-        // The file is a separate node, so that QEMU does not open it again when the window grows.
+        // A daemon that died here may also have left QEMU a descriptor of that old file.
         self.remove_fdset(path).await?;
+
+        // The file is a separate node, so that QEMU does not open it again when the window grows.
         let file = json!({"driver": "file", "filename": path, "cache": {"no-flush": true}});
         let file_node = json!({"driver": "raw", "node-name": helper("file", node), "file": file});
         let added = self.add_block(file_node).await;
@@ -202,7 +213,8 @@ impl Guest {
 
         self.call("blockdev-add", window.options()).await?;
 
-        // The image ignores trims, for which it would allocate the tables of the whole disk.
+        // Without a `discard` option the image ignores trims, for which it would allocate the
+        // tables of the whole disk.
         let name = helper("scratch", node);
         let mut image = json!({
             "driver": "qcow2", "node-name": name, "file": helper("window", node), "backing": null,
@@ -214,21 +226,23 @@ impl Guest {
         self.call("blockdev-add", image).await.map(drop)
     }
 
-    /// Doubles each window that is half full, as far as the claim allows.
+    /// Doubles each window (the part of a scratch file that QEMU may write) that is half full, up
+    /// to its own maximum, and as long as all windows together fit into `claim_mib`.
     async fn grow_windows(&self, windows: &mut [Window], claim_mib: u64) -> Result<()> {
-        let mut spare = claim_mib - total_mib(windows);
+        let mut spare_mib = claim_mib - total_mib(windows);
         let nodes = self.call("query-blockstats", json!({"query-nodes": true})).await?;
         for window in windows {
             let name = helper("window", &window.disk);
             let node = items(&nodes).find(|node| node["node-name"] == name);
-            let used = node.and_then(|node| node["stats"]["wr_highest_offset"].as_u64());
+            let used_bytes = node.and_then(|node| node["stats"]["wr_highest_offset"].as_u64());
 
-            let is_half_full = used >= Some(window.mib * Bytes::MIB / 2);
-            let extra_mib = window.mib.min(window.max_mib - window.mib).min(spare);
+            // `None` is less than any `Some`, so a window without statistics does not grow.
+            let is_half_full = used_bytes >= Some(window.mib * Bytes::MIB / 2);
+            let extra_mib = window.mib.min(window.max_mib - window.mib).min(spare_mib);
             if is_half_full && extra_mib > 0 {
                 // Counted first, because a command that times out may still complete.
                 window.mib += extra_mib;
-                spare -= extra_mib;
+                spare_mib -= extra_mib;
                 self.call("blockdev-reopen", json!({"options": [window.options()]})).await?;
                 tracing::debug!(
                     uid = %self.handle.uid,

@@ -39,8 +39,10 @@ impl QemuHypervisor {
         self.shared.config.data_dir.join("nbd")
     }
 
-    /// Connects to a volume's server, and makes it reachable for the guest of `vm`. Returns `None`
-    /// if no server is running.
+    /// Connects to the NBD server process that serves a volume's backup, and makes it reachable for
+    /// the guest of `vm`. Returns `None` if no server is running.
+    ///
+    /// The returned `exited` future holds the connection, which keeps the server running.
     pub(super) async fn connect_server(
         &self,
         volume: Uuid,
@@ -69,7 +71,8 @@ impl QemuHypervisor {
         }
 
         let exited = async move {
-            // The server sends its greeting, and then waits.
+            // The server sends its greeting and then waits, so the stream ends or fails only when
+            // the server exits.
             drop(tokio::io::copy(&mut stream, &mut tokio::io::sink()).await);
         };
         Ok(Some(BackupServer { source: DiskSource::Nbd(socket), exited: exited.boxed() }))
