@@ -59,6 +59,9 @@ impl ClusterCa for Member {
 
 impl Member {
     /// Takes all members through the rotation, one step at a time.
+    ///
+    /// An error needs no rollback: at every point, each member trusts the certificates of all
+    /// others, and a new rotation can start from there.
     async fn run_steps(&self, rotation: &Rotation, new: &Authority) -> Result<()> {
         let serial = rotation.serial;
         let ca = || new.pem().to_owned();
@@ -71,7 +74,10 @@ impl Member {
         let mut replicas = Vec::new();
         let mut workers = Vec::new();
         let mut members = BTreeSet::new();
+        // `broadcast` returns one report for each member, in the order of `all`.
         for (member, report) in all.iter().zip(reports) {
+            // A member that is being promoted is listed as a replica while it still runs as a
+            // worker.
             let gets_key = member.spec.replica && !report.is_worker;
             let group = if gets_key { &mut replicas } else { &mut workers };
             group.push(member.clone());
@@ -84,6 +90,8 @@ impl Member {
         self.broadcast(&replicas, &with_key).await?;
         self.broadcast(&workers, &RotationStep::Switch { serial, ca: ca(), key: None }).await?;
 
+        // This step also ends the connections that only the old CA vouches for, except those with a
+        // key in `members`: a migration may depend on one.
         info!(serial, "retiring the old CA");
         self.broadcast(all, &RotationStep::Retire { serial, ca: ca(), members }).await.map(drop)
     }

@@ -54,7 +54,8 @@ impl Member {
         timeout(LEADER_TIMEOUT, store.catch_up()).await.unwrap_or(false)
     }
 
-    /// Announces this member's address to the other replicas and interprets their responses.
+    /// Announces this member's address to the other replicas, and tells from their responses why it
+    /// has no contact with a leader: it was removed from the cluster, or it must wait.
     pub async fn check_in(&self) -> Result<Isolation> {
         let store = self.store()?;
         let address = self.port.address().await;
@@ -62,14 +63,15 @@ impl Member {
         let mut peers = store.known_members();
         peers.retain(|peer| peer.number != self.number);
         let calls = peers.iter().map(|peer| send_check_in(&self.peers.connections, peer, &address));
+        // The responses are in the order of `peers`, with `None` for a peer that cannot be reached.
         let responses = join_all(calls).await;
 
-        // A cluster that was restored from a backup also reports the old members as removed, so a
-        // replica that has a leader is trusted more.
-        let is_member =
+        // A cluster that was restored from a backup also reports the old members as removed. One
+        // replica that has a leader and still counts this member therefore outweighs such reports.
+        let is_confirmed_member =
             responses.iter().flatten().any(|response| response.has_leader && !response.removed);
         let is_reported_removed = responses.iter().flatten().any(|response| response.removed);
-        if !is_member && (is_reported_removed || is_removed(store, self.number)) {
+        if !is_confirmed_member && (is_reported_removed || is_removed(store, self.number)) {
             return Ok(Isolation::Removed);
         }
 
@@ -82,7 +84,7 @@ impl Member {
         }
 
         // A replica that knows no peers has just joined, and waits for the leader that admitted it.
-        let leader_exists = is_member || peers.is_empty();
+        let leader_exists = is_confirmed_member || peers.is_empty();
         Ok(Isolation::Waiting(waiting_reason(&address, voters.len(), &down, leader_exists)))
     }
 

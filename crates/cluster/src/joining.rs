@@ -176,6 +176,7 @@ async fn check_empty(data: &Path, name: &Name) -> Result<()> {
     // A join moves this store aside, so the cluster would not know these objects.
     let keys = novacron_control::object_keys(&state);
     for (kind, plural) in [(Vm::KIND, "VMs"), (Volume::KIND, "volumes"), (Image::KIND, "images")] {
+        // An object's key has the form `kind/scope/name`.
         let count = keys.iter().filter(|key| key.as_str().split('/').next() == Some(kind)).count();
         if count > 0 {
             let noun = if count == 1 { kind } else { plural };
@@ -230,6 +231,7 @@ async fn send_join_request(request: &JoinRequest, invitation: &JoinString) -> Re
     let mut cluster =
         connected.with_context(unreachable).map_err(|error| error.hint(FIREWALL_HINT))?;
 
+    // The connection is already open. `ANY_MEMBER` is a name in every replica's certificate.
     let body = full(serde_json::to_vec(request).map_err(internal)?);
     let request =
         Request::post(format!("https://{ANY_MEMBER}{JOIN}")).body(body).map_err(internal)?;

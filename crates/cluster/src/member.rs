@@ -48,11 +48,12 @@ pub struct Member {
 }
 
 impl Member {
-    /// Sets up the member's TLS identity. The key is stored in the data directory; the certificate
-    /// is issued at each start.
+    /// Loads a replica's CA and keys from the data directory, and issues its certificate anew. The
+    /// cluster port stays closed, and the store unset until [`Self::serve_from`] is called.
     pub fn new(config: &ClusterConfig, data: &Path, membership: Membership) -> Result<Arc<Self>> {
         let Membership { name, number, .. } = membership;
         let authority_dir = data.join("tls");
+        // Only a cluster's founder creates a CA here. A join has installed that of the cluster.
         let authority = Authority::load_or_create(&authority_dir)?;
         let key = MemberKey::load_or_create(&membership::key_file(data))?;
 

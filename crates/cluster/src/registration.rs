@@ -39,7 +39,9 @@ impl Member {
         };
         self.commit_with_retry(register).await?;
 
-        // Retry: this runs at startup after a join or upgrade, when leaders tend to change.
+        // `commit_with_retry` repeats only after a failed precondition. This loop also repeats
+        // other failures, because it runs after a join or an upgrade, when leaders tend to change.
+        // The last attempt follows the loop, and returns its error.
         let report_version = |state: &Snapshot| version::report_version(state, name, max_version);
         for _ in 1..ATTEMPTS {
             match self.commit_with_retry(report_version).await {

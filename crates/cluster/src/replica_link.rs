@@ -161,10 +161,14 @@ impl ReplicaLink {
             Ok(body) => String::from_utf8_lossy(&body.to_bytes()).into_owned(),
             Err(_) => status.to_string(),
         };
+
+        // This status means that the cluster has removed this worker. The token notifies the
+        // service that handles the removal.
         if status == StatusCode::GONE {
             self.removed.cancel();
         }
-        // An error response means that the request had no effect.
+        // An error response means that the request had no effect. Like a request that was never
+        // sent, it is safe to repeat.
         Err(CallError::NotSent(reason))
     }
 

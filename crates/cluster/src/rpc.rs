@@ -57,6 +57,7 @@ impl Handler for ReplicaRpcHandler {
                 return refuse(StatusCode::FORBIDDEN, "members only");
             };
 
+            // Node services register their own routes. `peer_caller` refuses a removed member.
             if let Some(route) = self.member.peer_services.find_route(&request) {
                 return match self.peer_caller(number) {
                     Ok(peer) => route.handle(peer, request.into_body()).await,
@@ -66,6 +67,7 @@ impl Handler for ReplicaRpcHandler {
 
             match (request.method(), path) {
                 (&Method::POST, LEASE) => self.renew_lease(number, request).await,
+                // A removed member may check in too, which is how it learns of its removal.
                 (&Method::POST, CHECK_IN) => {
                     self.member.handle_check_in(number, request.into_body()).await
                 }
@@ -79,6 +81,7 @@ impl Handler for ReplicaRpcHandler {
                     Ok(peer) => self.member.peer_services.tunnel(peer, request),
                     Err(refused) => *refused,
                 },
+                // The remaining endpoints are those that workers call.
                 (&Method::POST, _) => {
                     worker_rpc::handle_request(&self.member, number, request).await
                 }
@@ -175,6 +178,9 @@ impl ReplicaRpcHandler {
     }
 
     /// Parses a join request, adds the node as a member, and returns what it needs to act as one.
+    ///
+    /// The caller has no certificate yet; `add_member` checks its join token. If a later step fails
+    /// or the response is lost, the member stays, and the node can repeat its request.
     async fn admit(&self, request: Request<Incoming>) -> Result<Admission> {
         let unreadable = |error: &dyn std::fmt::Display| {
             Error::invalid("body", format!("invalid join request: {error}"))
@@ -212,7 +218,9 @@ impl ReplicaRpcHandler {
         Ok(admission)
     }
 
-    /// Adds the node as a member. The join is planned again if the state changes before the commit.
+    /// Checks the join token, and adds the node as a member. With `rejoin_as`, it readmits an
+    /// existing worker that needs a new certificate. The join is planned again if the state changes
+    /// before the commit.
     async fn add_member(&self, join: &JoinRequest, joining: &Joining) -> Result<Joined> {
         let store = self.member.store()?;
         let token_hash = novacron_api::sha256_hex(&join.secret);
@@ -229,6 +237,7 @@ impl ReplicaRpcHandler {
                 actor: "join token",
                 owner: "join token",
                 fresh_uid: &mut fresh_uid,
+                // A join stores no secret, so there is nothing to encrypt.
                 seal: &|secret| Ok(secret.clone()),
                 project: None,
                 published: Published::default(),
@@ -248,7 +257,8 @@ impl ReplicaRpcHandler {
             };
             member::version::check(&state, &joining.name, join.max_version)?;
 
-            // The node repeats a join that has succeeded, and gets the same response.
+            // An empty transaction means that the node repeats a join that has succeeded. It gets
+            // the same response, without a second audit record.
             if joined.txn.is_empty() {
                 return Ok(joined);
             }

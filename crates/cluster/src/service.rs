@@ -125,6 +125,9 @@ impl Supervisor {
 }
 
 /// Runs a service until it finishes or `stop` is cancelled, and applies its [`OnFailure`] policy.
+///
+/// `stop` ends only this service. `shutdown` ends the whole daemon, and is cancelled here when an
+/// essential service fails. A panic counts as a failure.
 async fn supervise(
     service: Arc<dyn NodeService>,
     stop: CancellationToken,
@@ -146,6 +149,7 @@ async fn supervise(
             return Err(error);
         }
 
+        // A service that ran for this long is not in a crash loop, so it restarts quickly.
         if started.elapsed() >= BACKOFF_MAX {
             backoff.reset();
         }

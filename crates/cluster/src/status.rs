@@ -69,6 +69,8 @@ impl Cluster for ReplicaClusterApi {
     }
 }
 
+/// Combines a stored member with its live status in Raft. `raft_member` is `None` if Raft does not
+/// list the member.
 fn member_view(
     state: &Snapshot,
     member: &Object<MemberKind>,
@@ -77,6 +79,7 @@ fn member_view(
 ) -> MemberView {
     let reachable = match raft_member {
         Some(raft_member) => Some(raft_member.reachable),
+        // The reachability of a replica that Raft does not list is unknown.
         None if member.spec.replica => None,
         // Raft does not track workers, so their reachability comes from their lease.
         None => Some(is_renewing_lease(state, member.name())),
@@ -91,7 +94,9 @@ fn member_view(
         leader: raft_member.is_some_and(|raft_member| raft_member.leader),
         reachable,
         lag: raft_member.and_then(|raft_member| raft_member.lag),
+        // The member is awaited if it has not rejoined since the cluster was recovered.
         awaited: member.status.awaited.is_some(),
+        // The caller fills this in.
         disk_full: false,
     }
 }

@@ -74,6 +74,7 @@ impl Worker {
         let connections = Arc::new(PeerConnections::new(identity.client()?));
         let address = joining::advertised_address(config)?;
         let link = ReplicaLink::new(membership.name.clone(), address, guests, connections.clone());
+        // The member number selects the first replica to use, which spreads the workers over them.
         link.set_replicas(&credentials.replicas, membership.number);
 
         Ok(Arc::new(Self {
@@ -81,6 +82,7 @@ impl Worker {
             number: membership.number,
             key,
             identity,
+            // It becomes `None` when the worker is promoted to a replica.
             trusted_cas: Mutex::new(Some(trusted_cas)),
             peers: PeerDirectory::new(connections),
             peer_services: PeerServices::default(),
@@ -117,7 +119,8 @@ impl Worker {
             let members = Selection::Prefix(key::prefix::<MemberKind>(None));
             let mut changes = store.watch(members, state.revision());
 
-            // A renewal also stores the replicas' addresses, which the next start depends on.
+            // The credentials are renewed in the first round, and whenever the replicas change. A
+            // renewal also stores the replicas' addresses, which the next start depends on.
             let replicas = listed_replicas(&state);
             if known_replicas.as_ref() != Some(&replicas) {
                 // A CA rotation must not replace the certificate at the same time.
@@ -133,6 +136,7 @@ impl Worker {
                 known_replicas = Some(replicas);
             }
 
+            // Promotion fetches the cluster's keys, which only a member that may vote can have.
             let listed = self.peers.member(self.number);
             let is_promoted =
                 listed.is_some_and(|listed| listed.spec.replica && listed.spec.role.may_vote());
@@ -264,7 +268,8 @@ struct WorkerRpcHandler {
 }
 
 impl Handler for WorkerRpcHandler {
-    /// Dispatches a request. Except for a check-in, the caller must be in this worker's state.
+    /// Dispatches a request from another member. Except for a check-in, this worker's view of the
+    /// store must list the caller.
     fn handle(
         self: Arc<Self>,
         caller: Caller,
@@ -275,13 +280,15 @@ impl Handler for WorkerRpcHandler {
                 || refuse(StatusCode::FORBIDDEN, "this node does not know the calling member");
             let Caller::Member(number) = caller else { return unknown_caller() };
 
-            // A worker without a replica to follow may have no state in which to find the caller.
+            // A replica checks in to announce its new address. A worker that has reached no replica
+            // may have an empty view, so the certificate suffices. Only the caller's own address
+            // changes.
             if request.uri().path() == CHECK_IN {
                 accept_address(&self.worker.peers.connections, number, request.into_body()).await;
                 return Response::new(full(Vec::new()));
             }
 
-            // The patch that lists the caller may still be in transit.
+            // The caller may have just joined, and the update of the view may still be in transit.
             let Ok(peer) = timeout(UNKNOWN_CALLER_TIMEOUT, self.wait_for_caller(number)).await
             else {
                 return unknown_caller();
