@@ -41,7 +41,8 @@ const MAINTENANCE: &str = "maintenance";
 const DEFAULT_CONCURRENCY: u32 = 2;
 const CONCURRENCY_MAX: u32 = 64;
 
-/// Moves all VMs off a node and keeps it empty. Calling it again updates the options.
+/// Puts a node into maintenance, in which the planner moves all VMs off it and keeps it empty.
+/// Calling it again updates the options.
 pub fn drain(
     request: &mut Request<'_>,
     node: &Object<Node>,
@@ -57,20 +58,22 @@ pub fn drain(
         return Err(Error::invalid("force", message));
     }
 
-    // A repeated request keeps the task of the drain that is running.
+    // A repeated request keeps the task of the drain that is running. A maintenance whose VMs are
+    // `returning` is being ended, so a new drain replaces it.
     let mut txn = Txn::new();
-    let before = node.status.maintenance.as_ref().filter(|before| !before.returning);
-    let task = match before.filter(|before| is_task_open(request, before.task)) {
-        Some(before) => before.task,
+    let current_drain = node.status.maintenance.as_ref().filter(|stored| !stored.returning);
+    let task = match current_drain.filter(|drain| is_task_open(request, drain.task)) {
+        Some(drain) => drain.task,
         None => task::start(request, &mut txn, Action::Drain, node, 0)?,
     };
 
-    // The likely target nodes fetch the images while the VMs wait for their turn.
+    // The likely target nodes fetch the images while the VMs wait for their turn. A VM that fits
+    // nowhere has no target, and does not make the request fail.
     let targets = crate::compute::scheduler::dry_run_evacuation(request.state, node)?.vms;
     let moves = targets.iter().filter_map(|entry| Some((&entry.vm, entry.node.as_ref()?)));
     crate::storage::image_prefetch::request(request, &mut txn, task, moves)?;
 
-    let since = before.map_or(request.now, |before| before.since);
+    let since = current_drain.map_or(request.now, |drain| drain.since);
     let stop = body.stop.then(|| StopOptions { force: body.force, ..StopOptions::default() });
     let desired = Maintenance { task, since, at_once, stop, returning: false };
     put_maintenance(request, txn, node, &desired, "node.drain", "is being drained")

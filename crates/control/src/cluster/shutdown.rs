@@ -35,12 +35,15 @@ const STOP_MARGIN: Seconds = Seconds(60);
 const EXPIRY: Seconds = Seconds(600);
 const WARNINGS_MAX: usize = 64;
 
-/// Starts a shutdown, or returns the one that is running. It ends a running update.
+/// Starts a shutdown of the whole cluster, or returns the task of the one that is running, whose
+/// timeouts then stay as they are. A rolling update that is running is cancelled.
 pub fn start(request: &mut Request<'_>, body: ClusterShutdownRequest) -> Result<Admitted> {
     let state = request.state;
     let stop = StopRequest { timeout: body.guest_timeout_seconds, force: true };
     let stop = vm::stop_order(&stop, StopOptions::default().timeout);
     let stop = stop.map_err(|error| error.at("guest_timeout_seconds"))?;
+
+    // Guests stop in the reverse of their start order for this long, and then all at once.
     let order_timeout = body.order_timeout_seconds.unwrap_or(DEFAULT_ORDER_TIMEOUT);
     if order_timeout > ORDER_TIMEOUT_MAX {
         let message = "the order timeout must be at most one hour";
@@ -68,16 +71,18 @@ pub fn start(request: &mut Request<'_>, body: ClusterShutdownRequest) -> Result<
     Ok(Admitted::task(txn, task))
 }
 
-/// Puts a hold on every host, which stops its guests except those that wait for their turn.
+/// Puts a hold on every host: a request to keep its guests stopped until its next boot. Guests that
+/// must wait for others to stop first are listed as deferred, and keep running for now.
 fn put_holds(txn: &mut Txn, state: &Snapshot, stop: StopOptions, now: Time) -> Result<()> {
     let nodes = host_operation::hosts(state);
     let waiting = waiting_guests(&guests_on(state, &nodes));
     for node in &nodes {
+        // A hold names the host's current boot, which is unknown if the node has never reported.
         let Some(report) = &node.status.report else { continue };
 
         let mut deferred = Vec::new();
         for guest in guests_of(state, node) {
-            // A guest that has been told to stop is not given more time.
+            // A guest that an earlier hold has told to stop is not given more time.
             let uid = guest.meta.uid;
             let is_stopping = node.status.held().is_some_and(|hold| hold.covers(uid));
             if waiting.contains(&uid) && !is_stopping {
@@ -113,12 +118,16 @@ fn end_update(request: &mut Request<'_>, update: &HostOperation) -> Result<Txn> 
     Ok(txn)
 }
 
-/// Takes the next step: stops the guests whose turn has come, powers the hosts off, or gives up
-/// because the power is back.
+/// Takes the next step of a cluster shutdown: stops the guests whose turn has come, powers the
+/// hosts off, or gives up because the power is back. A host's hold is the request to keep its
+/// guests stopped until its next boot.
 pub(super) fn plan(state: &Snapshot, operation: HostOperation, now: Time) -> Result<Txn> {
     let Some(before) = operation.task.status.shutdown.clone() else { return Ok(Txn::new()) };
     let mut nodes = host_operation::hosts(state);
     let deadline = before.order_ends_at.plus(before.guest_timeout_seconds).plus(STOP_MARGIN);
+
+    // A shutdown that is long overdue, or whose hosts have booted since, was interrupted by the
+    // power cut. Continuing it would turn off a cluster that has just come back.
     let is_power_back = now > deadline.plus(EXPIRY) || most_have_booted(&nodes);
 
     // A host without a hold has booted or was released, and takes no further part.
@@ -224,7 +233,8 @@ fn guests_of(state: &Snapshot, node: &Object<Node>) -> Vec<Object<Vm>> {
 }
 
 /// Powers all hosts off at once, because nothing can be committed after the first voters are gone.
-/// Returns the task's error if a responding host stays on; a silent one is only a warning.
+/// Returns the task's error if a responding host stays on; a silent one is only a warning. `guests`
+/// are those that still run. They become warnings too, and do not keep their hosts on.
 fn power_off(
     txn: &mut Txn,
     state: &Snapshot,
@@ -234,7 +244,7 @@ fn power_off(
     now: Time,
 ) -> Result<Option<Error>> {
     let hosts = host_operation::hosts(state);
-    let mut staying = Vec::new();
+    let mut staying_on = Vec::new();
     let mut silent = Vec::new();
     for node in &hosts {
         let name = node.name();
@@ -242,12 +252,13 @@ fn power_off(
             silent.push(format!("node \"{name}\" is not responding"));
             continue;
         }
+        // The hold that kept its guests stopped is gone if the host has booted or was released.
         let Some(hold) = node.status.held() else {
-            staying.push(format!("node \"{name}\" has started its guests again"));
+            staying_on.push(format!("node \"{name}\" has started its guests again"));
             continue;
         };
         if let Some(problem) = host_operation::missing_command(node, HostAction::PowerOff) {
-            staying.push(problem);
+            staying_on.push(problem);
             continue;
         }
 
@@ -261,14 +272,15 @@ fn power_off(
         host_operation::put_command(txn, state, node, &command)?;
     }
 
-    let requested = hosts.len() - staying.len() - silent.len();
+    let requested = hosts.len() - staying_on.len() - silent.len();
     shutdown.summary = format!("{requested} of {} hosts are powering off", hosts.len());
-    let error =
-        staying.first().map(|problem| Error::conflict(format!("{}: {problem}", shutdown.summary)));
+    let error = staying_on
+        .first()
+        .map(|problem| Error::conflict(format!("{}: {problem}", shutdown.summary)));
 
     let running =
         guests.iter().map(|vm| format!("{} did not shut down", display_ref(&vm.reference())));
     shutdown.warnings =
-        staying.into_iter().chain(silent).chain(running).take(WARNINGS_MAX).collect();
+        staying_on.into_iter().chain(silent).chain(running).take(WARNINGS_MAX).collect();
     Ok(error)
 }

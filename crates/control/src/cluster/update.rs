@@ -25,7 +25,8 @@ const NODE_TIMEOUT: std::ops::RangeInclusive<Seconds> = Seconds(10)..=Seconds(86
 /// After this time there may be new packages, so a run no longer continues an interrupted one.
 const CONTINUATION_WINDOW: Seconds = Seconds(86_400);
 
-/// What an update would do now, and why it would be refused.
+/// What a rolling update of the hosts would do now. The plan's `problems` would make it be refused;
+/// its `warnings` would not.
 pub fn dry_run(
     state: &Snapshot,
     view: &ClusterView,
@@ -68,7 +69,8 @@ pub fn dry_run(
         });
     }
 
-    if body.nodes.is_empty() {
+    let selects_all_nodes = body.nodes.is_empty();
+    if selects_all_nodes {
         plan.warnings.extend(checks::witnesses(view));
     }
     Ok(plan)
@@ -115,7 +117,8 @@ fn selected_nodes(
     Ok(nodes)
 }
 
-/// Starts an update, unless its dry run finds a problem.
+/// Starts a rolling update of the hosts, unless its dry run finds a problem, such as another update
+/// that is running.
 pub fn start(
     request: &mut Request<'_>,
     view: &ClusterView,
@@ -136,7 +139,8 @@ pub fn start(
         is_drained: false,
         preexisting_faults: Vec::new(),
     };
-    // Skipped nodes are listed as done, so that a third run skips them too.
+    // The nodes that an interrupted update has finished are listed as done, so that they are
+    // skipped again if this update is interrupted too.
     let mut nodes = finished_earlier(request.state, body, request.now)?;
     nodes.extend(plan.nodes.into_iter().map(waiting));
 

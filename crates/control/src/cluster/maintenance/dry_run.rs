@@ -22,9 +22,11 @@ pub fn dry_run_drain(state: &Snapshot, node: &Object<Node>, now: Time) -> Result
     for vm in evacuate::vms_to_drain(state, node.name()) {
         let mut entry = DryRunVm { vm: vm.reference(), node: None, reason: None };
         if let Some(migration) = &vm.status.migration {
+            // A running migration has reserved its target's capacity already.
             entry.node = Some(migration.to.clone());
         } else {
-            match requests::dry_run_move(&simulated, &vm, None, now) {
+            let any_node = None;
+            match requests::dry_run_move(&simulated, &vm, any_node, now) {
                 Ok((target, after_move)) => {
                     entry.node = Some(target);
                     simulated = after_move;

@@ -42,11 +42,15 @@ pub(super) fn plan(
         if let Some(failure) = requests::failed_move(state, vm)
             && failure.retry_time(now).is_some()
         {
+            // The delay after its failed migration has not passed yet.
             continue;
         }
 
-        let away = original_node(state, vm, &home_node);
-        let refused = match requests::migrate_and_record(state, vm, None, away.clone(), now) {
+        // The record names the node that the VM returns to after the maintenance.
+        let drain_record = original_node(state, vm, &home_node);
+        let any_node = None;
+        let admitted = requests::migrate_and_record(state, vm, any_node, drain_record.clone(), now);
+        let refused = match admitted {
             Ok(txn) => return Ok(Plan::commit(txn)),
             Err(refused) => refused,
         };
@@ -57,13 +61,16 @@ pub(super) fn plan(
             && is_up(vm)
             && !can_migrate_later(state, vm)?
         {
-            return requests::stop(state, vm, stop_order, away, now).map(Plan::commit);
+            return requests::stop(state, vm, stop_order, drain_record, now).map(Plan::commit);
         }
     }
 
     if vms.is_empty() {
         return Ok(Plan::default());
     }
+
+    // No VM can take a step now. Retries fall on multiples of the interval, so that many
+    // reconciliations share one timer.
     let next_retry = Time((now.0 / RETRY_MS + 1).saturating_mul(RETRY_MS));
     Ok(Plan::wake(next_retry))
 }

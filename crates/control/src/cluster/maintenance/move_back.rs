@@ -12,7 +12,8 @@ use crate::events::{self, EventDraft, display_ref};
 use crate::index;
 use crate::plan::Plan;
 
-/// Takes the next step for one drained VM, or ends the maintenance when none is left.
+/// Takes the next step in moving the drained VMs back to their node, and ends the maintenance when
+/// none is left. Nothing happens until the node is ready.
 pub(super) fn plan(
     state: &Snapshot,
     node_key: &str,
@@ -38,6 +39,7 @@ pub(super) fn plan(
     // The first VM that can take a step gets it. If none can, wake up for the earliest retry.
     let mut wake: Option<Time> = None;
     for vm in &vms {
+        // `away` is the drain's record of the VM, and `away.home` is this node.
         let Some(away) = &vm.status.away else { continue };
         let txn = match next_step(state, vm, away, now) {
             NextStep::Wait => continue,
@@ -48,6 +50,7 @@ pub(super) fn plan(
             NextStep::Stay(reason) => keep_on_node(state, vm, away, reason, now)?,
             NextStep::Return if at_limit => continue,
             NextStep::Return => {
+                // A refused migration is not retried: the VM stays where it is, with a warning.
                 match requests::migrate_and_record(state, vm, Some(&away.home), away.clone(), now) {
                     Ok(txn) => txn,
                     Err(reason) => keep_on_node(state, vm, away, Some(reason), now)?,
@@ -100,7 +103,9 @@ fn next_step(snapshot: &Snapshot, vm: &Object<Vm>, away: &DrainRecord, now: Time
     if is_cleaned_up && is_stable { NextStep::Return } else { NextStep::Wait }
 }
 
-/// Ends maintenance for a VM on its current node, and starts it if the drain shut it down.
+/// Deletes a VM's drain record, `away`, so that the VM stays on its current node, and starts the VM
+/// if the drain shut it down. `reason` says why the VM could not move back, and becomes a warning;
+/// it is `None` if the VM is back or a user has moved it elsewhere.
 fn keep_on_node(
     state: &Snapshot,
     vm: &Object<Vm>,

@@ -123,6 +123,8 @@ impl DrainStatus {
 
 /// The status of the VMs that have left the node, followed by those still on it.
 fn drain_statuses(state: &Snapshot, name: &str, now: Time) -> Vec<(Object<Vm>, DrainStatus)> {
+    // The scheduler's reasons are only a shorter wording. If they cannot be computed, `describe`
+    // uses the error of the refused migration.
     let node = object::get::<Node>(state, None, name).ok().flatten();
     let reasons = node.and_then(|node| Reasons::for_node(state, &node).ok()).unwrap_or_default();
 
@@ -140,6 +142,7 @@ fn drain_statuses(state: &Snapshot, name: &str, now: Time) -> Vec<(Object<Vm>, D
             (None, Some(failure)) => DrainStatus::Retrying(failure.error),
             (None, None) => match requests::dry_run_move(state, &vm, None, now) {
                 Ok(_) => DrainStatus::Queued,
+                // Another driver may not migrate at all, which the scheduler's reason would hide.
                 Err(error) if !vm.spec.driver.is_qemu() => DrainStatus::Blocked(error.message),
                 Err(error) => DrainStatus::Blocked(reasons.describe(vm.meta.uid, &error)),
             },

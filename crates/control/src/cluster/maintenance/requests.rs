@@ -78,7 +78,8 @@ pub(super) fn migrate_and_record(
     Ok(txn)
 }
 
-/// Dry-runs a migration. Returns the target node and the state after the migration.
+/// Dry-runs a migration to node `to`, or else to the best node. Returns the target node and the
+/// state after the migration.
 pub(crate) fn dry_run_move(
     state: &Snapshot,
     vm: &Object<Vm>,
@@ -90,7 +91,8 @@ pub(crate) fn dry_run_move(
     let apply = |txn: &Txn| state.after(txn).map_err(|error| commit_error(&error));
     let no_target = || Error::internal(format!("VM \"{}\" has no migration target", vm.name()));
 
-    // Admission chooses the target. It either reserves it for a migration, or places the VM there.
+    // Admission chooses the target. It either starts a migration that reserves capacity there, or
+    // places the VM there at once.
     let admitted = apply(&migrate(state, vm, to, now)?.txn)?;
     let moving_vm = object::by_key::<Vm>(&admitted, &vm_key)?.ok_or_else(no_target)?;
     let (to, share) = if let Some(migration) = &moving_vm.status.migration {
@@ -103,7 +105,8 @@ pub(crate) fn dry_run_move(
     // Placing the VM on the target, in the original state, stands for the finished migration.
     let assignment = Assignment { node: object::expect::<Node>(state, None, to.as_str())?, share };
     let mut constraints = scheduler::migration_constraints(state, &project, vm, None)?;
-    // The target may not have its copies of replicated volumes yet.
+    // Replicated volumes are left out, because the target may get its copies of them only during
+    // the real migration.
     constraints.replicated.clear();
     let txn = scheduler::place(state, &vm_key, &project, vm, &assignment, &constraints, now)?;
     Ok((to.clone(), apply(&txn)?))

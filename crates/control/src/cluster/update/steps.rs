@@ -118,6 +118,7 @@ impl Updater<'_> {
         let name = entry.node.clone();
         self.update.nodes[position] = entry;
 
+        // One node's failure ends the whole update, and leaves that node as it is.
         let Some(failure) = failure else { return Ok(()) };
         let mut error = Error::unavailable(&failure);
         if is_drained {
@@ -145,6 +146,7 @@ impl Updater<'_> {
         match progress {
             Progress::Requested => entry.is_step_requested = true,
             Progress::Working(summary) => {
+                // Such work has a time limit of its own, so the node timeout does not apply.
                 self.update.summary = summary;
                 return Ok(None);
             }
@@ -253,7 +255,8 @@ impl Updater<'_> {
         Ok(Progress::Requested)
     }
 
-    /// Asks the node to run its update command, waits for the result, and chooses the next step.
+    /// Asks the node to run its update command, waits for the result, and chooses the next step. A
+    /// cancellation skips the command only if it has not been requested yet.
     fn run_update(&mut self, entry: &mut NodeUpdate, node: &Object<Node>) -> Result<Progress> {
         let name = node.name();
         if !entry.is_step_requested {
@@ -276,6 +279,7 @@ impl Updater<'_> {
 
         entry.is_updated = true;
         Ok(Progress::Next(match self.update.request.reboot {
+            // With this policy, the node was drained before its update.
             RebootPolicy::Always => UpdateStep::Rebooting,
             RebootPolicy::IfNeeded if result.needs_reboot => UpdateStep::Draining,
             RebootPolicy::IfNeeded | RebootPolicy::Never => UpdateStep::Verifying,
@@ -298,7 +302,8 @@ impl Updater<'_> {
         if self.is_cancelled() { Progress::Blocked(summary) } else { Progress::Working(summary) }
     }
 
-    /// Asks the node to reboot, and waits until it reports another boot.
+    /// Asks the node to reboot, and waits until it reports another boot. A cancellation skips the
+    /// reboot only if it has not been requested yet.
     fn reboot(&mut self, entry: &mut NodeUpdate, node: &Object<Node>) -> Result<Progress> {
         let name = node.name();
         if !entry.is_step_requested {
@@ -322,6 +327,7 @@ impl Updater<'_> {
             return Ok(Progress::Next(UpdateStep::Verifying));
         }
 
+        // Only a new boot ID proves the reboot, so the command's result matters only if it failed.
         let result = self.command_result(node, HostAction::Reboot);
         Ok(match result.and_then(|result| result.error.as_ref()) {
             Some(error) => Progress::Failed(format!("node \"{name}\": {error}")),
