@@ -120,6 +120,8 @@ pub(super) fn arguments(machine: &Machine, context: &LaunchContext<'_>) -> Resul
         args.cidata(cidata, machine.drives.len())?;
     }
 
+    // A numbered NIC must appear to the guest in a given PCI slot, and gets a port on an extra root
+    // bus for that.
     let (numbered, others): (Vec<_>, Vec<_>) =
         machine.nics.iter().enumerate().partition(|(_, nic)| nic.pci_slot.is_some());
     for (index, nic) in others {
@@ -128,7 +130,8 @@ pub(super) fn arguments(machine: &Machine, context: &LaunchContext<'_>) -> Resul
     args.fixed_devices(machine);
     args.host_devices(&context.backends.host_devices);
 
-    // These come last, because QEMU puts a PCI device that names no bus on the newest root bus.
+    // The extra bus comes last, because QEMU puts a PCI device that names no bus on the newest root
+    // bus.
     args.numbered_slots(&machine.nics);
     for (index, nic) in numbered {
         args.nic(index, nic, context.taps.get(&index))?;
@@ -139,6 +142,7 @@ pub(super) fn arguments(machine: &Machine, context: &LaunchContext<'_>) -> Resul
     }
     if machine.incoming {
         args.option("-incoming", "defer");
+        // A second monitor can recover a broken post-copy while the main one is blocked.
         for (option, value) in super::oob_monitor::OPTIONS {
             args.option(option, value);
         }
@@ -235,11 +239,13 @@ impl Args {
         Ok(())
     }
 
-    /// Adds a memory backend, bound to host cells, for each NUMA node of the guest.
+    /// Adds a memory backend for each NUMA node (cell) of the guest, bound to NUMA nodes of the
+    /// host. A guest without cells, huge pages or hot-plug slots keeps QEMU's implicit backend.
     fn memory(&mut self, machine: &Machine) {
         let cells = &machine.cells[..];
 
-        // Use QEMU's default name, so that guests can migrate between bound and unbound memory.
+        // A single backend gets QEMU's default name, `pc.ram`, so that guests can migrate between
+        // bound and unbound memory.
         let only_backend = match cells {
             [only] => Some(backend("pc.ram", only)),
             // With slots, the boot memory must be allocated before any module. Under TCG, a
@@ -333,7 +339,7 @@ impl Args {
         Ok(())
     }
 
-    /// Adds a NIC and its backend.
+    /// Adds a NIC and its backend. A NIC on a user network has no `tap`.
     fn nic(&mut self, index: usize, nic: &NicPort, tap: Option<&Tap>) -> Result<()> {
         let id = format!("net{index}");
         self.nic_backend(&id, index, nic, tap)?;
@@ -348,9 +354,9 @@ impl Args {
 
         let mtu = match (tap, self.nic_mtus.get(index)) {
             (None, _) => ETHERNET_MTU,
-            // A migration needs the same device, even if the network's MTU has changed since the
-            // start.
-            (Some(_), Some(known)) if nic.namespace.is_some() => *known,
+            // The guest has run in another process before. A migration needs the same device, even
+            // if the MTU of the managed network (one with a namespace) has changed since.
+            (Some(_), Some(mtu_at_boot)) if nic.namespace.is_some() => *mtu_at_boot,
             (Some(tap), _) => tap.mtu,
         };
         if mtu != ETHERNET_MTU && nic.model == NicModel::Virtio {
@@ -361,6 +367,7 @@ impl Args {
         let queues = tap.map_or(1, |tap| tap.queues().count());
         tuning::multiqueue(queues, &mut device);
 
+        // A PCI slot number that the NIC asks for overrides its place on the hot-plug bridge.
         self.place_nic(index, &mut device);
         if nic.pci_slot.is_some() {
             numbered_slots::place(index, &mut device);

@@ -33,9 +33,11 @@ fn fdset_id(path: &Path) -> u32 {
 }
 
 impl Guest {
-    /// Adds a block node. The paths of its file and backing image are replaced by passed
+    /// Adds a block node from the `blockdev-add` options in `block`. QEMU may have dropped its
+    /// privileges, so the daemon opens the node's file and backing image, and passes the
     /// descriptors.
     pub(super) async fn add_block(&self, mut block: Value) -> Result<()> {
+        // Only a Ceph image has a configuration file.
         if let Some(config) = block["file"]["conf"].as_str().map(PathBuf::from) {
             return self.add_rbd_block(block, &config).await;
         }
@@ -43,6 +45,7 @@ impl Guest {
         let mut fdset_ids = Vec::new();
         let added = async {
             for part in ["/file", "/backing/file"] {
+                // The backing image may be absent, and a network source has no file to open.
                 let Some(file) = block.pointer_mut(part) else { continue };
                 let Some(path) = file["filename"].as_str().map(PathBuf::from) else { continue };
 
@@ -56,7 +59,8 @@ impl Guest {
         };
         let added = added.await;
 
-        // The node has its own descriptors; these would keep the files open after it is deleted.
+        // The passed descriptors are removed after a failure too. A node has its own copies, and
+        // these would keep the files open after it is deleted.
         for id in fdset_ids {
             self.call("remove-fd", json!({"fdset-id": id})).await?;
         }

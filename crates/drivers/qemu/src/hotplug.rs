@@ -227,7 +227,9 @@ impl Guest {
         let started = Instant::now();
 
         if let Some(device) = self.device_backed_by(disk).await? {
-            // Without hot-plug slots, a migration target cannot reproduce the remaining devices.
+            // Only a guest with hot-plug slots has this bridge. Without slots, a migration target
+            // cannot reproduce the remaining devices, so the marker forbids migrations until a
+            // restart.
             if !self.has_device(command::slots::BRIDGE).await? {
                 self.run.mark(Marker::DisksChanged)?;
             }
@@ -255,6 +257,7 @@ impl Guest {
             }
         }
 
+        // A daemon that died while it attached the disk may have left QEMU a descriptor of it.
         match disk.path() {
             Some(path) => self.remove_fdset(path).await,
             None => Ok(()),
@@ -303,28 +306,29 @@ impl Guest {
         }
 
         // Open the new medium before ejecting the old one, so an unreadable file changes nothing.
-        let old = drive["inserted"]["node-name"].as_str();
-        let new = match wanted {
-            Some(medium) => Some(self.open_medium(&cdrom.name, old, medium).await?),
+        let old_node = drive["inserted"]["node-name"].as_str();
+        let new_node = match wanted {
+            Some(medium) => Some(self.open_medium(&cdrom.name, old_node, medium).await?),
             None => None,
         };
 
         if !self.open_tray(&id).await? {
-            if let Some(new) = &new {
-                self.close_medium(new).await?;
+            if let Some(new_node) = &new_node {
+                self.close_medium(new_node).await?;
             }
             let message = format!("the guest has locked the medium in drive \"{}\"", cdrom.name);
             return Err(Error::new(Code::Timeout, message).hint("eject it in the guest"));
         }
 
         self.call("blockdev-remove-medium", json!({"id": id})).await?;
-        if let Some(new) = &new {
-            self.call("blockdev-insert-medium", json!({"id": id, "node-name": new})).await?;
+        if let Some(new_node) = &new_node {
+            self.call("blockdev-insert-medium", json!({"id": id, "node-name": new_node})).await?;
         }
 
-        // Close the old medium and any node left by an interrupted attempt.
+        // A drive's media alternate between two node names. This closes the old medium, and any
+        // node left by an interrupted attempt.
         for node in command::medium_nodes(&cdrom.name) {
-            if new.as_ref() != Some(&node) {
+            if new_node.as_ref() != Some(&node) {
                 self.close_medium(&node).await?;
             }
         }
@@ -369,7 +373,8 @@ impl Guest {
         Ok(())
     }
 
-    /// Removes and adds port forwards of a NIC on a user network.
+    /// Removes and adds port forwards of a NIC on a user network. A failure is rolled back, except
+    /// that the refusal of a privileged port keeps the forwards that were added on free ports.
     async fn change_forwards(
         &self,
         nic: usize,
@@ -385,6 +390,7 @@ impl Guest {
         let mut reused = Vec::new();
         let mut free = Vec::new();
         for forward in to_add {
+            // A guest has its own user if QEMU has dropped its root privileges.
             if PRIVILEGED_PORTS.contains(&forward.host) && self.run.user().is_some() {
                 privileged.push(forward);
             } else if reuses_port(forward) {
@@ -398,8 +404,8 @@ impl Guest {
         self.add_forwards(nic, &free).await?;
 
         // The guest's user cannot bind a privileged port, so its forward must exist already. A
-        // refusal keeps the added forwards: after a migration they are the ones the guest had
-        // before.
+        // refusal keeps the forwards that were just added: on the target of a migration, they are
+        // the ones that the guest had on the source.
         for forward in privileged {
             if reuses_port(forward) || !self.has_forward(forward).await? {
                 let message = format!(

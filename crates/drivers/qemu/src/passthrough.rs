@@ -117,7 +117,8 @@ impl Passthrough for QemuHypervisor {
         cached.as_ref().map(|(_, devices)| devices.clone()).unwrap_or_default()
     }
 
-    /// Unplugs the guest's other host devices, and plugs those of `devices` that it lacks.
+    /// Makes `devices` the guest's host devices: unplugs all others, and plugs those that it lacks.
+    /// Stops at the first device that fails.
     async fn set_devices(&self, handle: &Handle, devices: &[AssignedDevice]) -> Result<()> {
         let guest = self.guest(handle)?;
         let host = &self.shared.devices;
@@ -139,7 +140,8 @@ impl Passthrough for QemuHypervisor {
             }
         }
 
-        // This also follows a failure, because a device may have been claimed but not plugged.
+        // All devices except those in use return to the host. This also follows a failure to plug,
+        // because that device may have been claimed already.
         let present = guest.host_device_ids().await?;
         let mut in_use = devices.to_vec();
         in_use.retain(|device| present.contains(&device_id(device)));

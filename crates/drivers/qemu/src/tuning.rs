@@ -64,7 +64,8 @@ impl Shared {
         Machine { tuning, huge_pages, ..machine.clone() }
     }
 
-    /// The state of each option that `machine` asks for.
+    /// Records each tuning option that `machine` asks for: its name, its description for users, and
+    /// the reason if it has no effect on this host.
     pub(super) fn tuning_record(&self, machine: &Machine) -> TuningRecord {
         let Some(wanted) = machine.tuning else { return TuningRecord::default() };
         let mut states = self.disk_states(machine, &wanted);
@@ -83,16 +84,16 @@ impl Shared {
             states.push(TuningState::new("ksm", "KSM", features::why_no_ksm()));
         }
 
-        let no_cgroup = if self.cgroups.has_cpu_controller() {
+        let why_no_cgroup = if self.cgroups.has_cpu_controller() {
             None
         } else {
             Some("the daemon may not use the cgroup CPU controller")
         };
         let weight = format!("CPU weight {}", wanted.cpu_weight);
-        states.push(TuningState::new("cpu_weight", weight, no_cgroup));
+        states.push(TuningState::new("cpu_weight", weight, why_no_cgroup));
         if wanted.cpu_limit > 0 {
             let limit = format!("CPU limit {} %", wanted.cpu_limit);
-            states.push(TuningState::new("cpu_limit", limit, no_cgroup));
+            states.push(TuningState::new("cpu_limit", limit, why_no_cgroup));
         }
 
         TuningRecord { options: Some(wanted), states }
@@ -101,8 +102,9 @@ impl Shared {
     /// The state of each disk option that is `wanted`, with the reason if it has no effect.
     fn disk_states(&self, machine: &Machine, wanted: &ProfileSpec) -> Vec<TuningState> {
         let mut states = Vec::new();
-        let no_disk = machine.drives.is_empty().then_some("the VM has no disk");
+        let no_disk_reason = machine.drives.is_empty().then_some("the VM has no disk");
 
+        // `no_io_threads` has the reason if this QEMU cannot use them.
         if wanted.io_threads > 0 {
             let plural = if wanted.io_threads == 1 { "" } else { "s" };
             let text = format!("{} I/O thread{plural}", wanted.io_threads);
@@ -113,17 +115,17 @@ impl Shared {
         }
 
         if wanted.io_uring {
-            let reason = no_disk.or_else(|| self.why_no_io_uring());
+            let reason = no_disk_reason.or_else(|| self.why_no_io_uring());
             states.push(TuningState::new("io_uring", "io_uring", reason));
         }
 
         if wanted.direct_io {
             let mut drives = machine.drives.iter();
-            let cached = drives.find(|drive| !DiskIo::for_drive(drive, Some(wanted)).direct);
-            let refusal = cached.map(|drive| {
+            let cached_drive = drives.find(|drive| !DiskIo::for_drive(drive, Some(wanted)).direct);
+            let refusal = cached_drive.map(|drive| {
                 format!("the file system of disk \"{}\" does not support it safely", drive.serial)
             });
-            let reason = no_disk.or(refusal.as_deref());
+            let reason = no_disk_reason.or(refusal.as_deref());
             states.push(TuningState::new("direct_io", "direct I/O", reason));
         }
         states

@@ -51,13 +51,18 @@ impl Args {
             device["driver"] = json!("ide-hd");
             device["bus"] = json!(self.sata_port());
         } else if self.slots.is_some() {
+            // A guest with hot-plug slots has a fixed address for each disk.
             self.place_disk(index, &mut device);
         } else if index < BLK_DISKS {
             device["driver"] = json!("virtio-blk-pci");
+            // The first disk stays on the root bus. The others get root ports, so that they can be
+            // unplugged.
             if let Some(port) = index.checked_sub(1) {
                 device["bus"] = json!(self.disk_port(port));
             }
         } else {
+            // Each virtio-blk disk takes a PCI slot, so the remaining disks share a SCSI
+            // controller.
             if !self.has_scsi {
                 self.has_scsi = true;
                 let mut scsi = json!({"driver": "virtio-scsi-pci", "id": "scsi"});

@@ -24,7 +24,7 @@ enum Access {
 
 impl Args {
     /// Adds the machine type, its UEFI flash drives and its TPM. `tpm` is the descriptor of the
-    /// socket to the TPM emulator.
+    /// socket to the TPM emulator. `files` is `None` for the built-in BIOS.
     pub(super) fn firmware(
         &mut self,
         machine: &Machine,

@@ -41,7 +41,9 @@ pub(crate) struct DeviceOptions {
 }
 
 impl Args {
-    /// Adds the CPU and memory slots, the bridge, the SCSI controller and the balloon.
+    /// For a guest with hot-plug slots, adds the CPU and memory slots, the PCI bridge for disks and
+    /// NICs, the SCSI controller and the balloon. Call it before adding disks and NICs, whose
+    /// addresses depend on the slots.
     pub(super) fn hotplug_slots(&mut self, machine: &Machine) {
         let Some(slots) = &machine.slots else { return };
         self.slots = Some(slots.clone());
@@ -55,13 +57,16 @@ impl Args {
         });
         self.json("-device", bridge);
 
+        // QEMU's default is the CPU count at its start, which may differ on a migration target.
         let queues = slots.layout.boot_cpus;
         let mut scsi = json!({"driver": "virtio-scsi-pci", "id": "scsi", "num_queues": queues});
         put_on_bridge(&mut scsi, SCSI_SLOT);
+        // I/O threads are assigned by disk number, and `BLK_DISKS` is that of the first SCSI disk.
         self.use_io_thread(BLK_DISKS, &mut scsi);
         self.json("-device", scsi);
 
-        // Pages that the guest reports as free would return to the host's huge page pool.
+        // Free page reporting is off with huge pages: the reported pages would return to the host's
+        // huge page pool.
         let reporting = machine.tuning.is_none_or(|options| !options.huge_pages);
         let balloon = json!({
             "driver": "virtio-balloon-pci", "id": "balloon", "free-page-reporting": reporting,

@@ -21,7 +21,8 @@ pub(super) struct Dimm {
 impl Guest {
     /// Plugs or unplugs CPUs until the guest has as many as `machine`.
     ///
-    /// Emulation must not remove CPUs: QEMU may abort then, or when the CPU is added again.
+    /// `can_remove` must be false under emulation, where QEMU may abort when a CPU is removed or
+    /// added again.
     pub(super) async fn set_cpus(&self, machine: &Machine, can_remove: bool) -> Result<()> {
         let wanted = machine.current_cpus() as usize;
         let slots = self.cpu_slots().await?;
@@ -31,6 +32,7 @@ impl Guest {
 
         // The last CPU goes first, so that a failure leaves no gap.
         for (index, slot) in slots.iter().enumerate().skip(wanted).rev() {
+            // Only an occupied slot has a `qom-path`.
             let Some(path) = slot["qom-path"].as_str() else { continue };
             if !can_remove {
                 return Err(Error::unsupported("CPUs can be removed only under KVM"));
@@ -57,6 +59,7 @@ impl Guest {
         if let Some(affinity) = &machine.affinity {
             self.set_affinity(affinity).await?;
         }
+        // Some guests leave new CPUs offline. This is best effort, as it needs the guest agent.
         if added > 0 {
             self.online_cpus(wanted, added).await;
         }
@@ -75,10 +78,12 @@ impl Guest {
     pub(super) async fn set_memory(&self, machine: &Machine) -> Result<()> {
         let wanted = machine.slots.as_ref().map_or(&[][..], |slots| &slots.layout.dimms);
         let present = self.dimms().await?;
+        // Both lists are in slot order, and modules are added and removed only at the end.
         let kept =
             present.iter().zip(wanted).take_while(|(dimm, size)| dimm.size == size.0).count();
 
-        // One slot more: an interrupted change may have left a backend without its module.
+        // The range includes the first empty slot, where an interrupted change may have left a
+        // backend without its module.
         for slot in (kept..=present.len()).rev() {
             self.remove_dimm(slot).await?;
         }
@@ -88,11 +93,14 @@ impl Guest {
             let allocation = allocation_time(*size);
             self.call_slow("object-add", dimm.backend, allocation).await?;
             if let Err(error) = self.call_slow("device_add", dimm.device, allocation).await {
+                // This frees the backend that was just added.
                 self.remove_dimm(slot).await?;
                 return Err(error);
             }
         }
 
+        // Some guests leave new memory offline. If the quick way to bring it online fails, all
+        // blocks are listed. Both ways are best effort, as they need the guest agent.
         if !self.online_added_memory(kept).await {
             self.online_memory().await;
         }

@@ -78,15 +78,20 @@ impl Guest {
         }
     }
 
-    /// Brings the modules after the first `kept` online without listing the guest's memory blocks,
-    /// which takes its agent longest. Returns whether all their blocks have become movable.
+    /// Brings the modules after the first `kept` online as movable memory, which can be unplugged
+    /// again. It avoids listing the guest's memory blocks, which takes the guest agent longest.
+    ///
+    /// Returns whether it has succeeded for all their blocks. Errors are dropped, because the
+    /// caller then falls back to [`Self::online_memory`].
     pub(super) async fn online_added_memory(&self, kept: usize) -> bool {
         let dimms = self.dimms().await.unwrap_or_default();
-        let Some(added) = dimms.get(kept) else { return false };
+        let Some(first_added) = dimms.get(kept) else { return false };
         let Some(last) = dimms.last() else { return false };
-        let start = added.address;
+        let start = first_added.address;
         let end = last.address + last.size;
 
+        // The kernel cannot use movable memory for itself, so only the first modules may be
+        // movable. The agent of a paused guest would not respond.
         let movable_end = dimms[0].address + self.movable_bytes(&dimms).await;
         if end > movable_end || !self.run_state().await.is_ok_and(|state| state == "running") {
             return false;
@@ -120,12 +125,15 @@ impl Guest {
     }
 
     /// Brings the modules' offline blocks online, as movable memory within [`MOVABLE_RATIO`].
+    /// `dimms` must be in the order of their addresses.
     async fn online_dimms(&self, dimms: &[Dimm]) -> Result<(), QgaError> {
         let (Some(first), Some(last)) = (dimms.first(), dimms.last()) else { return Ok(()) };
         let block_size = self.memory_block_size().await?;
         let start = first.address / block_size;
         let end = (last.address + last.size) / block_size;
 
+        // The guest's kernel needs time to notice a module, so the list is polled for its last
+        // block.
         let has_last = |blocks: &[Value]| {
             blocks.iter().any(|block| block["phys-index"] == end.saturating_sub(1))
         };
@@ -142,6 +150,7 @@ impl Guest {
             if index < movable_end && self.online_movable(index).await.is_ok() {
                 continue;
             }
+            // Otherwise the guest chooses the zone: the block is usable, but may not be removable.
             let blocks = json!([{"phys-index": index, "online": true}]);
             self.agent("guest-set-memory-blocks", json!({"mem-blks": blocks})).await?;
         }
