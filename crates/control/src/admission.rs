@@ -180,12 +180,14 @@ impl Request<'_> {
                 .at("meta.name"));
         }
 
-        // Remove sections that were written after an earlier object of this name was deleted.
+        // Status sections are separate records, and one may have been written after an earlier
+        // object of this name was deleted. The new object must not inherit it.
         txn.deletes.extend(
             self.state.object_records(&object_key).into_iter().map(|record| record.key.clone()),
         );
 
-        // The project must not be deleted before the object is stored in it.
+        // The project must not be deleted before the object is stored in it. Its own scope is
+        // `None`, because projects belong to the cluster.
         if project.is_some()
             && let Some(parent) = self.project
         {
@@ -197,6 +199,7 @@ impl Request<'_> {
             project,
             uid: (self.fresh_uid)(),
             owner: self.owner.to_owned(),
+            // The store assigns the revision at the commit.
             revision: 0,
             generation: 1,
             created: self.now,
