@@ -29,6 +29,7 @@ pub fn bootstrap(state: &Snapshot, now: Time, fresh_uid: &mut dyn FnMut() -> Uui
 
     for (name, description) in role::BUILT_IN {
         if object::get::<Role>(state, None, name)?.is_none() {
+            // The permissions of built-in roles are defined in the `access` crate, and not stored.
             let spec = RoleSpec { description: description.to_owned(), permissions: Vec::new() };
             let meta = new_meta(now, fresh_uid(), name, None);
             let role = Object::<Role> { meta, spec, status: RoleStatus::default() };

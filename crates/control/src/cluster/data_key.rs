@@ -53,8 +53,9 @@ pub fn key_holders(state: &Snapshot) -> Vec<Object<Member>> {
     object::list::<Member>(state, None).into_iter().filter(|member| member.spec.replica).collect()
 }
 
-/// Makes `key` the current key; `recipients` are the members that have received it. Ends all
-/// sessions, because the old key authenticated them.
+/// Makes `key` the data key that encrypts new secrets; `recipients` are the members that have
+/// received it. Ends all sessions, because the old key authenticated them. Existing secrets keep
+/// their old keys until [`reseal`] reaches them.
 pub fn switch(
     request: &Request<'_>,
     key: &DataKey,
@@ -93,8 +94,9 @@ pub fn switch(
     Ok(Admitted::done(txn))
 }
 
-/// Re-encrypts one batch of secrets that use old keys, beginning at record `from`. Returns the key
-/// to continue from. Generations do not change, because guests are not affected.
+/// Re-encrypts one batch of secrets that use old data keys, beginning at record `from`. Also
+/// returns the record at which the next batch begins, or `None` after the last batch. The objects'
+/// generations do not change, because guests are not affected.
 pub fn reseal(
     request: &Request<'_>,
     keys: &Keyring,

@@ -39,7 +39,8 @@ use crate::events::{self, CONTROL, EventDraft};
 
 /// Creates the node's member if the cluster has no members yet, or updates its address; otherwise
 /// the transaction is empty. An empty address is ignored. Fails if the cluster does not know the
-/// node by this name and number.
+/// node by this name and number. `number` is the member's ID in Raft, and `uid` is used only for a
+/// new member.
 pub fn register(
     state: &Snapshot,
     now: Time,
@@ -96,7 +97,9 @@ pub fn start_over(state: &Snapshot, now: Time, uid: Uuid, name: &Name, number: u
     Ok(txn)
 }
 
-/// Creates or takes over the member with this node's name, and removes all others.
+/// Makes this node the only member of a restored state: creates or takes over the member with its
+/// name, and removes all others. `number` is its ID in Raft. A member that is written here has an
+/// empty address until [`register`] stores one.
 fn become_only_member(
     state: &Snapshot,
     now: Time,
@@ -129,6 +132,7 @@ fn become_only_member(
 }
 
 /// Creates the member that forms a cluster, from a state without members or from a restored one.
+/// `number` is its ID in Raft.
 fn create_first_member(
     state: &Snapshot,
     now: Time,
@@ -139,6 +143,7 @@ fn create_first_member(
 ) -> Result<Txn> {
     let mut txn = Txn::new();
     if object::list::<Member>(state, None).is_empty() {
+        // A new cluster has no older members, so it starts at this binary's newest cluster version.
         numbers::mark_assigned(&mut txn, state, number)?;
         version::set_active(&mut txn, KNOWN)?;
         super::settings::initialize(&mut txn, state)?;

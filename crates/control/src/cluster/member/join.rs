@@ -85,19 +85,22 @@ pub fn rejoin(
         return Err(Error::conflict(message).hint("remove it, and join it as a new node"));
     }
 
-    // Such a member may get the cluster's keys, which a worker's token must not lead to.
+    // A member that may vote can be given the cluster's keys, so a worker's token must not be
+    // enough to take its place.
     if member.spec.role.may_vote() && !token.spec.role.may_vote() {
         return Err(token_error(format!(
             "member \"{name}\" needs a token for a role that may vote"
         )));
     }
 
-    // A token for many hosts is stored in many places, and must not lead to a node's secrets.
+    // A token for many hosts is stored in many places, so it must not give access to the secrets of
+    // an existing node.
     if token.spec.uses.is_some_and(|uses| uses > 1) {
         return Err(token_error(format!("member \"{name}\" needs a single-use token to rejoin")));
     }
 
-    // A use by an earlier member of this name gives no right to this one.
+    // A retry after a lost response gets the same answer with an empty transaction. A use of the
+    // token by an earlier member of this name does not count as the first attempt.
     let mut txn = Txn::new();
     let is_retry = |used: &JoinUse| is_same_node(used, joining) && used.at >= member.meta.created;
     if !token.status.uses().any(is_retry) {

@@ -36,7 +36,8 @@ pub fn add_learner(state: &Snapshot, now: Time, members: &[Object<Member>]) -> R
     Ok(txn)
 }
 
-/// The first member without a replica that voter selection would choose.
+/// The first member without a replica of the store that voter selection would choose. Returns
+/// `None` if there is none, or if the cluster version cannot promote workers.
 fn next_learner<'a>(state: &Snapshot, members: &'a [Object<Member>]) -> Option<&'a Object<Member>> {
     let eligible = members.iter().filter(|member| member.spec.role.may_vote());
     let without_replica: Vec<_> = eligible.clone().filter(|member| !member.spec.replica).collect();
@@ -46,6 +47,7 @@ fn next_learner<'a>(state: &Snapshot, members: &'a [Object<Member>]) -> Option<&
 
     let mut member_nodes = Vec::new();
     for member in eligible.clone() {
+        // A node that is missing or unreadable counts as silent and as having no zone.
         let node = object::get::<Node>(state, None, member.name()).ok().flatten();
         member_nodes.push((member, node));
     }
@@ -62,13 +64,16 @@ fn next_learner<'a>(state: &Snapshot, members: &'a [Object<Member>]) -> Option<&
             _ => None,
         };
         // A mandatory voter counts even if it is silent: a member that got its replica after a
-        // recovered state was saved does not respond until it is marked as a replica again.
+        // recovered state was saved does not respond until it is marked as a replica again. A
+        // replica counts too, so that the cluster's keys do not spread to another node whenever one
+        // is down.
         let role = member.spec.role;
         let reachable =
             member.spec.replica || role.must_vote() || node.as_ref().is_some_and(is_responding);
         candidates.push(Candidate { number: member.spec.number, role, zone, reachable });
     }
 
+    // The replicas stand in for the current voters, whom the selection prefers.
     let replicas = eligible.filter(|member| member.spec.replica);
     let replica_numbers = replicas.map(|member| member.spec.number).collect();
     let wanted = voters(&candidates, &replica_numbers);

@@ -19,7 +19,8 @@ use crate::storage::unused_volume::UNUSED;
 /// Status section of a member that has not come back yet.
 const AWAITED: &str = "awaited";
 
-/// Recovers the cluster from the replica of member `survivor`.
+/// Builds the transaction that makes the replica of member `survivor` the cluster's state, after
+/// the quorum is lost for good. That replica may lack the latest changes.
 pub fn recover(state: &Snapshot, now: Time, survivor: &str) -> Result<Txn> {
     let mut txn = Txn::new();
     // The lost members may have admitted new members, so skip member numbers.
@@ -35,8 +36,12 @@ pub fn recover(state: &Snapshot, now: Time, survivor: &str) -> Result<Txn> {
         }
     }
 
+    // Every VM's epoch must exceed any that the lost changes may have assigned.
     start_eras(&mut txn, state, now)?;
-    // The version cannot be raised for this, because a member with an older binary may return.
+
+    // Operations that are unfinished in this replica may have ended since, and must not write data
+    // again. Stopping them needs this cluster version, which cannot be raised here, because a
+    // member with an older binary may return.
     if version::active(state.state()) >= version::VOLUME_SEARCH {
         unfinished::stop_all(&mut txn, state, now)?;
     }

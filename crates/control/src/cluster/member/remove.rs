@@ -18,7 +18,8 @@ use crate::events::display_ref;
 use crate::index::{self, row};
 use crate::storage::san;
 
-/// Removes a member with its node, its BMC and its reports on other objects.
+/// Removes a member with its node, its BMC and its reports on other objects. The node must be empty
+/// unless the removal is forced; its VMs, volumes and images then stay listed on it.
 pub(super) fn remove(
     request: &mut Request<'_>,
     member: &Object<Member>,
@@ -35,6 +36,8 @@ pub(super) fn remove(
         check_empty(state, &mut txn, name)?;
     }
 
+    // Every membership change writes this record, so two concurrent removals cannot each count on
+    // the other member to remain as a voter.
     numbers::touch(&mut txn, state)?;
     object::remove(&mut txn, state, None, member);
     if let Some(node) = object::get::<Node>(state, None, name)? {
@@ -63,13 +66,15 @@ fn check_no_shared_writes(state: &Snapshot, txn: &mut Txn, member: &Object<Membe
         "drain the node; or power it off, and confirm that with `novacron node fence {name}`"
     );
 
-    // The changes that a recovery has discarded may have started any VM there.
+    // An awaited member has not returned since a cluster recovery. The changes that the recovery
+    // has discarded may have started any VM there, so the list of its VMs proves nothing.
     if member.status.awaited.is_some() && san::has_pool(state) {
         let message = format!("node \"{name}\" may still be writing to a SAN pool");
         return Err(Error::conflict(message).hint(hint));
     }
 
-    // After the removal, such a VM could start elsewhere, and two guests would write to one disk.
+    // After the removal, a VM with a disk in a pool that outlives the node could start elsewhere,
+    // and two guests would write to that disk.
     for vm in vms_on(state, name).iter().filter(|vm| is_live(vm)) {
         if let Some(pool) = surviving_pool(state, vm)? {
             let vm = display_ref(&vm.reference());

@@ -42,7 +42,9 @@ pub(super) fn stop_all(txn: &mut Txn, state: &Snapshot, now: Time) -> Result<()>
     Ok(())
 }
 
-/// Every activity of the conflict table is stopped here, or has a reason why it may go on.
+/// Stops all operations of one kind in a restored or recovered state. They may have ended since
+/// that state was saved, and repeating them could destroy newer data. Each kind that may go on has
+/// its reason below.
 #[expect(clippy::match_same_arms, reason = "each arm has its own reason")]
 fn stop(txn: &mut Txn, state: &Snapshot, activity: Activity, now: Time) -> Result<()> {
     match activity {
@@ -55,18 +57,20 @@ fn stop(txn: &mut Txn, state: &Snapshot, activity: Activity, now: Time) -> Resul
         Activity::VolumeDeletion => object::iter::<Volume>(state, None)
             .filter(|volume| volume.meta.deleting.is_some())
             .try_for_each(|volume| archive::abandon(state, txn, &volume)),
+        // Volumes may have moved since, so the nodes are asked to search for them.
         Activity::Search => volume_search::request_all(txn, state, now),
 
-        // A node does nothing else with a volume until it has found it. What it finds replaces these.
+        // A node does nothing else with a volume until its search has found it, and the result of
+        // the search replaces these operations.
         Activity::VolumeMove
         | Activity::Archive
         | Activity::BackupRestore
         | Activity::FailingRestore => Ok(()),
-        // The new era of the VM's placement aborts it, with every cluster version.
+        // `start_eras` aborts migrations, with every cluster version.
         Activity::Migration => Ok(()),
         // These keep a result that exists already.
         Activity::Backup | Activity::VolumeCopy | Activity::TemplateCopy => Ok(()),
-        // It writes only while the stored key opens the disk.
+        // A rotation writes only while the stored key opens the disk.
         Activity::KeyRotation => Ok(()),
         // A deletion cannot be cancelled, so it is safe to finish.
         Activity::VmDeletion | Activity::SnapshotDeletion => Ok(()),
@@ -78,8 +82,9 @@ fn stop(txn: &mut Txn, state: &Snapshot, activity: Activity, now: Time) -> Resul
     }
 }
 
-/// Removes the snapshots that were still being created. Taking one now would replace the one on the
-/// disks with today's content.
+/// Removes the objects of the snapshots that a restored state lists as still being created. Such a
+/// snapshot may exist on the disks by now, and taking it again would replace it with today's
+/// content. The disks are not touched.
 fn forget_pending_snapshots(txn: &mut Txn, state: &Snapshot, now: Time) -> Result<()> {
     let mut removals = Txn::new();
     for snapshot in object::list::<novacron_model::Snapshot>(state, None) {
@@ -106,6 +111,8 @@ fn forget_pending_snapshots(txn: &mut Txn, state: &Snapshot, now: Time) -> Resul
         events::note(txn, now, event)?;
     }
 
+    // This releases the quota of everything that a transaction removes, so the removals are kept
+    // apart from `txn` until now.
     quota::count_without_limits(state, &mut removals);
     txn.merge(removals);
     Ok(())
@@ -118,6 +125,8 @@ fn key_of<K: Kind>(state: &Snapshot, object: &Object<K>) -> Result<String> {
 /// Withdraws the order to restore a snapshot, and cancels its task. The restore may have ended long
 /// ago, and repeating it would discard what the guest has written since.
 fn cancel_rollback(txn: &mut Txn, state: &Snapshot, vm: &Object<Vm>, now: Time) -> Result<()> {
+    // A restore is pending while more have been ordered than the VM's node has reported as done.
+    // Lowering the ordered count withdraws it.
     let done = vm.status.runtime.as_ref().map_or(0, |runtime| runtime.done.restore);
     if vm.status.orders.restore <= done {
         return Ok(());
@@ -127,8 +136,8 @@ fn cancel_rollback(txn: &mut Txn, state: &Snapshot, vm: &Object<Vm>, now: Time) 
     let vm_key = key_of(state, vm)?;
     let orders = RequestCounters { restore: done, ..vm.status.orders.clone() };
     let record = state.get(&key::section(&vm_key, ORDERS));
-    let rows = record.map(|record| record.index.to_vec()).unwrap_or_default();
-    object::put_section(txn, state, &vm_key, ORDERS, &orders, rows)?;
+    let kept_index_rows = record.map(|record| record.index.to_vec()).unwrap_or_default();
+    object::put_section(txn, state, &vm_key, ORDERS, &orders, kept_index_rows)?;
 
     for task in object::indexed::<Task>(state, index::WAITS_ON, &vm_key) {
         if task.spec.action == novacron_model::task::Action::Restore {

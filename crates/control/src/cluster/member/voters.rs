@@ -83,18 +83,22 @@ impl<'a> VoterSet<'a> {
 
     /// Moves votes to zones with fewer voters, because nodes become voters before their zones are
     /// set. Swaps one for one and only to reachable members, so an existing quorum is preserved.
+    /// `optional` are the members that may vote but need not, and `current` are the numbers of
+    /// Raft's present voters.
     fn spread_over_zones(&mut self, optional: &[Candidate<'a>], current: &BTreeSet<u64>) {
         loop {
             let zoned = optional.iter().filter(|member| member.zone.is_some());
-            let (voting, idle): (Vec<_>, Vec<_>) =
+            let (voting, non_voting): (Vec<_>, Vec<_>) =
                 zoned.copied().partition(|member| self.members.contains(member));
 
+            // The zone with the most voters gives up a vote, preferably an unreachable member's.
             let from = voting.iter().max_by_key(|member| {
                 (self.voters_in_zone(member), !member.reachable, member.number)
             });
             let Some(from) = from else { return };
 
-            let reachable = idle.iter().filter(|member| member.reachable);
+            // The zone with the fewest gets it, preferably for a member that votes in Raft already.
+            let reachable = non_voting.iter().filter(|member| member.reachable);
             let to = reachable.min_by_key(|member| {
                 (self.voters_in_zone(member), !current.contains(&member.number), member.number)
             });

@@ -52,6 +52,8 @@ impl ViewBuilder for NodeViewBuilder {
         view.add_object(state, &key::object::<Member>(None, node));
         self.add_global_objects(state, &mut view);
 
+        // The workload is the objects assigned to the node, and the images and replicated volumes
+        // of which it has copies.
         let mut workload = Vec::new();
         for name in [index::NODE, index::COPY, index::REPLICA] {
             view.watch_index(name, node);
@@ -59,7 +61,8 @@ impl ViewBuilder for NodeViewBuilder {
         }
 
         // The worker must see that a guest's VM was given to another node, so that it kills the
-        // guest. The search may scan all VMs, so it is done once.
+        // guest. The search may scan all VMs, so it is done once: it empties `guests`, and later
+        // builds reuse `foreign_vms`.
         if !self.guests.is_empty() {
             self.foreign_vms = find_foreign_vms(state, &workload, std::mem::take(&mut self.guests));
         }
@@ -106,6 +109,7 @@ impl NodeViewBuilder {
                 _ => CachedReferences::collect(state, &object_key),
             };
 
+            // A reference to an index row stands for every object that has the row, now or later.
             for (name, value) in &cached.references.rows {
                 view.watch_index(name, value);
                 for referenced in state.indexed(name, value, "") {
@@ -163,7 +167,8 @@ impl CachedReferences {
     }
 }
 
-/// The keys of the VMs with these uids that are not among the node's own objects.
+/// The keys of the VMs whose uids are in `guests`, except those among the node's `own` objects. A
+/// uid that belongs to no readable VM is ignored.
 fn find_foreign_vms(state: &Snapshot, own: &[Key], mut guests: Vec<String>) -> Vec<Key> {
     #[derive(Deserialize)]
     struct Head {
@@ -174,6 +179,7 @@ fn find_foreign_vms(state: &Snapshot, own: &[Key], mut guests: Vec<String>) -> V
         uid: Uuid,
     }
 
+    // Only the uid is decoded, because this may run for every VM in the cluster.
     let uid = |record: &Record| {
         let head = serde_json::from_str::<Head>(record.value.get()).ok()?;
         Some(head.meta.uid.to_string())

@@ -40,7 +40,8 @@ use crate::storage::san;
 pub(super) fn check(state: &Snapshot, node: &str, txn: &Txn) -> Result<Vec<Precondition>, String> {
     let mut guards = Txn::new();
 
-    // A migration's switch transaction was prepared by the leader, and is exempt from the rules.
+    // The target of a migration commits the transaction that assigns the VM to it. The leader has
+    // prepared and stored that transaction, so an exact copy is exempt from the rules.
     if let Some(prepared) = prepared_switch(state, node, txn) {
         require_unchanged_record(&mut guards, state, &prepared);
         return Ok(guards.preconditions);
@@ -50,6 +51,7 @@ pub(super) fn check(state: &Snapshot, node: &str, txn: &Txn) -> Result<Vec<Preco
     }
 
     let writer = Writer { state, node };
+    // The worker's events and preconditions may refer to its node and to the objects it writes.
     let mut touched = BTreeSet::from([key::object::<Node>(None, node)]);
     let puts = txn.puts.iter().map(|put| (&put.key, Some(put)));
     let deletes = txn.deletes.iter().map(|key| (key, None));
@@ -126,11 +128,14 @@ impl Writer<'_> {
     /// The node's permission to change a record, or `None` if it has none. `put` is the write, or
     /// `None` for a deletion.
     fn permission(&self, key: &Key, put: Option<&Put>) -> Option<WritePermission> {
+        // The lock of a SAN pool is a shared record, in which a worker may change only its own
+        // part.
         if put.is_some_and(|put| san::is_own_change(self.state, self.node, put)) {
             return Some(WritePermission::WhileUnchanged(key.to_string()));
         }
 
-        // Only the status sections that the kind lists are writable, and never a spec.
+        // Only the status sections that the kind lists are writable, and never a spec. A section
+        // that exists once for each node is named `LIST/NODE`.
         let section = key.section()?;
         let (name, section_node) = match section.split_once('/') {
             Some((list, node)) => (list, Some(node)),
@@ -157,7 +162,9 @@ impl Writer<'_> {
         }
     }
 
-    /// Applies a rule to the node's own `LIST/NODE` section.
+    /// Applies a rule to the node's own entry in a per-node status list, the section `LIST/NODE`.
+    /// Returns `None` to deny the change. `put` is `None` for a deletion, so the rules that inspect
+    /// the written value deny deletions as well as values that cannot be decoded.
     fn own_entry_permission(
         &self,
         rule: Write,
@@ -167,8 +174,8 @@ impl Writer<'_> {
         match rule {
             Write::PerNode { .. } => Some(WritePermission::Unconditional),
             Write::DeletePerNode => put.is_none().then_some(WritePermission::Unconditional),
-            Write::OwnReport(reporter) => {
-                let names_itself = reporter(put?.value.get())?.as_str() == self.node;
+            Write::OwnReport(node_named_in) => {
+                let names_itself = node_named_in(put?.value.get())?.as_str() == self.node;
                 names_itself.then_some(WritePermission::Unconditional)
             }
             Write::OwnReplica => {
@@ -185,7 +192,9 @@ impl Writer<'_> {
         }
     }
 
-    /// Applies a rule to a section without a node's name.
+    /// Applies a rule to a status section that is not part of a per-node list. Returns `None` to
+    /// deny the change, also if something that the rule reads is missing or cannot be decoded.
+    /// `put` is `None` for a deletion.
     fn section_permission(
         &self,
         rule: Write,
@@ -193,6 +202,7 @@ impl Writer<'_> {
         put: Option<&Put>,
     ) -> Option<WritePermission> {
         let object_key = key.object_key();
+        // A node's own objects, such as its `Node` and its `Member`, have its name.
         let is_own_object = object_key.rsplit('/').next() == Some(self.node);
 
         match rule {
@@ -205,6 +215,8 @@ impl Writer<'_> {
                 (is_own_object && put.is_none()).then_some(WritePermission::Unconditional)
             }
             Write::PoolFounder => {
+                // The founder is the node that initializes a pool. A worker may claim that role for
+                // itself, but may not delete a claim.
                 let founder: PoolInitializer = serde_json::from_str(put?.value.get()).ok()?;
                 let allowed = founder.node.as_str() == self.node && self.may_initialize(key);
                 allowed.then(|| WritePermission::WhileUnchanged(key.to_string()))
