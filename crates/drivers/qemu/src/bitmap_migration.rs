@@ -16,6 +16,12 @@ use crate::qmp::items;
 const NEGLIGIBLE_BITS: u64 = 64 << 10;
 
 impl Guest {
+    /// Lets a migration switch over although large dirty bitmaps remain to be sent.
+    ///
+    /// QEMU counts each of their bits as a pending byte, and the bandwidth that it measures on the
+    /// idle stream never seems enough for them. So it is given the longest downtime, and a
+    /// bandwidth at which they fit.
+    ///
     /// Call it when no memory remains to be sent. `info` is the result of `query-migrate`.
     pub(super) async fn allow_for_bitmaps(
         &self,
@@ -27,9 +33,10 @@ impl Guest {
             return Ok(());
         }
 
-        let sent = info["ram"]["transferred"].as_u64().unwrap_or(0);
+        // The bandwidth is the average of the transfer so far, in bytes per second.
+        let sent_bytes = info["ram"]["transferred"].as_u64().unwrap_or(0);
         let elapsed_ms = info["total-time"].as_u64().unwrap_or(0).max(1);
-        let bandwidth = sent * 1000 / elapsed_ms;
+        let bandwidth = sent_bytes * 1000 / elapsed_ms;
         let downtime_ms = crate::migration::millis(max_downtime).max(1);
 
         tracing::debug!(

@@ -207,13 +207,16 @@ impl Guest {
 
     /// Opens the disk that will replace block node `node`, and returns the name of its own node.
     async fn open_move_target(&self, node: &str, plan: &DiskMove) -> Result<String> {
-        // A file keeps the direct I/O that its profile gave it. `shared` selects that mode.
+        // If the source file has direct I/O from the VM's tuning profile, the target must keep it.
+        // No profile is passed below, but a drive that is marked `shared` gets direct I/O too.
         let nodes = self.block_nodes().await?;
         let is_direct =
             nodes.iter().any(|info| info["node-name"] == node && info["cache"]["direct"] == true);
         let is_file = matches!(plan.from.source, DiskSource::File(_));
         let shared = plan.shared || (is_file && is_direct);
 
+        // Only a block node is built from this drive. The guest keeps its device, so the serial
+        // number, bus, boot index and limits are placeholders.
         let target = Drive {
             serial: node.to_owned(),
             bus: DiskBus::Virtio,

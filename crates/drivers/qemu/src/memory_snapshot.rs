@@ -59,6 +59,8 @@ impl MemorySnapshots for QemuHypervisor {
         Err(Error::conflict("the saved memory is damaged"))
     }
 
+    /// Feeds the memory that is saved in `volume` to a guest that was started for an incoming
+    /// migration, and waits until QEMU has loaded it.
     async fn load(&self, handle: &Handle, volume: &DiskSource, saved: &SavedMemory) -> Result<()> {
         let path = path_of(volume)?;
         let file = File::open(path).await.map_err(|error| io_failed("open", path, &error))?;
@@ -67,10 +69,12 @@ impl MemorySnapshots for QemuHypervisor {
         self.receive(handle, MigrationMethod::default()).await?;
         let mut stream = self.connect_incoming(handle).await?;
 
-        // QEMU closes the socket once it has what it needs, so only its state tells the result.
+        // QEMU closes the socket once it has what it needs, so only its run state tells the result.
+        // An error of the copy serves only to explain a failure.
         let sent = copy(file.take(saved.size.0), &mut stream).await;
         drop(stream);
 
+        // QEMU exits if it cannot load the stream, which fails this query.
         let loaded = async {
             while guest.run_state().await? == "inmigrate" {
                 sleep(POLL_INTERVAL).await;
@@ -92,6 +96,8 @@ impl MemorySnapshots for QemuHypervisor {
 
 impl Guest {
     /// Migrates the guest into the file at `path`, which holds `capacity` bytes, and flushes it.
+    /// Returns the size and the digest of the data. Whatever the result, the caller must roll the
+    /// migration back.
     async fn save_memory(&self, path: &Path, capacity: Bytes) -> Result<SavedMemory> {
         let failed = |error: io::Error| match error.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => io_error::full(path),
@@ -99,11 +105,13 @@ impl Guest {
         };
         let file = File::options().write(true).open(path).await.map_err(failed)?;
 
+        // QEMU retains the capabilities of an earlier migration, so they are turned off explicitly.
         let unused = ["return-path", "auto-converge", "pause-before-switchover", "dirty-bitmaps"];
         let capabilities = unused.map(|name| (name, false));
         let limits = json!({"max-bandwidth": BANDWIDTH});
         self.configure_migration(MigrationMethod::default(), &capabilities, limits).await?;
 
+        // The default method uses a single connection.
         let mut streams = self.migrate(MigrateMode::Start).await?;
         let Ok(Some(stream)) = timeout(STALL_TIMEOUT, streams.next()).await else {
             return Err(stalled());
@@ -117,6 +125,7 @@ impl Guest {
         }
 
         file.get_ref().sync_all().await.map_err(failed)?;
+        // The stream also ends if the migration fails, so QEMU must confirm that it is complete.
         timeout(STALL_TIMEOUT, self.migration_result()).await.map_err(|_| stalled())??;
         tracing::debug!(uid = %self.handle.uid, bytes = saved.size.0, "saved the guest's memory");
         Ok(saved)

@@ -84,11 +84,16 @@ impl Migration for QemuHypervisor {
     /// A background task drives the transfer to its end.
     async fn send(&self, handle: &Handle, params: &MigrationParams) -> Result<Streams> {
         let guest = self.guest(handle)?;
+        // The target cannot reproduce the devices of a guest whose disks changed without hot-plug
+        // slots.
         guest.check_as_started()?;
 
-        // Until QEMU has accepted `migrate`, its status is that of an earlier attempt.
+        // Until QEMU has accepted `migrate`, its status is that of an earlier attempt. `is_pending`
+        // keeps that status from being reported as the failure of this one.
         guest.run.mark_sending(OutgoingMigration { id: params.id, is_pending: true })?;
 
+        // The caller has started a mirror job for each disk that moves. From now on they write to
+        // both sides at once, so that little is left to copy during the downtime.
         let mirrors = guest.mirrors().await?;
         guest.keep_in_sync(&mirrors).await;
         let with_disks = !mirrors.is_empty();
@@ -253,6 +258,8 @@ impl Guest {
 
     /// Follows a pre-copy until its switchover or its end. Relaxes the downtime limit if it does
     /// not converge, and completes the disk mirrors at the switchover.
+    ///
+    /// A failed or cancelled migration is no error here: `transfer_progress` reports it.
     async fn try_drive_migration(&self, max_downtime: Duration) -> Result<()> {
         let mut events = self.events.subscribe();
         let mut uses_short_downtime = true;
@@ -262,6 +269,7 @@ impl Guest {
             let info = self.call("query-migrate", Value::Null).await?;
             let passes = info["ram"]["dirty-sync-count"].as_u64().unwrap_or(0);
             match info["status"].as_str() {
+                // QEMU waits in this state, with the guest paused, only if disks are mirrored.
                 Some("pre-switchover") => {
                     // The disks must be consistent with the last of the memory.
                     self.complete_mirrors().await?;
@@ -275,7 +283,7 @@ impl Guest {
                     self.allow_for_bitmaps(&info, max_downtime).await?;
                     allows_for_bitmaps = true;
                 }
-                // The dirty rate is higher than was measured.
+                // The first limit is too short: the guest dirties memory faster than was measured.
                 Some(_) if uses_short_downtime && passes > SHORT_PASSES => {
                     let limit = json!({"downtime-limit": millis(max_downtime)});
                     self.call("migrate-set-parameters", limit).await?;
@@ -356,6 +364,7 @@ impl Guest {
         }
         self.call("migrate-set-capabilities", json!({"capabilities": capabilities})).await?;
 
+        // QEMU refuses zero channels, even if multifd is off.
         parameters["multifd-channels"] = method.channels.max(1).into();
         parameters["multifd-compression"] = if method.compressed { "zstd" } else { "none" }.into();
         self.call("migrate-set-parameters", parameters).await.map(drop)
@@ -385,6 +394,7 @@ fn transfer_state(
 ) -> TransferState {
     let mirror_error = mirrors.iter().find_map(|job| job.error.as_ref());
     match info["status"].as_str() {
+        // Post-copy takes precedence over any failure, because it cannot be rolled back.
         Some(status) if status.starts_with("postcopy") => {
             TransferState::PostCopy { broken: status == "postcopy-paused" }
         }
@@ -392,8 +402,9 @@ fn transfer_state(
             TransferState::Failed(format!("a disk could not be copied: {why}"))
         }
         _ if is_active(info, run_state) => TransferState::Active,
+        // A guest that was migrated here, or resumed by a rollback, also reports `completed`.
         Some("completed") if run_state == "postmigrate" => TransferState::Done,
-        // The status is left over from an earlier attempt.
+        // The memory transfer has not started, so QEMU's status is that of an earlier attempt.
         _ if migration.is_pending => {
             TransferState::Disks { in_sync: mirrors.iter().all(|job| job.ready) }
         }
@@ -418,21 +429,21 @@ pub(super) fn transfer_progress(
     if let TransferState::Disks { .. } = state {
         let done: u64 = mirrors.iter().map(|job| job.done.0).sum();
         let total: u64 = mirrors.iter().map(|job| job.total.0).sum();
-        let passage = MigrationStats { bytes: Bytes(done), ..MigrationStats::default() };
+        let statistics = MigrationStats { bytes: Bytes(done), ..MigrationStats::default() };
         let left = Bytes(total.saturating_sub(done));
-        return MigrationProgress { id, state, passage, left, mirrors: mirrors.len() };
+        return MigrationProgress { id, state, passage: statistics, left, mirrors: mirrors.len() };
     }
 
     let number = |value: &Value| value.as_u64().unwrap_or(0);
     let ram = &info["ram"];
-    let passage = MigrationStats {
+    let statistics = MigrationStats {
         total_ms: number(&info["total-time"]),
         downtime_ms: number(&info["downtime"]),
         bytes: Bytes(number(&ram["transferred"])),
         passes: number(&ram["dirty-sync-count"]),
     };
     let left = Bytes(number(&ram["remaining"]));
-    MigrationProgress { id, state, passage, left, mirrors: mirrors.len() }
+    MigrationProgress { id, state, passage: statistics, left, mirrors: mirrors.len() }
 }
 
 #[cfg(test)]

@@ -57,6 +57,8 @@ impl Guest {
         Ok(Mirror { stream: Box::new(stream), started: started.boxed() })
     }
 
+    /// Starts the job that mirrors block node `node` to the target of a migration. `socket` is the
+    /// name under which QEMU holds the connection to the target's NBD server.
     async fn start_mirror_job(&self, node: &str, socket: &str) -> Result<()> {
         let name = format!("{MIRROR}{node}");
 
@@ -67,12 +69,15 @@ impl Guest {
         }
 
         let server = json!({"type": "fd", "str": socket});
+        // A move between pools renames a disk's node, but the target's process has the initial
+        // name.
         let export = crate::disk_move::initial_name(node);
         let nbd_node =
             json!({"driver": "nbd", "node-name": name, "server": server, "export": export});
         self.call_on_socket(socket, "blockdev-add", nbd_node).await?;
 
-        // Copy only the top layer: the target has the same backing image, if there is one.
+        // Copy only the top layer: the target has the same backing image, if there is one. The job
+        // stays until it is dismissed, so that its error can be read.
         let job = json!({
             "job-id": name, "device": node, "target": name, "sync": "top", "auto-dismiss": false,
         });
@@ -132,7 +137,7 @@ impl Guest {
         }
     }
 
-    /// Cancels and removes all mirror jobs, in any state.
+    /// Cancels and removes all mirror jobs of a migration, in any state, and closes their targets.
     pub(super) async fn drop_mirrors(&self) -> Result<()> {
         let start_time = Instant::now();
         loop {
@@ -143,6 +148,8 @@ impl Guest {
                 let _ = self.call(verb, json!({"id": job.id})).await;
             }
 
+            // The list is from before the commands, so a job that was just cancelled gets another
+            // round, in which it is dismissed.
             if jobs.iter().all(|job| job.concluded) {
                 break;
             }

@@ -57,11 +57,15 @@ impl Guest {
     /// Switches to post-copy. The guest is paused here, not by QEMU's post-copy code: if the stream
     /// breaks after its last byte, QEMU 10.0 resumes a guest that it paused itself, even though the
     /// target is running.
+    ///
+    /// Returns `Ok` without switching if the transfer is about to complete, or has ended.
     pub(super) async fn start_post_copy(&self) -> Result<()> {
         let was_running = self.run_state().await? == "running";
         self.call("stop", Value::Null).await?;
 
-        // Sync the disks first, while a disk failure can still abort the migration safely.
+        // Sync the disks first, while a disk failure can still abort the migration safely. The
+        // error is held back so that the guest is resumed, and matters only if the transfer is
+        // still running.
         let sync_result = self.await_mirrors(|job| job.done >= job.total).await;
 
         let info = self.call("query-migrate", Value::Null).await?;

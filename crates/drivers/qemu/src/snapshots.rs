@@ -165,6 +165,7 @@ impl Guest {
         }
 
         let taken = self.call_slow("transaction", json!({"actions": actions}), extra_time).await;
+        // If space has run out, the error names the first disk, which need not be the full one.
         taken.map(drop).map_err(|error| {
             match drives.first().and_then(|drive| drive.source.path()) {
                 Some(path) if Refusal::NoSpace.matches(&error) => io_error::full(path),
@@ -247,12 +248,14 @@ impl QemuHypervisor {
         Ok(())
     }
 
-    /// Creates, applies or deletes a snapshot of a disk that no guest has open.
+    /// Creates, applies or deletes a snapshot of a disk that no guest has open. `verb` is the
+    /// option of `qemu-img snapshot`: [`CREATE`], [`APPLY`] or [`DELETE`].
     async fn snapshot_command(&self, verb: &str, drive: &Drive, tag: Uuid) -> Result<()> {
         // A compromised QEMU may have made the header name another file, which `qemu-img` would
         // open.
         let path = drive.source.require_path()?;
-        qcow2::check_names((path, drive.format), drive.backing.is_some())?;
+        let may_name_image = drive.backing.is_some();
+        qcow2::check_names((path, drive.format), may_name_image)?;
 
         let mut command = Command::new(self.qemu_img_binary());
         let key = drive.key.as_ref();
