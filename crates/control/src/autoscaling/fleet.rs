@@ -66,7 +66,8 @@ pub(crate) fn plan(state: &Snapshot, group_key: &str, now: Time) -> Result<Plan>
         return context.remove_group().map(Plan::commit);
     }
 
-    // A refused action must not hold up the others. The status shows the first obstacle.
+    // A refused action must not hold up the others. The status shows the first obstacle. A plan
+    // changes at most one VM; the remaining actions are chosen again by the next plan.
     let mut action = None;
     for candidate in context.choose() {
         match context.act(&candidate) {
@@ -97,6 +98,7 @@ impl<'a> Context<'a> {
         let project = object::expect::<Project>(state, None, project_ref.name.as_str())?;
 
         // A VM that only has a former member's name is not the group's to change or delete.
+        // `observe` later drops the members that have no entry in `vms`.
         let mut vms = BTreeMap::new();
         for member in &group.status.fleet.members {
             if let Some(vm) = object::get::<Vm>(state, scope, member.name.as_str())?
@@ -110,9 +112,11 @@ impl<'a> Context<'a> {
         let template_key = key::object::<Template>(scope, name.as_str());
         let template = object::get_spec::<Template>(state, &template_key)?;
         let template = template.ok_or_else(|| Error::not_found("template", name.as_str()))?;
+        // A template's generation is the number of its latest version.
         let version = group.spec.template_version.unwrap_or(template.meta.generation);
         let wanted = TemplateRef { name, version };
 
+        // The status carries over, except that each plan finds out anew what blocks the group.
         let mut fleet = group.status.fleet.clone();
         fleet.wanted = Some(wanted.clone());
         fleet.blocked = None;
@@ -184,6 +188,7 @@ impl<'a> Context<'a> {
             return Ok(Plan { txn: None, wake: self.wake });
         }
 
+        // The warning is recorded only when the group becomes blocked, not at each retry.
         if before.blocked.is_none()
             && let Some(reason) = self.fleet.blocked.clone()
         {
@@ -194,7 +199,8 @@ impl<'a> Context<'a> {
         // A deletion must make progress even when the store is full.
         txn.frees |= self.group.meta.deleting.is_some();
 
-        // Without these, the plan of a deposed leader could add a second member.
+        // The spec and the list of members must be unchanged. Otherwise a deposed leader and its
+        // successor could each add a member for the same need.
         require_unchanged(&mut txn, Some(self.project.meta.uid), self.group);
         require_unchanged_record(&mut txn, self.state, &key::section(self.group_key, FLEET));
 
@@ -204,8 +210,9 @@ impl<'a> Context<'a> {
         Ok(Plan::commit(txn))
     }
 
-    /// Wakes the group when a member changes, and keeps the templates that it may still need,
-    /// with the images and networks of the versions from which it creates members.
+    /// Returns the index rows of the group's status. They wake the group when a member's VM
+    /// changes, and block the deletion of the templates that it may still need, and of the images
+    /// and networks of the versions from which it creates members.
     fn index_rows(&self) -> Vec<Row> {
         let project = Some(self.project.meta.uid);
         let members = &self.fleet.members;
@@ -214,11 +221,13 @@ impl<'a> Context<'a> {
             rows.push(row(index::WAITS_ON, &key::object::<Vm>(project, member.name.as_str())));
         }
 
+        // The stable version is the one that the group falls back to if the wanted one fails.
         for version in members.iter().map(|member| &member.template).chain(&self.fleet.stable) {
             let template_key = key::object::<Template>(project, version.name.as_str());
             rows.push(row(TEMPLATE_INDEX, &template_key));
         }
 
+        // This cannot fail, because `read` has found the project in the same snapshot.
         if let Ok(project) = ProjectRef::of(self.state, self.group) {
             for version in std::iter::once(&self.wanted).chain(&self.fleet.stable) {
                 // A missing or unreadable version yields no members, so it needs no rows. An error

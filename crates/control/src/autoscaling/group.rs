@@ -125,10 +125,12 @@ fn resolve(request: &Request<'_>, txn: &mut Txn, spec: &ScalingGroupSpec) -> Res
     let name = spec.template.as_str();
     let found: Object<Template> =
         reference::find(state, txn, Some(project), name, "spec.template")?;
+    // A template's generation is the number of its latest version.
     let version = spec.template_version.unwrap_or(found.meta.generation);
     let wanted = TemplateRef { name: spec.template.clone(), version };
     let member = template::definition(state, project, &wanted)?.vm;
 
+    // Vertical scaling never goes below the template's size, so no maximum may be smaller.
     if let Some(bounds) = &spec.policy.vertical {
         let exceeds_cpus = bounds.max_cpus.is_some_and(|max| max < member.cpus);
         let exceeds_memory = bounds.max_memory.is_some_and(|max| max < member.memory);

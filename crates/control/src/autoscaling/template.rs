@@ -83,16 +83,19 @@ impl Resource for Template {
             *password = request.secret(PASSWORD, password.take(), stored)?;
         }
 
+        // Labels and annotations can change without a new version. `None` keeps the index rows.
         let mut txn = Txn::new();
         if old.spec == new.spec {
             request.put_changed(&mut txn, old, &new, None)?;
             return Ok(Admitted::done(txn));
         }
 
+        // A version's number is the generation that writes it.
         let version = old.meta.generation + 1;
         let (rows, task) = add_version(request, &mut txn, &mut new, version, Some(&old.spec))?;
         if old.spec == new.spec {
-            // Completing the spec has undone the change, so the new version is discarded.
+            // `add_version` has normalized the spec, which has undone the change. A fresh
+            // transaction discards the version that it has added.
             let mut txn = Txn::new();
             request.put_changed(&mut txn, old, &new, None)?;
             return Ok(Admitted::done(txn));
@@ -188,8 +191,9 @@ pub(super) fn dependency_rows(
     Ok(rows)
 }
 
-/// Completes and validates the spec, and stores it as a version. Returns the template's index rows
-/// and the task that copies the disks, if any. In an update, the password is encrypted already.
+/// Completes and validates the spec, and stores it as a version. Returns the index rows that keep
+/// the template's image and networks from being deleted, and the task that copies the disks, if
+/// any. `old` is the previous spec, or `None` for a new template.
 fn add_version(
     request: &mut Request<'_>,
     txn: &mut Txn,
@@ -201,6 +205,9 @@ fn add_version(
     let name = template.meta.name.clone();
     let spec = &mut template.spec;
 
+    // `from` names a VM to copy, which happens only when that field is new or has changed. The
+    // password needs encrypting only in a new template that is no copy: a VM's is encrypted
+    // already, and `update` encrypts its own.
     let is_new_source = spec.from.is_some() && old.is_none_or(|old| old.from != spec.from);
     let mut copy = None;
     if is_new_source {
@@ -213,10 +220,11 @@ fn add_version(
     spec.vm.run = Run::Running;
 
     let mut rows = network_rows(request.state, &project, spec)?;
+    // The version records the UIDs behind the names in its spec, so that it follows renames.
     let mut recorded = RecordedTargets::of_spec(request.state, project.uid, &spec.vm)?;
     if let Some(DiskCopy { image, .. }) = &copy {
-        // This transaction creates the image, so the state has none to look up or to check a member
-        // against.
+        // This transaction creates the image, so the snapshot lacks it. It is recorded directly,
+        // and `check_spec` is skipped, whose trial member would need the image.
         rows.push(row(index::IMAGE, &image.uid));
         recorded.targets.push(image.clone());
     } else {
@@ -247,9 +255,11 @@ fn sections(version: u64) -> [String; 3] {
     [format!("versions/{version}"), format!("definitions/{version}"), format!("targets/{version}")]
 }
 
-/// Rejects settings that must be unique to one VM, then admits a member without committing it.
+/// Checks that any number of VMs can be created from a template's spec. It rejects the settings
+/// that must be unique to one VM, then admits a trial member and discards that transaction.
 fn check_spec(request: &mut Request<'_>, spec: &TemplateSpec) -> Result<()> {
     check_labels(&spec.labels).map_err(|error| error.at("spec.labels"))?;
+    // A scaling group sets this label on its members.
     if spec.labels.contains_key(LABEL) {
         return Err(Error::invalid("spec.labels", format!("the label {LABEL} is reserved")));
     }
@@ -276,6 +286,7 @@ fn check_spec(request: &mut Request<'_>, spec: &TemplateSpec) -> Result<()> {
     let uid = (request.fresh_uid)().simple().to_string();
     let meta = DraftMeta { name: format!("member-{}", &uid[20..]), ..DraftMeta::default() };
     let draft = Draft { meta, spec: spec.vm.clone() };
+    // The template's spec is passed too, so that admission accepts its encrypted secrets.
     vm::create_with_secrets(request, draft, Some(&spec.vm)).map(drop).map_err(within_template)
 }
 
@@ -382,6 +393,7 @@ fn prune_versions(
         })
     };
 
+    // The version that this update adds counts among those that are kept.
     let new_version = old.meta.generation + 1;
     let mut pruned = Vec::new();
     for summary in &old.status.versions {

@@ -53,9 +53,11 @@ impl Context<'_> {
 
         let mut labels = definition.labels;
         labels.insert(LABEL.to_owned(), self.group.name().to_owned());
+        // Only a member in service gets the labels by which the load balancer selects it.
         self.apply_selector(&mut labels, !reserve);
         let meta = DraftMeta { name: name.to_string(), labels, ..DraftMeta::default() };
         let draft = Draft { meta, spec: self.member_spec(definition.vm.clone())? };
+        // The template's spec is passed too, so that admission accepts its encrypted secrets.
         let txn =
             self.admit(|request| vm::create_with_secrets(request, draft, Some(&definition.vm)))?;
 
@@ -63,6 +65,8 @@ impl Context<'_> {
         let after = self.state.after(&txn).map_err(|error| commit_error(&error))?;
         let uid = object::expect::<Vm>(&after, Some(project), name.as_str())?.meta.uid;
 
+        // The status changes only after the last step that can fail, because the caller goes on to
+        // another action after an error.
         let role = if reserve { " for the warm pool" } else { "" };
         let text = format!("member \"{name}\" is created from {version}{role}");
         self.add_event(Level::Info, "scaling-group.member_added", text);
@@ -203,7 +207,11 @@ impl Context<'_> {
         }
     }
 
-    /// A member's VM with the labels and size that it should have, if they differ.
+    /// Returns a member's VM with the labels and size that it should have, or `None` if it has them
+    /// already or cannot be updated now.
+    ///
+    /// If vertical scaling applies to a member whose template version is unreadable, or that has no
+    /// hot-plug limits, the result is `None` even if its labels differ.
     pub(super) fn wanted_vm(&self, position: usize) -> Option<Object<Vm>> {
         let member = &self.fleet.members[position];
         let is_leaving = matches!(member.phase, MemberPhase::Draining | MemberPhase::Deleting);
@@ -212,6 +220,7 @@ impl Context<'_> {
             return None;
         }
 
+        // The load balancer selects members by label, and must not select those of the warm pool.
         let mut labels = old.meta.labels.clone();
         self.apply_selector(&mut labels, !member.reserve);
 
@@ -225,7 +234,8 @@ impl Context<'_> {
             let project = self.project.meta.uid;
             let base = template::definition(self.state, project, &member.template).ok()?.vm;
 
-            // Beyond its hot-plug limits, a member would need a restart.
+            // The template's size is the lower bound. The hot-plug limits are the upper bound,
+            // because a member would need a restart to exceed them.
             let max_cpus = old.spec.max_cpus?;
             let max_memory = old.spec.max_memory?;
             if let Some(wanted) = decided.cpus {

@@ -55,6 +55,7 @@ enum Candidates {
 impl Context<'_> {
     /// The actions to try in order. The first one that admission accepts is taken.
     pub(super) fn choose(&mut self) -> Vec<Action> {
+        // Each member may need an action regardless of the group's size, such as its replacement.
         let all = 0..self.fleet.members.len();
         let mut actions: Vec<_> =
             all.clone().filter_map(|position| self.next_step(position)).collect();
@@ -69,17 +70,20 @@ impl Context<'_> {
         let desired = self.group.status.desired as usize;
         let active = self.active_members();
         if active.len() < desired {
-            // Resuming a warm member is the only action with a deadline, so it goes first.
+            // A member of the warm pool is kept booted in order to serve at once, so resuming one
+            // goes before all other actions.
             actions.splice(0..0, self.activation_actions());
             actions.extend(self.creation_actions());
         }
 
         actions.extend(self.roll_out_or_shrink(&active, desired));
+        // The warm pool is resized only once the group has all the members that it needs.
         if active.len() >= desired {
             actions.extend(self.size_warm_pool());
         }
 
-        // The previous selector is kept until its labels are removed from the members.
+        // The status remembers the load balancer's previous selector until no member needs an
+        // update, because that selector tells which labels to remove from them.
         let outdated: Vec<_> = all.filter(|position| self.wanted_vm(*position).is_some()).collect();
         if outdated.is_empty() {
             self.fleet.selector = self.selector();
@@ -243,6 +247,8 @@ impl Context<'_> {
     ///
     /// A rollout adds a batch of new members. The old ones that are then too many are removed as
     /// in a scale-in, so the number of serving members never falls below `desired`.
+    ///
+    /// `active` has the positions of the members that count towards `desired`.
     fn roll_out_or_shrink(&mut self, active: &[usize], desired: usize) -> Vec<Action> {
         let rollout = self.group.spec.rollout;
         let wanted = self.wanted.clone();
@@ -250,6 +256,7 @@ impl Context<'_> {
             active.iter().map(|position| &self.fleet.members[*position]).collect();
 
         // The surge is the number of members that a rollout may add beyond the desired size.
+        // Protected members are never replaced, and a rollout that failures have halted adds none.
         let outdated =
             members.iter().filter(|member| member.template != wanted && !self.is_protected(member));
         let surge = if self.is_halted() { 0 } else { outdated.count().min(rollout.batch as usize) };
@@ -260,16 +267,18 @@ impl Context<'_> {
         let serving_count = serving.clone().count();
         let replacements = serving.filter(|member| member.template == wanted);
         let newest = replacements.map(|member| member.since).max();
-        let is_proven =
+        let may_remove_serving =
             surge == 0 || newest.is_none_or(|since| self.has_elapsed(since, rollout.pause));
 
         let mut actions = Vec::new();
-        if serving_count > desired && is_proven {
+        if serving_count > desired && may_remove_serving {
             actions.extend(self.choose_removal(active, Candidates::Serving));
         }
+        // A surplus member that does not serve can go without waiting for the pause.
         if active.len() > limit {
             actions.extend(self.choose_removal(active, Candidates::NotServing));
         }
+        // This adds only the surge. Below the desired size, the caller adds the members.
         if (desired..limit).contains(&active.len()) && self.may_create(&wanted) {
             actions.push(Action::Create { template: wanted, reserve: false });
         }
@@ -295,22 +304,23 @@ impl Context<'_> {
 
         // After a rollout has halted, the members of the failing version are the outdated ones.
         let reliable = self.reliable_version();
-        let kept = if self.is_halted() { &reliable } else { &self.wanted };
+        let kept_version = if self.is_halted() { &reliable } else { &self.wanted };
 
         let node_of = |position: usize| self.vm(&members[position]).and_then(vm::node);
+        // `false` sorts before `true`, and the members are listed oldest first.
         let chosen = removable.min_by_key(|position| {
             let member = &members[*position];
-            let is_up_to_date = member.template == *kept;
+            let is_up_to_date = member.template == *kept_version;
             let is_starting = member.phase == MemberPhase::Starting;
             let node = node_of(*position);
-            let neighbours = active.iter().filter(|other| node_of(**other) == node).count();
-            (is_up_to_date, is_starting, Reverse(neighbours), Reverse(*position))
+            let members_on_node = active.iter().filter(|other| node_of(**other) == node).count();
+            (is_up_to_date, is_starting, Reverse(members_on_node), Reverse(*position))
         })?;
 
-        let reason = if members[chosen].template == *kept {
+        let reason = if members[chosen].template == *kept_version {
             format!("the desired size is {}", self.group.status.desired)
         } else {
-            format!("it does not use {kept}")
+            format!("it does not use {kept_version}")
         };
         Some(Action::Remove(chosen, reason))
     }

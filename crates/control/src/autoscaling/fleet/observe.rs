@@ -52,6 +52,7 @@ impl Context<'_> {
     /// Moves a member to the phase that its VM and its health call for.
     fn observe_member(&mut self, position: usize) {
         let member = self.fleet.members[position].clone();
+        // `observe` has already dropped the members whose VM is gone.
         let Some(vm) = self.vm(&member) else { return };
         let is_deleting = vm.meta.deleting.is_some();
         let is_placed = vm::node(vm).is_some();
@@ -84,11 +85,16 @@ impl Context<'_> {
             (MemberPhase::Unhealthy, Health::Passing) => {
                 self.set_phase(position, MemberPhase::Serving);
             }
+            // An unknown health changes no phase. The remaining transitions, such as the removal of
+            // a member that never becomes ready, need an action and are left to `choose`.
             _ => {}
         }
     }
 
     /// Judges a member by its node, then by the state of its VM, then by the group's health check.
+    ///
+    /// `Down` means that the guest does not run, `Failing` that it may yet recover, and `Unknown`
+    /// that there is no result to act on.
     pub(super) fn health(&self, member: &ScalingMember) -> Health {
         let Some(vm) = self.vm(member) else { return Health::Down("it is gone".to_owned()) };
         if self.is_on_lost_node(vm) {
@@ -126,6 +132,8 @@ impl Context<'_> {
             (MemberCheck::Agent, _) if !has_agent && status.migration.is_none() => {
                 Health::Failing("its guest agent does not respond".to_owned())
             }
+            // Otherwise it is enough that the VM runs. A silent agent is excused during a
+            // migration.
             _ => Health::Passing,
         }
     }
@@ -145,7 +153,8 @@ impl Context<'_> {
         is_held && self.node_of(vm).is_some_and(|node| node.status.held().is_none())
     }
 
-    /// Whether a starting member has booted and passes its health check.
+    /// Whether a starting member has booted, passes its health check and has warmed up. If it only
+    /// needs more time, this schedules a reconciliation for the end of that time.
     pub(super) fn is_ready(&mut self, member: &ScalingMember) -> bool {
         let runtime = self.vm(member).and_then(|vm| vm.status.runtime.as_ref());
         let Some(runtime) = runtime else { return false };
@@ -153,7 +162,8 @@ impl Context<'_> {
             return false;
         }
 
-        // A member from the warm pool has warmed up before it was paused.
+        // A starting member that was ready before comes from the warm pool, and has warmed up
+        // before it was paused.
         if member.ready.is_some() {
             return true;
         }
@@ -161,12 +171,15 @@ impl Context<'_> {
         // Without an agent or a load balancer, the check `auto` cannot tell when the guest has
         // booted. It then waits for a fixed time, which ends well before the start-up timeout.
         let settings = self.group.spec.health;
-        let is_checked = settings.check != MemberCheck::Auto
+        let trusts_health_check = settings.check != MemberCheck::Auto
             || runtime.agent.is_some()
             || (self.balancer.is_some() && !member.reserve);
         let boot_time = Seconds(BOOT_WITHOUT_AGENT.0.min(settings.startup_timeout.0 / 2));
-        let delay = if is_checked { settings.warm_up } else { settings.warm_up.max(boot_time) };
+        let delay =
+            if trusts_health_check { settings.warm_up } else { settings.warm_up.max(boot_time) };
 
+        // The delay counts from the guest's start, but at the latest from the last change of the
+        // member's phase or the VM's state.
         let last_change = member.since.max(runtime.since);
         let started = runtime.started.unwrap_or(member.since).min(last_change);
         self.has_elapsed(started, delay)
@@ -190,6 +203,9 @@ impl Context<'_> {
 
     /// Marks the wanted version as stable once it alone serves the group, and has served for the
     /// rollout's pause.
+    ///
+    /// The stable version of the template is the one that the group falls back to if a later one
+    /// fails.
     fn update_stable(&mut self) {
         if self.fleet.stable.as_ref() == Some(&self.wanted) {
             return;
@@ -206,6 +222,7 @@ impl Context<'_> {
             return;
         }
 
+        // The member that has served longest counts. Without a serving member, nothing is proven.
         let serving = members.iter().filter(|member| member.phase == MemberPhase::Serving);
         let Some(since) = serving.map(|member| member.since).min() else { return };
         if !self.has_elapsed(since, self.group.spec.rollout.pause) {
@@ -218,6 +235,8 @@ impl Context<'_> {
             let text = format!("{} was rolled out", self.wanted);
             self.add_event(Level::Info, "scaling-group.updated", text);
         }
+        // The stable version must never be halted, because the group could then create no members.
+        // The count of failures and the back-off stay until `forget_failure` clears them.
         if let Some(failure) = &mut self.fleet.failure {
             failure.halted = false;
         }
@@ -239,7 +258,13 @@ impl Context<'_> {
     }
 
     /// Counts a member that is removed because it failed, unless its template is not to blame.
+    ///
+    /// Each failure doubles the delay before the next member of that template version is created.
+    /// Too many halt the version's rollout, and the group falls back to the stable version: the
+    /// last one that served the whole group.
     pub(super) fn count_failure(&mut self, member: &ScalingMember, reason: &str) {
+        // `since` is the start of the phase in which the member failed. The template is not to
+        // blame if the member had been ready long before that, or if its node is lost.
         let was_proven = member.ready.is_some_and(|ready| ready.plus(PROVEN) <= member.since);
         let is_stable = self.fleet.stable.as_ref() == Some(&member.template);
         let is_lost = self.vm(member).is_some_and(|vm| self.is_on_lost_node(vm));
@@ -248,7 +273,8 @@ impl Context<'_> {
             return;
         }
 
-        // A halted rollout stays halted; failures of the stable version then only delay.
+        // The group has only one failure record. Replacing it would resume the halted rollout, so a
+        // failure of the stable version only sets the time of the next attempt.
         if let Some(failure) = &mut self.fleet.failure
             && failure.halted
             && failure.template != member.template
@@ -265,6 +291,7 @@ impl Context<'_> {
         // The stable version never halts, because the group has no other to fall back to. A halt
         // needs no delay, because it lets the stable version take over.
         let halted = !is_stable && count >= self.group.spec.rollout.max_failures;
+        // The cap keeps the shift from overflowing.
         let doublings = (count - 1).min(16);
         let delay = if halted { 0 } else { (BACKOFF_MIN << doublings).min(BACKOFF_MAX) };
 

@@ -28,6 +28,7 @@ pub fn launch(
     spec.initial_node.clone_from(&body.node);
     let meta = DraftMeta { name: body.name.to_string(), labels, ..DraftMeta::default() };
 
+    // The template's spec is passed too, so that admission accepts its encrypted secrets.
     let created = vm::create_with_secrets(request, Draft { meta, spec }, Some(&definition.vm));
     // An error names the field of the launch request, not that of the VM.
     let mut admitted = created.map_err(|error| match error.field.as_deref() {

@@ -37,8 +37,8 @@ pub(super) fn is_copy_for(image: &Object<Image>, template: &Object<Template>) ->
         && image.meta.created >= template.meta.created
 }
 
-/// Replaces the definition in `spec` with that of `spec.from`. Returns the copy of its disks, if
-/// one is started.
+/// Replaces the VM definition in `spec` with that of the VM that `spec.from` names, and starts to
+/// copy that VM's disks to an image. Returns the copy, or `None` if no disks are to be copied.
 pub(super) fn copy_vm(
     request: &mut Request<'_>,
     txn: &mut Txn,
@@ -65,7 +65,8 @@ pub(super) fn copy_vm(
     for (position, disk) in spec.vm.disks.iter_mut().enumerate() {
         let Some(name) = disk.volume.take() else { continue };
         let volume = object::expect::<Volume>(request.state, project, name.as_str())?;
-        // The volumes of a stopped VM are read directly, without a snapshot.
+        // The volumes of a stopped VM are read directly, without a snapshot, so no conflicting
+        // operation may be in progress on them.
         if copies_disks && vm::is_stopped(&source) {
             txn.merge(conflict::admit_volume(request.state, Operation::CloneVolume, &volume)?);
         }
@@ -73,7 +74,9 @@ pub(super) fn copy_vm(
         disk.size = Some(volume.spec.size);
         disk.pool = Some(volume.spec.pool);
 
-        // A disk names an image only if the template's image does not provide its content.
+        // A disk names an image only if the template's image does not provide its content. That
+        // image provides all copied disks. Without a copy, it provides the first disk, and those
+        // that were created from one of its named disks.
         let is_from_vm_image = volume.spec.image == spec.vm.image
             && (position == 0 || volume.spec.image_disk.is_some());
         disk.image = if copies_disks || is_from_vm_image { None } else { volume.spec.image };
@@ -102,7 +105,8 @@ fn copy_definition(source: &Object<Vm>, spec: &mut TemplateSpec) {
     }
 }
 
-/// Adds the image, and the snapshot that it is read from unless the VM is stopped.
+/// Starts to copy a VM's disks to a new image, and returns the image and the task that fills it.
+/// Unless the VM is stopped, the disks are read from a snapshot, which `txn` creates too.
 fn copy_disks(
     request: &mut Request<'_>,
     txn: &mut Txn,
@@ -110,12 +114,13 @@ fn copy_disks(
     template: &str,
     version: u64,
 ) -> Result<(Object<Image>, Uuid)> {
+    // A VM has no runtime status until a node has reported on it.
     if source.status.runtime.is_none() {
         let message = format!("the disks of VM \"{}\" have not been created yet", source.name());
         return Err(Error::conflict(message).at("spec.from.vm").hint("wait, or use --no-disks"));
     }
 
-    // The tail of a `UUIDv7` is random.
+    // The last eight digits of a `UUIDv7` are random, which keeps the new names apart from others.
     let suffix = (request.fresh_uid)().simple().to_string().split_off(24);
     let mut copy = VmCopy { vm: Name::new(source.name())?, snapshot: None };
     if !vm::is_stopped(source) {
@@ -138,6 +143,7 @@ fn copy_disks(
     let labels = [(IMAGE_LABEL.to_owned(), template.to_owned())].into();
     let meta = DraftMeta { name, labels, ..DraftMeta::default() };
 
+    // The copy inherits the operating system of the VM's image, if that image still exists.
     let source_image = match &source.spec.image {
         Some(name) => object::get::<Image>(request.state, project, name.as_str())?,
         None => None,
@@ -166,12 +172,15 @@ fn clear_unique_fields(spec: &mut VmSpec) {
     }
 }
 
-/// The first field that only one VM can have.
+/// The path of the first field in `spec` with a setting that only one VM can have, and that a
+/// template therefore cannot have.
 pub(super) fn unique_field(spec: &VmSpec) -> Option<String> {
     if let Some(position) = spec.disks.iter().position(|disk| disk.volume.is_some()) {
         return Some(format!("disks[{position}].volume"));
     }
 
+    // Nested settings are found by comparison with a copy that lacks them. The copy has the same
+    // NICs in the same order, and its cloud-init settings lack only the host name.
     let mut shared = spec.clone();
     clear_unique_fields(&mut shared);
     let mut nics = spec.nics.iter().flatten().zip(shared.nics.iter().flatten());
