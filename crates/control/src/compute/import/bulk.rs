@@ -159,7 +159,8 @@ fn forget_snapshots(request: &Request<'_>, txn: &mut Txn, plan: &Object<BulkImpo
     Ok(())
 }
 
-/// Validates the spec, and resolves its references to a hypervisor, pools and networks.
+/// Validates an import plan's spec, and checks that its hypervisor, pools and networks exist. The
+/// lookups add preconditions to `txn`, so that this still holds at commit.
 fn resolve_spec(request: &Request<'_>, txn: &mut Txn, spec: &BulkImportSpec) -> Result<()> {
     check_selection(spec)?;
     check_limits(spec)?;
@@ -345,8 +346,8 @@ fn check_no_unreadable_copy(
     Ok(())
 }
 
-/// Decides whether a plan's task has ended. A verb's task waits for the requests of all its VMs,
-/// and fails if any of them has failed.
+/// Decides whether a task of an import plan has ended. A start, test, cutover or rollback gives
+/// each of its VMs a request. Its task waits for all of them, and fails if any has failed.
 pub(crate) fn goal(state: &Snapshot, project: &ProjectRef, task: &Object<Task>) -> Result<Verdict> {
     let target = &task.spec.target;
     let plan = object::get::<BulkImport>(state, Some(project.uid), &target.name)?;
@@ -360,15 +361,18 @@ pub(crate) fn goal(state: &Snapshot, project: &ProjectRef, task: &Object<Task>) 
     };
 
     let entries = &plan.status.vms;
-    let id = task.meta.uid;
-    if entries.iter().flat_map(|entry| &entry.requests).any(|request| request.task == id) {
+    let task_uid = task.meta.uid;
+    if entries.iter().flat_map(|entry| &entry.requests).any(|request| request.task == task_uid) {
         return Ok(Verdict::Wait);
     }
 
+    // This skips the VMs that the task did not include, and those whose request has succeeded.
     let mut failures = entries.iter().filter_map(|entry| {
-        let request = entry.finished.iter().find(|request| request.task == id)?;
+        let request = entry.finished.iter().find(|request| request.task == task_uid)?;
         Some(format!("VM \"{}\": {}", entry.name, request.error.as_ref()?))
     });
+
+    // A cancellation that came too late to stop any request does not change the outcome.
     let Some(first) = failures.next() else { return Ok(Verdict::Done) };
     if task.spec.cancel {
         return Ok(Verdict::Cancelled(None));

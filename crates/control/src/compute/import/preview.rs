@@ -28,9 +28,11 @@ impl<'a> Preview<'a> {
         Self { state: state.clone(), project, now, last_uid: 0, taken: BTreeMap::new() }
     }
 
-    /// Creates and places a VM, and returns its node. A failure changes nothing. Its code is
-    /// `Exhausted` if no node fits.
+    /// Creates and places a VM in the simulated state, and returns its node. If admission or the
+    /// scheduler refuses the VM, that state is unchanged. The error's code is `Exhausted` if no
+    /// node fits.
     pub fn add(&mut self, name: &Name, spec: VmSpec) -> Result<Name> {
+        // Nothing is committed, so a counter is enough for uids.
         let last_uid = &mut self.last_uid;
         let mut fresh_uid = || {
             *last_uid += 1;

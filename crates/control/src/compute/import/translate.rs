@@ -17,7 +17,9 @@ use uuid::Uuid;
 
 const MAPPINGS_MAX: usize = 16;
 
-/// The VM that a definition becomes in a project. It has no `refusal` yet.
+/// Translates another hypervisor's definition into the spec of a VM in this project, with a list of
+/// the settings that change. It does not check whether the VM could be created, so `refusal` and
+/// `warnings` are left empty for the caller.
 pub fn translate(
     state: &Snapshot,
     project: &Object<Project>,
@@ -36,12 +38,14 @@ pub fn translate(
     let mut spec = VmSpec { nics: Some(nics), ..machine_spec(&vm) };
     keep_identity(state, request, &vm, &mut spec, &mut changes);
 
+    // Callers rely on `disks` and `spec.disks` having the same order.
     let mut disks = Vec::new();
     for disk in &vm.disks {
         let imported = describe_disk(disk)?;
         spec.disks.push(disk_spec(&imported, disk.bus, request));
         disks.push(imported);
     }
+    // The drives are kept, but their media are not imported.
     for drive in &vm.cdroms {
         spec.cdroms.push(Cdrom { name: Name::new(drive.name.as_str())?, image: None });
     }
@@ -101,7 +105,8 @@ fn disk_spec(disk: &ImportDisk, bus: source::Bus, request: &ImportRequest) -> Di
     }
 }
 
-/// Keeps the SMBIOS UUID and the slots of the NICs, if the cluster version allows that.
+/// Copies the source's SMBIOS UUID and the PCI slots of its NICs to `spec`, if the cluster version
+/// allows that. What is not kept is noted in `changes`.
 fn keep_identity(
     state: &Snapshot,
     request: &ImportRequest,
@@ -123,6 +128,7 @@ fn keep_identity(
     }
 
     // Linux names an interface after its slot, and the guest's network settings use that name.
+    // `translate_nics` has made one NIC for each of the source's, in the same order.
     for (nic, imported) in spec.nics.iter_mut().flatten().zip(&vm.nics) {
         let Some(slot) = imported.pci_slot else { continue };
         if is_supported {
@@ -178,7 +184,7 @@ fn translate_change(change: &source::Change) -> ImportChange {
 }
 
 /// Connects each NIC to a network of the project, and adds to `changes` what differs from the
-/// source.
+/// source. Returns one NIC for each of `imported`, in the same order.
 fn translate_nics(
     state: &Snapshot,
     project: &Object<Project>,
@@ -205,9 +211,10 @@ fn translate_nics(
             note(format!("network \"{from}\" → \"{name}\""));
         }
 
-        let is_filtered =
+        // A missing network is not an error here, because admission checks the finished spec.
+        let blocks_spoofing =
             find_network(state, project, &name).is_some_and(|network| network.spec.filter);
-        let needs_new_mac = request.new_macs || is_filtered;
+        let needs_new_mac = request.new_macs || blocks_spoofing;
         let mac = if needs_new_mac { None } else { nic.mac.as_deref() };
         if needs_new_mac && let Some(old) = &nic.mac {
             let reason =

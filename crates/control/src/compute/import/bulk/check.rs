@@ -52,7 +52,8 @@ pub fn check(
     Ok(report)
 }
 
-/// Checks the selected VMs that await their cutover. Returns the report, and the sections of the
+/// Checks whether the VMs that an import plan selects can be imported. Those whose cutover has
+/// begun are skipped. Returns the report, and the status entries that a start would store for the
 /// VMs that are new to the plan.
 pub(super) fn evaluate(
     state: &Snapshot,
@@ -89,6 +90,7 @@ pub(super) fn evaluate(
             continue;
         }
 
+        // A failed VM is checked with the copy method that another start would give it.
         let known = known.map(|entry| restarted(&plan.spec, entry));
         let source = inspection.sources.get(&selected.vm.id);
         report.vms.push(checker.check_vm(selected, known.as_ref(), source));
@@ -100,7 +102,7 @@ pub(super) fn evaluate(
     };
     report.vms.extend(plan.status.vms.iter().filter(is_deselected).map(deselected));
 
-    // A VM that begins again under the same name replaces its old section.
+    // A VM that begins again under the same name replaces its old entry, so it counts once.
     let is_added = |entry: &&ImportedVm| plan.status.vm(entry.name.as_str()).is_none();
     let total = plan.status.vms.len() + checker.entries.iter().filter(is_added).count();
     if total > VMS_MAX {
@@ -162,7 +164,9 @@ struct Checker<'a> {
 }
 
 impl Checker<'_> {
-    /// Checks one VM's source and its copy. `known` is its section, if the plan has one already.
+    /// Checks one source VM, and the local VM that is or will be its copy. `known` is its status
+    /// entry, if the plan has one already. `source` is what the hypervisor has just reported about
+    /// it, whereas `selected` comes from the stored inventory.
     fn check_vm(
         &mut self,
         selected: &Selected,
@@ -200,7 +204,9 @@ impl Checker<'_> {
         checked
     }
 
-    /// Decides how the source is copied, and records what would keep its disks from being read.
+    /// Decides how the source is copied, and records what would keep its disks from being read. A
+    /// warm copy reads them while the source runs, and a cold copy only after it has been shut
+    /// down.
     fn check_source(&self, source: &SourceVm, known: Option<&ImportedVm>, checked: &mut CheckedVm) {
         checked.power = source.power;
         checked.used = source.used;
@@ -213,29 +219,34 @@ impl Checker<'_> {
             None => spec.cold || cold_reason.is_some(),
         };
         let is_warm = !checked.cold;
-        let exports = is_warm && known.map_or(spec.export_snapshot, |entry| entry.export_snapshot);
+        let exports_snapshot =
+            is_warm && known.map_or(spec.export_snapshot, |entry| entry.export_snapshot);
 
+        // Any snapshot on the source is an obstacle, except the one that this import has taken.
         let own_snapshot = known.and_then(|entry| entry.vm_uid).map(snapshot_name);
         checked.errors = source.obstacles(is_warm, own_snapshot.as_deref());
         let at_cutover = false;
-        checked.errors.extend(source.access_errors(is_warm, exports, at_cutover));
+        checked.errors.extend(source.access_errors(is_warm, exports_snapshot, at_cutover));
 
+        // Only the first pass over the disks exports a snapshot.
         let report = known.and_then(|entry| self.plan.status.report(entry));
         let awaits_first_pass = report.is_none_or(|report| report.last_pass.is_none());
-        if exports && awaits_first_pass {
+        if exports_snapshot && awaits_first_pass {
             checked.errors.extend(source.check_space_before_export().err());
         }
 
         checked.warnings = warnings(spec, source, cold_reason);
-        // What only the shutdown needs is a warning, because the owner can do that by hand.
+        // With no errors so far, any that the cutover adds concern the shutdown of the source. They
+        // are only warnings, because its owner can shut it down by hand.
         if checked.errors.is_empty() {
             let at_cutover = true;
-            for error in source.access_errors(is_warm, exports, at_cutover) {
+            for error in source.access_errors(is_warm, exports_snapshot, at_cutover) {
                 let warning = format!("{error}; shut the source down by hand before the cutover");
                 checked.warnings.push(warning);
             }
         }
 
+        // Changed-block tracking that this import has not turned on itself may be incomplete.
         let is_trusted = report.is_some_and(|report| report.tracking_trusted);
         let has_inherited_tracking = source.tracks_changes && !is_trusted;
         if has_inherited_tracking && is_warm && !spec.verify {
@@ -244,7 +255,8 @@ impl Checker<'_> {
     }
 
     /// Counts what is still to be copied of a VM that the plan has already. Returns an error if a
-    /// pool has too little space for that.
+    /// pool has too little space for that. The check is skipped, without an error, if the copy's
+    /// project, spec, node or one of its volumes is missing or unreadable.
     fn check_remaining_space(
         &mut self,
         entry: &ImportedVm,
@@ -258,6 +270,8 @@ impl Checker<'_> {
         let node = copy.as_ref().and_then(vm::node).or(spec.initial_node.as_ref())?;
         checked.node = Some(node.clone());
 
+        // `take_space` reads sizes and pools from a spec, so it gets one in which each disk's size
+        // is the part that has not been copied. A disk that is not imported gets no size.
         let report = self.plan.status.report(entry);
         let checkpoints = report.map_or(&[][..], |report| &report.disks);
         let scope = Some(self.project.meta.uid);
@@ -277,8 +291,9 @@ impl Checker<'_> {
         self.take_space(source, &remaining, node)
     }
 
-    /// Dry-runs the creation of the copy, and prepares its section. A problem that prevents further
-    /// checks is returned, and the others are added to `checked`.
+    /// Dry-runs the creation of the local VM that the source is copied to, and adds its status
+    /// entry to `self.entries`. A problem that prevents further checks is returned, and the others
+    /// are added to `checked`. Either kind keeps the plan from starting.
     fn check_copy(
         &mut self,
         selected: &Selected,
@@ -299,7 +314,7 @@ impl Checker<'_> {
         let disks = map_disks(spec, source, &mut translated)?;
         let ImportPlan { name, spec: mut draft, .. } = translated;
 
-        // Sections are named after their copies, so this one would replace the other VM's.
+        // Entries are stored under their copies' names, so this one would replace the other VM's.
         let other = self.plan.status.vm(name.as_str());
         if other.is_some_and(|other| other.source_uuid != source.uuid) {
             return Err(Error::conflict(format!("the plan has another VM named \"{name}\""))
@@ -365,7 +380,9 @@ impl Checker<'_> {
         }
     }
 
-    /// Takes the scheduler's choice if that node can copy, and otherwise the first that fits.
+    /// Places a VM with this spec in the preview, and returns its node. That is the scheduler's
+    /// choice if the node can run import jobs, and otherwise the first such node that fits. Workers
+    /// cannot, because they cannot decrypt the hypervisor's password.
     fn place_as(&mut self, name: &Name, spec: &VmSpec) -> Result<Name> {
         let nodes = job_nodes(self.state);
         let wanted = self.plan.spec.node.clone();
@@ -384,6 +401,7 @@ impl Checker<'_> {
             return Ok(best);
         }
 
+        // A failed `add` places nothing, so these attempts need no clone.
         for node in nodes {
             let spec = VmSpec { initial_node: Some(node), ..spec.clone() };
             if let Ok(node) = self.preview.add(name, spec) {
@@ -479,7 +497,8 @@ fn import_request(spec: &BulkImportSpec, selected: &Selected, source: &SourceVm)
     }
 }
 
-/// Gives each disk of the copy its size and its pool.
+/// Gives each disk of the copy its size and its pool. Returns which disk of the source each is
+/// copied from.
 fn map_disks(
     spec: &BulkImportSpec,
     source: &SourceVm,
@@ -499,6 +518,7 @@ fn map_disks(
             None => Name::new(pool::DEFAULT)?,
         };
 
+        // `translate` builds `disks` and `spec.disks` in the same order.
         let disk = &mut translated.spec.disks[position];
         disk.pool = Some(pool);
         disk.size = Some(original.size.max(crate::storage::volume::SIZE_MIN));
@@ -508,7 +528,8 @@ fn map_disks(
     Ok(disks)
 }
 
-/// The section of a VM for which nothing has been done yet.
+/// The plan's status entry for a source VM for which nothing has been done yet. `name` is that of
+/// its copy. The caller fills in the order, the copy method, the draft and the disks.
 fn new_entry(name: Name, source: &SourceVm, now: Time) -> ImportedVm {
     ImportedVm {
         name,

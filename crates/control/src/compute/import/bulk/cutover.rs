@@ -71,7 +71,8 @@ impl VmReconciler<'_, '_> {
         self.next_cutover_step().or_else(|error| self.fail_cutover(&error))
     }
 
-    /// Waits for the job of the current step, and then begins the next step.
+    /// Waits for the job of the cutover's current step, and then begins the next step. On an error,
+    /// the caller fails the cutover, and has the source started again if its shutdown has begun.
     fn next_cutover_step(&mut self) -> Result<()> {
         self.check_node_responds()?;
 
@@ -109,6 +110,7 @@ impl VmReconciler<'_, '_> {
                     self.begin_start()
                 }
             }
+            // `Convert` is the only other step for which this is called.
             _ => self.begin_start(),
         }
     }
@@ -168,7 +170,9 @@ impl VmReconciler<'_, '_> {
     }
 
     /// Waits until the copy's node reports the result of the start. The cutover is undone
-    /// automatically only if no guest has run, because a guest's writes never reach the source.
+    /// automatically only if no guest has run, because a guest's writes never reach the source. In
+    /// the other cases, `complete` hands the copy to its users and leaves the source off, also when
+    /// it is given an error.
     pub(super) fn await_start(&mut self) -> Result<()> {
         let Ok(copy) = self.copy() else {
             return self.complete(Some("its copy was deleted while it started".to_owned()));
@@ -178,6 +182,8 @@ impl VmReconciler<'_, '_> {
             return self.complete(Some("it was rolled back".to_owned()));
         }
 
+        // A silent node may have started the guest, so this waits without a time limit until the
+        // node has reported on the copy's latest spec.
         self.entry.wait_reason = self.controller.check_node(&copy).err().map(|error| error.message);
         let Some(runtime) = current_runtime(&copy) else { return Ok(()) };
 
@@ -321,7 +327,9 @@ impl VmReconciler<'_, '_> {
     /// Ends a rollback, and the failed cutover that led to it, if any. `failure` says why the
     /// source could not be started.
     fn end_rollback(&mut self, failure: Option<String>) -> Result<()> {
+        // A cutover that was cancelled has stored no error.
         let cause = self.entry.error.clone().unwrap_or_else(|| CANCELLED.to_owned());
+        // The node leaves this flag set if the source was asked to shut down and may yet do so.
         let source_may_stop = self.report.is_some_and(|report| report.stopped_source);
         let outcome = match &failure {
             Some(failure) => failure,
@@ -333,6 +341,7 @@ impl VmReconciler<'_, '_> {
         self.finish(Action::Rollback, failure.clone());
 
         if self.entry.may_have_run {
+            // The copy may hold a guest's writes, so it is unlocked and never overwritten.
             self.hand_over()?;
             // From `Completed`, a failed rollback can be requested again.
             self.enter(if failure.is_some() { Step::Completed } else { Step::RolledBack });

@@ -205,14 +205,17 @@ impl<'b> VmReconciler<'_, 'b> {
         self.set_lock(copy.name(), Some(boot))
     }
 
-    /// Stops the copy and locks it. Returns whether its node has confirmed that no guest runs.
+    /// Stops the imported VM, and locks it so that it cannot start. Call it in each reconciliation
+    /// until it returns `true`: its node has confirmed that no guest runs, or the VM is gone. A
+    /// refused stop is shown as the wait reason, and retried by the next call.
     pub fn stop_copy(&mut self, timeout: Seconds) -> Result<bool> {
         let Some(copy) = self.any_copy() else {
             // A copy that cannot be read may still run, so a rollback must not start its source.
-            let absence =
+            let readable =
                 check_no_unreadable_copy(self.controller.state, self.project, &self.entry);
-            self.entry.wait_reason = absence.err().map(|error| error.message);
-            return Ok(self.entry.wait_reason.is_none());
+            let is_gone = readable.is_ok();
+            self.entry.wait_reason = readable.err().map(|error| error.message);
+            return Ok(is_gone);
         };
 
         self.entry.wait_reason = self.controller.check_node(&copy).err().map(|error| error.message);
@@ -230,6 +233,7 @@ impl<'b> VmReconciler<'_, 'b> {
         }
 
         let body = StopRequest { timeout: Some(timeout), force: true };
+        // The import's lock is hidden from admission, which would refuse the request otherwise.
         let copy = unlocked(&copy);
         match self.controller.submit(|request| Ok((vm::stop(request, &copy, &body)?.txn, ()))) {
             Ok(()) => self.set_lock(copy.name(), Some(ImportBoot::Never))?,
@@ -239,6 +243,8 @@ impl<'b> VmReconciler<'_, 'b> {
     }
 
     /// Enlarges the volume of one disk that has grown at the source. Returns whether there was one.
+    /// Each call handles only one, because admission reads the snapshot and would not see an
+    /// earlier change in the same transaction.
     pub fn grow_volume(&mut self, result: &JobResult) -> Result<bool> {
         let copy = self.copy()?;
         for grown in &result.grown {
@@ -256,6 +262,7 @@ impl<'b> VmReconciler<'_, 'b> {
                 attached.and_then(|disk| self.controller.get::<Volume>(disk.volume.as_ref()?));
             let old = volume.ok_or_else(|| Error::conflict("a volume of its copy was deleted"))?;
 
+            // The size is rounded up to whole sectors. A volume that is larger already stays so.
             let mut new = old.clone();
             new.spec.size = old.spec.size.max(grown.size.round_up(512));
             self.controller.submit(|request| {

@@ -33,7 +33,9 @@ pub fn wanted_sources(state: &Snapshot, spec: &BulkImportSpec, folders: &Folders
     select(state, spec, folders).vms.into_iter().map(|selected| selected.vm.id).collect()
 }
 
-/// Resolves the plan's names, patterns and folders to VMs, in the order of their cutovers.
+/// Resolves the plan's names, patterns and folders to VMs, in the order of their cutovers. A VM
+/// that is selected twice keeps its first name and order. A selector that finds nothing adds an
+/// error to the result.
 pub(super) fn select(state: &Snapshot, spec: &BulkImportSpec, folders: &Folders) -> Selection {
     let hypervisor = spec.hypervisor.as_str();
     let mut inventory = stored_vms(state, hypervisor);
@@ -56,6 +58,7 @@ pub(super) fn select(state: &Snapshot, spec: &BulkImportSpec, folders: &Folders)
             selection.errors.push(Error::conflict(format!("no VM {criterion}")).hint(hint));
         }
         for vm in found {
+            // Without a given name, the copy's name is derived from the source's.
             selection.add(vm, None, last_order);
         }
     };
@@ -96,7 +99,8 @@ fn is_within(path: &str, folder: &str) -> bool {
     folder.split('/').filter(|name| !name.is_empty()).all(|wanted| names.next() == Some(wanted))
 }
 
-/// Matches a whole name. After a mismatch, only the latest `*` needs to take more text.
+/// Whether the whole name matches a glob pattern, in which `*` stands for any text and `?` for one
+/// character. After a mismatch, only the latest `*` needs to take more text.
 fn matches(pattern: &str, name: &str) -> bool {
     let pattern: Vec<char> = pattern.chars().collect();
     let name: Vec<char> = name.chars().collect();
@@ -116,6 +120,7 @@ fn matches(pattern: &str, name: &str) -> bool {
                 in_name += 1;
             }
             (_, Some((after_star, taken))) => {
+                // Backtrack, with one more character for the `*`.
                 in_pattern = after_star;
                 in_name = taken + 1;
                 latest_star = Some((in_pattern, in_name));

@@ -36,8 +36,9 @@ const STATE_RESTORED: &str = "the cluster's state was restored or recovered, so 
     incomplete or may have been cut over; check it, or delete it and start the plan again";
 pub(super) const CANCELLED: &str = "it was cancelled";
 
-/// Advances the first of a plan's VMs that can take a step. Removes a deleted plan once all its VMs
-/// have reached a final step.
+/// Advances the first VM of an import plan that can take a step. Only one advances at a time,
+/// because admission reads the snapshot and would not see another VM's changes. Removes a deleted
+/// plan once all its VMs have reached a final step.
 pub(crate) fn plan(state: &Snapshot, plan_key: &str, now: Time) -> Result<Plan> {
     let Some(plan) = object::by_key::<BulkImport>(state, plan_key)? else {
         return Ok(Plan::default());
@@ -62,6 +63,8 @@ pub(crate) fn plan(state: &Snapshot, plan_key: &str, now: Time) -> Result<Plan> 
 
         let after = reconciler.entry;
         if after != *before || !controller.txn.is_empty() {
+            // `store_entry` requires that the VM's section is unchanged, so `finish` needs no list
+            // of sections to guard.
             store_entry(&mut controller.txn, state, &project, &plan, &after)?;
             return Ok(controller.finish(&[]).map(Plan::commit).unwrap_or_default());
         }
@@ -71,6 +74,7 @@ pub(crate) fn plan(state: &Snapshot, plan_key: &str, now: Time) -> Result<Plan> 
         let prefix = screenshot_prefix(plan.meta.uid);
         let screenshots = state.scan(&prefix, &prefix).map(|record| record.key.clone());
         controller.txn.deletes.extend(screenshots);
+        // The removal is allowed even if the store's disk is full.
         controller.txn.frees = true;
         object::remove(&mut controller.txn, state, Some(project.uid), &plan);
         return Ok(controller.finish(&[]).map(Plan::commit).unwrap_or_default());
@@ -140,8 +144,9 @@ impl VmReconciler<'_, '_> {
         }
     }
 
-    /// Creates the copy from its draft, and locks it in the same transaction so that nobody can
-    /// start it.
+    /// Creates the local VM that the source is copied to, and locks it in the same transaction so
+    /// that nobody can start it. The draft is used up: a refused creation abandons this VM's
+    /// import, and is not retried.
     fn create_copy(&mut self) -> Result<()> {
         let Some(spec) = self.entry.draft.take() else { return self.abandon(CANCELLED) };
         if self.is_deleting() {
@@ -151,6 +156,7 @@ impl VmReconciler<'_, '_> {
         let name = self.entry.name.to_string();
         let vm_key = key::object::<Vm>(Some(self.project.uid), &name);
         let meta = DraftMeta { name: name.clone(), ..DraftMeta::default() };
+        // The copy counts against the quotas of the plan's owner.
         let owner = self.plan.meta.owner.as_str();
         let created = self.controller.submit_as(owner, |request| {
             let txn = Vm::create(request, Draft { meta, spec: *spec })?.txn;
@@ -178,20 +184,26 @@ impl VmReconciler<'_, '_> {
         if self.is_deleting() { Ok(()) } else { self.note(Level::Error, "failed", reason) }
     }
 
-    /// Unlocks the copy, without letting a test become a real start, and removes the snapshot.
+    /// Abandons a VM's import after the cluster's state was restored or recovered. Over several
+    /// reconciliations, this unlocks the copy for its users, has a node remove the import's
+    /// snapshot from the source, and fails the open requests.
     fn unlock(&mut self) -> Result<()> {
         if let Some(copy) = self.any_copy()
             && let Some(lock) = &copy.status.import
         {
+            // A copy that a cutover has started keeps running. Any other is stopped first, because
+            // without the lock a test boot would become a real start.
             if lock.boot == ImportBoot::Normal || self.stop_copy(Seconds(0))? {
                 self.set_lock(copy.name(), None)?;
             }
             return Ok(());
         }
 
-        // A restored report may not know of a snapshot, so the job runs whatever the report says.
+        // A restored report may not know of a snapshot, so the job that removes it runs for every
+        // VM that has had a copy. A deleted plan does not wait for an unreachable hypervisor.
         let gives_up = self.is_deleting() && !is_reachable(self.controller.state, self.plan);
-        if self.result().is_none() && self.entry.vm_uid.is_some() && !gives_up {
+        let was_copy_created = self.entry.vm_uid.is_some();
+        if self.result().is_none() && was_copy_created && !gives_up {
             self.keep_job_assigned();
             return Ok(());
         }
@@ -203,6 +215,8 @@ impl VmReconciler<'_, '_> {
         if may_have_snapshot {
             self.note(Level::Warning, "snapshot_left", "a snapshot may be left on its source")?;
         }
+
+        // `abandon` ends the requests of all other actions.
         self.finish(Action::Rollback, Some(STATE_RESTORED.to_owned()));
         self.abandon(STATE_RESTORED)
     }
@@ -226,8 +240,9 @@ impl VmReconciler<'_, '_> {
             }
         }
 
-        // An interrupted pass leaves its snapshot on the source. If the removal has failed, the
-        // next attempt waits.
+        // An interrupted pass over the disks leaves its snapshot on the source. If the `CleanUp`
+        // step cannot remove it, that step returns here with its error in `wait_reason`, and the
+        // next attempt is delayed.
         let has_snapshot = self.report.is_some_and(|report| report.has_snapshot);
         let removal_failed = self.entry.wait_reason.is_some() && has_snapshot;
         if has_snapshot && (!removal_failed || self.has_lasted(CLEAN_UP_INTERVAL)) {
@@ -236,7 +251,8 @@ impl VmReconciler<'_, '_> {
             return Ok(());
         }
 
-        // Abandoning the VM would end those attempts.
+        // If the plan or the copy is being deleted, the code below abandons this VM's import. That
+        // must wait, because nothing would remove the snapshot afterwards.
         if has_snapshot && (self.is_deleting() || self.copy().is_err()) {
             return Ok(());
         }
@@ -245,10 +261,12 @@ impl VmReconciler<'_, '_> {
             Err(error) => return self.abandon(&error.message),
         };
         if self.is_deleting() {
+            // Once the deletion has begun, the next reconciliation abandons the import above.
             self.controller.delete_vm(&self.entry.name, copy.meta.uid);
             return Ok(());
         }
 
+        // The copy's node does the work, so nothing can begin until the scheduler has placed it.
         if vm::node(&copy).is_none() {
             self.entry.wait_reason.clone_from(&copy.status.reason);
             return Ok(());
@@ -258,7 +276,8 @@ impl VmReconciler<'_, '_> {
             return Ok(());
         }
 
-        // Another VM may have measured the rate, or the plan's settings may have changed.
+        // The estimate from the last complete pass is refreshed: another VM may have measured the
+        // read rate since, or the plan's settings may have changed.
         if self.entry.synced_at.is_some() {
             self.estimate_downtime();
         }
@@ -267,11 +286,12 @@ impl VmReconciler<'_, '_> {
         if busy < self.plan.spec.max_concurrent as usize { self.begin_work() } else { Ok(()) }
     }
 
-    /// Begins the first of these that is due: a requested pass, a test, the cutover, a periodic
-    /// pass.
+    /// Begins the first of these that is due: a requested pass, a test boot, the cutover, a
+    /// periodic pass. A pass brings the copy's disks up to date with the source's.
     fn begin_work(&mut self) -> Result<()> {
         let wants_test = self.entry.request(Action::Test).is_some();
-        let test_needs_pass = wants_test && self.entry.synced_at.is_none();
+        let has_complete_disks = self.entry.synced_at.is_some();
+        let test_needs_pass = wants_test && !has_complete_disks;
         if self.entry.request(Action::Start).is_some() || test_needs_pass {
             return self.begin_pass();
         }
@@ -348,7 +368,8 @@ impl VmReconciler<'_, '_> {
             return Err(error.clone());
         }
 
-        // Nothing was copied. Each reconciliation grows one volume, and then the pass is repeated.
+        // A job that finds grown disks copies nothing. Each reconciliation enlarges one volume.
+        // When none is left, entering the same step again gives the node a new job.
         if !result.grown.is_empty() {
             let has_grown_one = self.grow_volume(result)?;
             if !has_grown_one {
@@ -360,12 +381,15 @@ impl VmReconciler<'_, '_> {
         let is_full =
             self.report.and_then(|report| report.last_pass).is_some_and(|pass| !pass.incremental);
         let is_warm = !self.entry.cold && self.entry.step != Step::FinalCopy;
-        // A source that loses its tracking every time gets no third pass.
-        let is_second = self.entry.synced_at.is_some_and(|time| time >= self.entry.step_started_at);
+        // The first pass sets `synced_at` and restarts the step at the same instant, which marks
+        // the next pass as the second. A source that loses its changed-block tracking every time
+        // gets no third one.
+        let is_second_pass =
+            self.entry.synced_at.is_some_and(|time| time >= self.entry.step_started_at);
 
         self.entry.synced_at = Some(self.now());
         self.entry.error = None;
-        if is_full && is_warm && !is_second {
+        if is_full && is_warm && !is_second_pass {
             self.enter_on_copy(self.entry.step)?;
             return Ok(false);
         }

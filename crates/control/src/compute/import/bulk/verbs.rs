@@ -20,7 +20,8 @@ use crate::admission::{Admitted, Request, check_not_deleting, require_unchanged}
 use crate::compute::import::exclusive::find_source;
 use crate::task;
 
-/// Adds the selected VMs that the plan lacks, and copies all that await their cutover.
+/// Adds the selected VMs that the import plan lacks, and requests a copy of the disks of all that
+/// await their cutover and have no such request yet. One problem with any VM refuses the start.
 pub fn start(
     request: &mut Request<'_>,
     plan: &Object<BulkImport>,
@@ -40,6 +41,7 @@ pub fn start(
                 count(more, "more problem")
             )),
         };
+        // The error's field would not be one of this request's body, so it is dropped.
         return Err(Error { hint, field: None, ..first });
     }
 
