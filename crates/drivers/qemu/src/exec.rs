@@ -157,7 +157,11 @@ impl Session {
         Error::new(Code::Timeout, message).hint("use a longer timeout")
     }
 
-    /// Moves data in both directions until the program has exited, and returns its exit code.
+    /// Relays between the client and a program in the guest until the program has exited and its
+    /// output has ended, and returns its exit code.
+    ///
+    /// The streams pass through files in the guest (the spool), which are polled. Events in the
+    /// spool report that an output file is full or closed, or that the program has exited.
     async fn relay(&mut self) -> Result<i32> {
         let mut pause = POLL_FIRST;
         let mut active_at = Instant::now();
@@ -179,7 +183,10 @@ impl Session {
             }
 
             // A background process may hold the output open, so silence also counts as its end.
+            // Polls are counted as well as time, so that an overloaded guest can deliver its last
+            // output.
             let is_quiet = !is_active && event_at.elapsed() > LINGER && empty_polls > LINGER_POLLS;
+            // The spool is idle unless output is held back until the guest has emptied a full file.
             let has_output_ended = self.spool.is_drained() || (is_quiet && self.spool.is_idle());
             if let Some(code) = self.spool.exit_code
                 && has_output_ended
@@ -217,7 +224,9 @@ impl Session {
         }
     }
 
-    /// Waits for at most `pause`, and returns whether input or a signal was passed on.
+    /// Waits at most `pause` for input, the end of the input or a signal from the client, and
+    /// passes it to the program. Returns whether there was any. Fails if the client has
+    /// disconnected.
     async fn forward_input(&mut self, pause: Duration) -> Result<bool> {
         let input = tokio::select! {
             // A client disconnect must not be mistaken for the end of the input.
@@ -234,7 +243,7 @@ impl Session {
             return Ok(true);
         };
 
-        // Each write takes several commands of the agent, so the frames that wait are joined.
+        // Each write takes several commands of the guest agent, so queued frames are joined.
         let mut frames = 1;
         while bytes.len() < INPUT_BATCH
             && frames < INPUT_WINDOW
@@ -244,6 +253,7 @@ impl Session {
             frames += 1;
         }
 
+        // The client sends at most `INPUT_WINDOW` frames before it waits for an acknowledgement.
         self.send(ExecItem::Event(ExecEvent::Ack { frames })).await?;
         self.spool.write_input(&bytes).await?;
         Ok(true)

@@ -72,21 +72,25 @@ impl Frozen for Hold {
     }
 }
 
-/// Freezes the guest, reports the result on `reply_tx`, and thaws it when the caller releases it,
-/// is dropped, or exceeds [`HOLD_MAX`].
+/// Freezes the guest's file systems, and reports the result on `reply_tx`. Thaws them when the
+/// caller ends the freeze through `released`, is dropped, or exceeds [`HOLD_MAX`].
+///
+/// `released` delivers the channel on which the caller learns whether the guest stayed frozen.
 async fn hold_frozen(
     guest: Arc<Guest>,
     time_limit: Duration,
     reply_tx: oneshot::Sender<Result<()>>,
     released: oneshot::Receiver<Release>,
 ) {
+    // The connection stays locked until the thaw, because a frozen guest agent rejects other
+    // commands. `prepare_freeze` writes the `Frozen` marker file.
     let prepare = async {
-        let mut slot = guest.qga.lock().await;
-        guest.prepare_freeze(&mut slot).await.map(|()| slot)
+        let mut connection = guest.qga.lock().await;
+        guest.prepare_freeze(&mut connection).await.map(|()| connection)
     };
     let prepare_result = timeout(AGENT_TIMEOUT, prepare).await.unwrap_or_else(|_| Err(no_agent()));
-    let mut slot = match prepare_result {
-        Ok(slot) => slot,
+    let mut connection = match prepare_result {
+        Ok(connection) => connection,
         Err(error) => {
             // The agent has not been asked to freeze yet. Here and below, the caller may be gone.
             let _ = reply_tx.send(Err(error));
@@ -94,23 +98,26 @@ async fn hold_frozen(
         }
     };
 
-    let freeze_result = guest.request_freeze(&mut slot, time_limit).await;
+    let freeze_result = guest.request_freeze(&mut connection, time_limit).await;
     let is_frozen = freeze_result.is_ok();
     let has_caller = reply_tx.send(freeze_result).is_ok();
-    let release = if is_frozen && has_caller { guest.await_release(released).await } else { None };
+    let thaw_reply =
+        if is_frozen && has_caller { guest.await_release(released).await } else { None };
 
     // A freeze that failed or timed out may have taken effect, so the guest is always thawed.
-    let thawed_count = guest.thaw_once(&mut slot, time_limit).await;
-    drop(slot);
-    if let Some(release) = release {
-        let _ = release.send(match thawed_count {
+    let thawed_count = guest.thaw_once(&mut connection, time_limit).await;
+    drop(connection);
+    if let Some(thaw_reply) = thaw_reply {
+        let _ = thaw_reply.send(match thawed_count {
+            // No file system was still frozen, so the guest may have written meanwhile.
             Ok(0) => Err(thawed_early()),
             Ok(_) => Ok(()),
             Err(_) => Err(agent_stopped_responding()),
         });
     }
 
-    // Until a thaw is confirmed, the marker tells the next daemon to try again.
+    // Until a thaw is confirmed, the marker tells the next daemon to try again. `thaw` retries
+    // until then, and removes the marker itself.
     match thawed_count {
         Ok(_) => guest.run.remove_mark(Marker::Frozen),
         Err(_) => guest.thaw().await,

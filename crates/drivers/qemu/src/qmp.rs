@@ -60,7 +60,8 @@ impl Drop for Qmp {
 }
 
 impl Qmp {
-    /// Waits for the greeting and leaves negotiation mode. The receiver misses no event.
+    /// Waits for QEMU's greeting and leaves negotiation mode. The returned receiver exists before
+    /// anything is read, so it gets the events from the start of the connection.
     pub async fn connect(
         stream: UnixStream,
     ) -> Result<(Self, broadcast::Receiver<Event>), QmpError> {
@@ -84,6 +85,7 @@ impl Qmp {
             reader.run().await;
         });
 
+        // Dropping `qmp` aborts the reader task, also on the early returns below.
         let qmp = Self {
             stream,
             writing: tokio::sync::Mutex::default(),
@@ -135,7 +137,8 @@ impl Qmp {
         self.closed.cancelled().await;
     }
 
-    /// Sends a command, with `fd` if there is one, and waits for the response with its id.
+    /// Sends a command, with `fd` if there is one, and waits for the response with its id. A
+    /// command that times out may still take effect.
     async fn call_with(
         &self,
         command: &str,
@@ -149,6 +152,7 @@ impl Qmp {
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         let (response_tx, response_rx) = oneshot::channel();
         self.pending.lock().insert(id, response_tx);
+        // The guard removes the entry after a timeout or a cancellation too.
         let _pending_guard = PendingGuard { pending: &self.pending, id };
 
         let mut line = json!({"execute": command, "id": id});
@@ -164,6 +168,8 @@ impl Qmp {
                 () = self.closed.cancelled() => Err(QmpError::Closed),
             }
         };
+        // From the outside in, the results are those of the timeout, the connection and the
+        // command.
         let result = match tokio::time::timeout(time_limit, exchange).await {
             Err(_) => Err(QmpError::Timeout { command: command.to_owned(), time_limit }),
             Ok(Err(error)) => Err(error),

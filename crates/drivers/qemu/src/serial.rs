@@ -86,7 +86,8 @@ impl Guest {
     }
 }
 
-/// Relays between QEMU and all clients until QEMU disconnects or the last client is done.
+/// Relays between a guest's serial socket and the channels that all clients share, until QEMU
+/// disconnects or the last client has left, which closes `input_rx`.
 async fn relay(
     stream: UnixStream,
     output: broadcast::Sender<Bytes>,
@@ -117,8 +118,8 @@ async fn relay(
     }
 }
 
-/// Relays between the connection and one client until either closes. Input that the client sent
-/// before it closed is still delivered.
+/// Relays between a guest's shared serial connection and one client until either closes. Input that
+/// the client sent before it closed is still delivered.
 async fn serve(
     connection: Arc<Connection>,
     mut output: broadcast::Receiver<Bytes>,
@@ -131,7 +132,8 @@ async fn serve(
             match output.recv().await {
                 Ok(bytes) => {
                     if to_client.write_all(&bytes).await.is_err() {
-                        // The client has closed, but its last input must still be copied.
+                        // The client has closed. Finishing here would cancel `copy_input`, which
+                        // must still deliver the last input.
                         return std::future::pending().await;
                     }
                 }
@@ -154,9 +156,11 @@ async fn serve(
     tokio::select! {
         () = copy_output => {}
         () = copy_input => {}
+        // QEMU has disconnected.
         () = connection.input.closed() => {}
     }
 
-    // Keep the connection open for a while: QEMU may drop unread input on disconnect.
+    // Holding `connection` keeps the socket open for a while: QEMU may drop unread input on
+    // disconnect.
     tokio::time::sleep(LINGER).await;
 }

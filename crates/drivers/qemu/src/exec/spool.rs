@@ -189,14 +189,19 @@ impl Spool {
     }
 
     /// Reads the next chunk of each output stream that has one.
+    ///
+    /// The guest writes each stream to a file of limited size. When that is `Full`, the guest waits
+    /// for an acknowledgement that it has been read, and then empties it.
     pub async fn read_output(&mut self) -> Result<Vec<ExecItem>> {
         let mut items = Vec::new();
         for (index, stream) in [STDOUT, STDERR].into_iter().enumerate() {
             let Output { file, ack, state, needs_rewind } = self.outputs[index];
+            // In these states, all that the file holds has been read.
             if matches!(state, OutputState::Acknowledged | OutputState::Drained) {
                 continue;
             }
 
+            // The guest has emptied the file since the last read. A `whence` of 0 is `SEEK_SET`.
             if needs_rewind {
                 let arguments = json!({"handle": file, "offset": 0, "whence": 0});
                 self.guest.agent_call("guest-file-seek", arguments).await?;

@@ -105,14 +105,16 @@ impl Guest {
         tokio::time::timeout(QUERY_TIMEOUT, query).await.ok()?.ok()?
     }
 
+    /// Collects the statistics of the guest's disks, vCPUs and memory. Whatever cannot be read is
+    /// left out, so that the rest is still reported.
     async fn query_details(&self) -> GuestDetails {
         let mut details = GuestDetails::default();
         let statistics = self.call("query-blockstats", Value::Null).await.unwrap_or_default();
         details.totals.disk = disks(&statistics);
         for device in items(&statistics) {
-            let serial = json!({ "path": device["qdev"], "property": "serial" });
+            let request = json!({ "path": device["qdev"], "property": "serial" });
             // Firmware and CD-ROM drives have no serial number.
-            if let Ok(Value::String(serial)) = self.call("qom-get", serial).await {
+            if let Ok(Value::String(serial)) = self.call("qom-get", request).await {
                 details.disks.push(disk_details(serial, device));
             }
         }
@@ -122,8 +124,9 @@ impl Guest {
             let pid = self.handle.pid;
             let thread = vcpu["thread-id"].as_u64()?;
             let stat = fs::read_to_string(format!("/proc/{pid}/task/{thread}/schedstat")).ok()?;
+            // The second field is the time that the thread has waited for a host CPU.
             let wait_nanos: u64 = stat.split(' ').nth(1)?.parse().ok()?;
-            // Microseconds compress much better than nanoseconds.
+            // Whole microseconds compress much better in the metrics store than nanoseconds.
             Some(Duration::from_micros(wait_nanos / 1000))
         };
         details.cpu_waits = items(&vcpus).filter_map(wait).collect();

@@ -34,6 +34,8 @@ pub(in super::super) fn take_line(buffer: &mut BytesMut) -> Option<BytesMut> {
     Some(line)
 }
 
+/// Parses one line from QEMU as the greeting, an event or a response. Anything else is `Invalid`,
+/// including a response without a numeric id, which can belong to none of our calls.
 pub(super) fn read(line: &[u8]) -> Message {
     let Ok(Value::Object(mut fields)) = serde_json::from_slice(line) else {
         return Message::Invalid;
