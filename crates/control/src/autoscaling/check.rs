@@ -44,14 +44,17 @@ pub(super) fn policy(policy: &ScalingPolicy, path: &str) -> Result<()> {
     let field = |name: &str| format!("{path}.{name}");
     check_count(&field("max"), policy.max, 1..=MEMBERS_MAX)?;
     check_count(&field("min"), policy.min, 0..=policy.max)?;
+    // A size outside `min..=max` is accepted, because it is clamped when it is used.
     check_count(&field("size"), policy.size.unwrap_or(policy.min), 0..=MEMBERS_MAX)?;
 
+    // The ranges are in seconds.
     duration(&field("interval"), policy.interval, 1..=3600)?;
     duration(&field("window"), policy.window, 1..=3600)?;
     duration(&field("stabilization"), policy.stabilization, 0..=DAY)?;
     duration(&field("scale_out_cooldown"), policy.scale_out_cooldown, 0..=DAY)?;
     duration(&field("scale_in_cooldown"), policy.scale_in_cooldown, 0..=DAY)?;
     if let Some(season) = policy.season {
+        // The season is the period of the load. The forecast needs at least eight intervals in it.
         duration(&field("season"), season, 8 * policy.interval.0..=31 * DAY)?;
     }
 

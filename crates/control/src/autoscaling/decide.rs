@@ -90,6 +90,7 @@ pub fn decide(
     let missing =
         signals::horizontal(policy).into_iter().find(is_missing).map(|signal| signal.metric);
 
+    // A policy without metrics has a configured size, which applies without any delay.
     let (reactive, mut cause) = reactive_size(policy, situation, readings);
     let mut size = reactive;
     if policy.uses_metrics() {
@@ -102,13 +103,14 @@ pub fn decide(
             cause = Cause::Forecast;
         }
 
-        // Missing data looks like less load.
+        // A missing or incomplete metric looks like less load, so it must not shrink the group.
         if missing.is_some() && size < current {
             size = current;
             cause = Cause::Unchanged;
         }
 
-        // The stabilizer records every recommendation, but only limits a scale-in.
+        // The stabilizer records every recommendation, and returns the largest in its window. A
+        // scale-in stops at that peak, so that a short dip in the load removes no member.
         let bounded = policy.bounded(size);
         let recent_peak = stabilizer.stabilize(now, policy.stabilization, current, bounded);
         if size < current && recent_peak > bounded {
@@ -135,7 +137,11 @@ pub fn decide(
     Recommendation { desired: policy.bounded(size), cause, reactive, scheduled, missing }
 }
 
-/// The largest size that a target or a step asks for.
+/// Returns the size for the current load, and the rule that asks for it: the largest size that a
+/// target or a step asks for, or the current size if none applies.
+///
+/// A target is a load to maintain for each member. A step adds or removes a fixed number of members
+/// while a metric is within its thresholds.
 fn reactive_size(
     policy: &ScalingPolicy,
     situation: &Situation,
@@ -145,6 +151,7 @@ fn reactive_size(
         return (policy.initial_size(), Cause::Size);
     }
 
+    // A target without a reading is skipped. `decide` then keeps the group from shrinking.
     let targets = policy.targets.iter().enumerate().filter_map(|(position, target)| {
         let reading = readings.get(&Signal::new(target.metric, target.query.as_deref()))?;
         Some((members_for(reading.total, target.value), Cause::Target(position)))
@@ -155,7 +162,9 @@ fn reactive_size(
     let step = matching.max_by_key(|(_, step)| (step.change > 0, step.change.unsigned_abs()));
     let step = step.map(|(position, step)| {
         let Situation { desired, serving, settling, .. } = *situation;
-        // Members that are starting were added for this load, so a step is not added to them.
+        // A scale-out counts from the serving members, because those that are starting were already
+        // added for this load. It waits while the group is `settling`: the metrics do not show the
+        // effect of the newest member yet.
         let size = match step.change {
             ..0 => desired.saturating_add_signed(step.change),
             _ if settling => desired,

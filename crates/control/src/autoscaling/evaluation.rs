@@ -55,6 +55,7 @@ impl Evaluator {
     ) -> Result<Evaluation> {
         let policy = &group.spec.policy;
         let project = ProjectRef::of(state, group)?.uid;
+        // The status is absent before the first evaluation, which starts from the group's size.
         let stored = group.status.autoscaler.clone();
         let before = stored.clone().unwrap_or_else(|| AutoscalerStatus {
             desired: group.status.desired,
@@ -82,6 +83,8 @@ impl Evaluator {
             reasons.extend(status.warning.clone());
         }
 
+        // Vertical scaling starts from the template's CPUs and memory, so it waits until the
+        // group's planner has recorded the wanted template version.
         if policy.vertical.is_some()
             && let Some(wanted) = &group.status.fleet.wanted
         {
@@ -89,6 +92,7 @@ impl Evaluator {
             reasons.extend(self.resizer.resize(policy, &member, readings, now, &mut status));
         }
 
+        // The sizes for the current and the forecast load are returned even if nothing changes.
         let reactive = outcome.reactive;
         let predicted = situation.predicted;
         if stored.as_ref() == Some(&status) {
@@ -102,6 +106,7 @@ impl Evaluator {
         require_unchanged_record(&mut txn, state, &key::section(&group_key, AUTOSCALER));
         object::put_section(&mut txn, state, &group_key, AUTOSCALER, &status, Vec::new())?;
 
+        // Some changes, such as the end of a warning, are stored without recording a decision.
         if !reasons.is_empty() {
             let decision = ScalingDecision {
                 time: now,
@@ -151,6 +156,7 @@ fn next_status(
     situation: &Situation,
     outcome: &Recommendation,
 ) -> AutoscalerStatus {
+    // The other fields carry over: the times for the cool-downs, and those of vertical scaling.
     let mut status = AutoscalerStatus { desired: outcome.desired, ..before.clone() };
     if outcome.desired > situation.desired {
         status.scaled_out = Some(situation.now);
@@ -160,13 +166,15 @@ fn next_status(
 
     // It is normal that members that have just started have no metrics.
     let is_starting = situation.settling || situation.serving == 0;
-    // Without a schedule, only its query can make an empty group grow.
-    let is_stranded = outcome.desired == 0
+    // Without a schedule, only its query can make an empty group grow. If that query has no result,
+    // the group stays empty, which the user must be told.
+    let is_stuck_at_zero = outcome.desired == 0
         && outcome.missing == Some(ScalingMetric::Query)
         && policy.schedules.is_empty();
-    let is_expected = is_starting && !is_stranded && before.warning.is_none();
+    // An existing warning stays until the metric returns, even if another member starts meanwhile.
+    let is_absence_expected = is_starting && !is_stuck_at_zero && before.warning.is_none();
     status.warning = match outcome.missing {
-        Some(metric) if !is_expected => Some(format!(
+        Some(metric) if !is_absence_expected => Some(format!(
             "the metric {} is missing or incomplete; the group does not shrink",
             metric.as_str()
         )),
@@ -176,14 +184,15 @@ fn next_status(
     status
 }
 
-/// Explains to the user why the stored size changes.
+/// Explains to the user why the desired size in the autoscaler's status changes.
 fn describe_change(
     policy: &ScalingPolicy,
     situation: &Situation,
     outcome: &Recommendation,
     readings: &Readings,
 ) -> String {
-    // The group's size was already clamped to new limits, and the stored one only follows it.
+    // `situation.desired` is the autoscaler's last size, clamped to the policy's limits. If the new
+    // size equals it, only a change of those limits can have caused the difference.
     if outcome.desired == situation.desired {
         return format!("the limits are {} to {}", policy.min, policy.max);
     }
@@ -192,6 +201,9 @@ fn describe_change(
         let value = readings.get(&signal).map(|reading| signal.metric.display(reading.average));
         format!("{} is {} per member", signal.metric.as_str(), value.unwrap_or_default())
     };
+
+    // `outcome` was decided from this policy and these readings, so the rule at `position` exists
+    // and has a reading.
     let text = match outcome.cause {
         Cause::Size | Cause::Unchanged => format!("the configured size is {}", outcome.desired),
         Cause::Target(position) => {

@@ -29,12 +29,13 @@ const SEARCH_ROUNDS: usize = 12;
 /// is added now would serve.
 pub type Predict<'a> = &'a mut dyn FnMut(Time, f64) -> Option<f64>;
 
-/// Validates a request. [`simulate`] does so too.
+/// Validates a request to simulate a policy on a series of past loads. [`simulate`] does so too.
 pub fn check_request(request: &ScalingSimulationRequest) -> Result<()> {
     check::policy(&request.policy, "policy")?;
     check::duration("step", request.step, 1..=86_400)?;
     check::duration("startup", request.startup, 0..=86_400)?;
 
+    // `None` is a gap in the series.
     let values = &request.values;
     if values.len() > VALUES_MAX {
         let message = format!("the series has {} values; the limit is {VALUES_MAX}", values.len());
@@ -53,6 +54,7 @@ pub fn check_request(request: &ScalingSimulationRequest) -> Result<()> {
         let message = "a simulation has one series, so the policy must use one metric";
         return Err(Error::invalid("policy.targets", message));
     }
+    // The request or its policy must also tell how much load one member can carry.
     capacity(request).map(drop)
 }
 
@@ -136,8 +138,11 @@ impl Replay<'_> {
         start.plus(Seconds(self.request.step.0 * position as u64))
     }
 
-    /// Runs a rule, which gets the step's position, its load and the members, and returns their new
-    /// number. Also returns the serving members of each step.
+    /// Simulates a group that `rule` scales. Returns its cost and overload, and the number of
+    /// serving members in each step of the series.
+    ///
+    /// `rule` gets a step's position, its load (`None` in a gap) and the members, and returns the
+    /// new number of members.
     fn run(
         &self,
         mut rule: impl FnMut(usize, Option<f64>, &Members) -> u32,
@@ -175,14 +180,18 @@ impl Replay<'_> {
             members.resize(size, self.time(position + 1).plus(*startup));
         }
 
+        // `check_request` has ensured that at least one step has a load.
         outcome.under_provisioned = 100.0 * overloaded_steps / known_steps;
         (outcome, serving)
     }
 
     /// Replays the request's policy through the autoscaler's own [`decide`].
+    ///
+    /// Returns the outcome, and the number of serving members in each step of the series.
     fn run_policy(&self, predict: Predict<'_>) -> (ScalingOutcome, Vec<u32>) {
         let policy: &ScalingPolicy = &self.request.policy;
-        // A replayed policy has at most one signal. One without any ignores the readings.
+        // `check_request` allows at most one signal. A policy without any ignores the readings, so
+        // the CPU signal is only a placeholder.
         let signal = signals::horizontal(policy).pop_first();
         let signal = signal.unwrap_or_else(|| Signal::new(ScalingMetric::Cpu, None));
 
@@ -191,6 +200,7 @@ impl Replay<'_> {
         self.run(|position, load, members| {
             let mut readings = Readings::new();
             let mut predictions = Predictions::new();
+            // A gap in the series gives no reading, which `decide` treats as a missing metric.
             if let Some(total) = load {
                 let average = total / f64::from(members.serving.max(1));
                 readings.insert(signal.clone(), Reading { total, average, complete: true });
@@ -201,6 +211,7 @@ impl Replay<'_> {
                 }
             }
 
+            // The decision is made at the end of the step, when its load is known.
             let now = self.time(position + 1);
             situation.now = now;
             situation.desired = members.total();
@@ -208,6 +219,7 @@ impl Replay<'_> {
             situation.predicted = predicted_size(policy, &predictions, members.total());
 
             let size = decide(policy, &situation, &readings, &mut stabilizer).desired;
+            // Later decisions count their cool-downs from these times.
             if size > situation.desired {
                 situation.scaled_out = Some(now);
             } else if size < situation.desired {

@@ -62,14 +62,16 @@ pub fn all(policy: &ScalingPolicy) -> BTreeSet<Signal> {
 /// window, so that an older sample is missing rather than stale.
 pub fn query(group: &Object<ScalingGroup>, signal: &Signal, now: Time) -> Query {
     let window = group.spec.policy.window.0;
+    // A member's name is the group's prefix followed by a number.
     let members = format!("{{vm=~\"{}[0-9]+\"}}[{window}s]", member_prefix(&group.meta));
     let average = |name: &str| format!("avg_over_time(novacron_vm_{name}{members})");
 
+    // Admission has ensured that a metric has the load balancer or the query text that it needs.
     let expression = match signal.metric {
         ScalingMetric::Cpu => {
             format!("100 * rate(novacron_vm_cpu_seconds_total{members}) / {}", average("cpus"))
         }
-        // Without a balloon driver, only the host's view is known.
+        // A guest without a balloon driver reports no memory use, so `or` takes the host's view.
         ScalingMetric::Memory => format!(
             "100 * ((1 - {} / {}) or ({} / {}))",
             average("guest_memory_available_bytes"),
@@ -106,7 +108,8 @@ fn has_newly_unhealthy_member(group: &Object<ScalingGroup>, now: Time) -> bool {
     members.any(|member| member.phase == MemberPhase::Unhealthy && member.since.plus(timeout) > now)
 }
 
-/// Interprets the result of [`query`]. Values that are not finite count as missing.
+/// Reduces the result of [`query`] to the group's total and average load, or to `None` if it has no
+/// usable value. Values that are not finite count as missing.
 pub fn read(
     group: &Object<ScalingGroup>,
     signal: &Signal,
@@ -125,6 +128,7 @@ pub fn read(
         })
     };
 
+    // The percentages, CPU and memory, are the metrics with one series for each member.
     let is_per_member = signal.metric.is_percentage();
     let mut sum = 0.0_f64;
     let mut count = 0_u32;
@@ -143,6 +147,8 @@ pub fn read(
         return None;
     }
 
+    // An incomplete reading keeps the group from shrinking. A member that has just become unhealthy
+    // may be overloaded, and its fewer completed requests must not look like less load.
     let complete = if is_per_member {
         count >= group.status.serving
     } else {
@@ -150,6 +156,7 @@ pub fn read(
         has_all_series && !has_newly_unhealthy_member(group, now)
     };
 
+    // An empty group counts as one member, which avoids a division by zero.
     let serving = f64::from(group.status.serving.max(1));
     let mean = sum / f64::from(count);
     Some(match signal.metric {

@@ -27,7 +27,8 @@ struct Resource {
 }
 
 impl Resizer {
-    /// Updates the members' size in `status`. Returns the reason if it has changed.
+    /// Decides the CPUs and memory of each member, and updates them in `status`. Returns the reason
+    /// for the change, or `None` if nothing changes or the policy has no vertical scaling.
     pub fn resize(
         &mut self,
         policy: &ScalingPolicy,
@@ -38,7 +39,8 @@ impl Resizer {
     ) -> Option<String> {
         let bounds = policy.vertical?;
 
-        // The metrics must show the last change first.
+        // The metrics must cover a whole window since the last change. A change that is dated in
+        // the future is ignored, so that a wrong clock cannot block resizing.
         if status.resized.is_some_and(|time| time <= now && now < time.plus(policy.window)) {
             return None;
         }
@@ -55,7 +57,9 @@ impl Resizer {
         }
 
         if let Some(max) = bounds.max_memory {
-            // Counted from the template's size, which need not be a multiple of the step.
+            // Memory is hot-plugged in whole steps on top of the template's size, which need not be
+            // a multiple of the step. The remainder is taken off here, and added back to the
+            // result.
             let remainder = template.memory.0 % MEMORY_STEP;
             let to_steps = |size: Bytes| {
                 u32::try_from(size.0.saturating_sub(remainder) / MEMORY_STEP).unwrap_or(u32::MAX)
@@ -91,7 +95,8 @@ struct Input<'a> {
 }
 
 impl Input<'_> {
-    /// The new amount of a resource and the reason, if it should change.
+    /// Returns the number of CPUs or memory steps that each member should have, with the reason, or
+    /// `None` if it should stay. Without a complete reading, only the bounds can change it.
     fn new_amount(
         &self,
         resource: &Resource,
@@ -105,9 +110,12 @@ impl Input<'_> {
 
         let mut amount = current;
         if let Some(reading) = reading {
+            // The formula for members also gives the units that keep utilization at its target.
             let needed = members_for(reading.average * f64::from(current.max(1)), utilization);
 
-            // Adding and removing members has priority over resizing them.
+            // Adding and removing members has priority over resizing them. If this metric drives
+            // both, members grow only in a group at its maximum size, and shrink only at its
+            // minimum.
             let scales_horizontally = signals::horizontal(policy).contains(&signal);
             let member_limit = if needed > current { policy.max } else { policy.min };
             if !scales_horizontally || self.desired == member_limit {
