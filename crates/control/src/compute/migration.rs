@@ -48,7 +48,8 @@ pub(crate) use self::method::{channels, hypervisor_has};
 pub(crate) const MIGRATION: &str = "migration";
 const SECTIONS: [&str; 4] = [MIGRATION, DEPARTURE, ARRIVAL, SWITCH];
 
-/// Plans the next step of a VM's migration, and wakes the planner again at its deadline.
+/// Plans the next step of a VM's migration, and wakes the planner again at its deadline. The switch
+/// is the transaction that assigns the VM to the target.
 pub(crate) fn plan(
     state: &Snapshot,
     vm_key: &str,
@@ -60,8 +61,11 @@ pub(crate) fn plan(
     let observed = MigrationState::read(state, &project, vm, migration, now)?;
 
     let is_copying = matches!(migration.step, MigrationStep::Copy | MigrationStep::PostCopy);
+    let is_live = !migration.still;
     let txn = match next(&observed) {
-        Next::Wait if is_copying && !migration.still => prepare_switch(state, vm_key, &observed)?,
+        // The switch is stored in advance, so that the target can commit it as soon as the guest
+        // pauses, without waiting for this planner.
+        Next::Wait if is_copying && is_live => prepare_switch(state, vm_key, &observed)?,
         Next::Wait => Txn::new(),
         Next::StartCopy => start_copy(state, vm_key, &project, &observed)?,
         Next::Step(step) => {
@@ -75,7 +79,8 @@ pub(crate) fn plan(
             // A post-copy halts the source guest for good, so it starts only if a switch is
             // possible.
             let switch = switch_txn(state, vm_key, &project, &observed)?;
-            // A failure here is permanent: a group conflict, or no capacity on the target.
+            // This dry-runs the switch on the snapshot that it was built from, so a failure is not
+            // a race: it is a conflict in a placement group, or a lack of capacity on the target.
             match state.after(&switch) {
                 Ok(_) if next == Next::StartPostCopy => {
                     enter_post_copy(state, vm_key, &project, migration)?
@@ -234,6 +239,7 @@ fn switch_txn(
         scheduler::migration_constraints(state, project, vm, migration.pool.as_ref())?;
     let assignment = Assignment { node, share: VmAllocation::reserved(migration) };
     let mut txn = scheduler::place(state, vm_key, project, vm, &assignment, &constraints, now)?;
+    // `place` returns an empty transaction if the node's capacity is unknown.
     if txn.is_empty() {
         return Err(Error::unavailable(format!("node \"{}\" has not reported yet", migration.to)));
     }
@@ -299,12 +305,13 @@ fn finish_migration(
     observed: &MigrationState<'_>,
 ) -> Result<Txn> {
     let migration = observed.migration;
+    // `frees` lets a migration end even if the store's disk is full.
     let mut txn = Txn { frees: true, ..Txn::new() };
     require_unchanged_record(&mut txn, snapshot, &key::section(vm_key, MIGRATION));
     clear(&mut txn, snapshot, vm_key);
 
     // A migration that was rolled back still has its reservation, and may have left files on the
-    // target.
+    // target. A target that reports `Back` without an error has removed them itself.
     if before_switch(migration) {
         txn.counters.extend(release_reservation(migration));
         let is_target_clean = observed
@@ -315,6 +322,7 @@ fn finish_migration(
         }
     }
 
+    // A failed post-copy can leave neither node with all of the guest's memory.
     let mut failure = observed.failure();
     if let Some(reason) = &mut failure
         && observed.lost_guest()
@@ -348,17 +356,19 @@ fn finish_task(
         report.measured = statistics(observed.target).or(statistics(observed.source));
     }
     if let Some(method) = &mut report.method {
-        // The migration may have finished before it switched to post-copy.
+        // A planned post-copy may not have been needed. `split` says whether it was reached.
         method.post_copy = migration.split;
     }
 
-    // The task has the corrected forecast, which the user saw.
+    // The report keeps the forecast that the user saw. That one is stored in the task, and includes
+    // the learned model's correction.
     let task_key = key::object::<Task>(Some(project.uid), &migration.task.to_string());
     let announced = object::section::<MigrationReport>(snapshot, &task_key, "migration")?;
     report.forecast = announced.and_then(|announced| announced.forecast).or(report.forecast);
 
-    // The migration has the formula's forecast, whose error the model learns to correct.
-    if !migration.still
+    // The model learns from the error of the uncorrected forecast, which the migration stores.
+    let is_live = !migration.still;
+    if is_live
         && let Some(formula) = migration.forecast
         && let Some(measured) = report.measured
     {
@@ -370,8 +380,9 @@ fn finish_task(
     Ok(())
 }
 
-/// Increments the epoch, which invalidates any remaining guest process. The VM's node then starts a
-/// new guest, regardless of the restart policy.
+/// Restarts a guest that a failed post-copy has destroyed. Incrementing the placement's epoch
+/// invalidates any remaining guest process. The VM's node then starts a new guest, regardless of
+/// the restart policy.
 fn restart_guest(
     txn: &mut Txn,
     state: &Snapshot,
@@ -413,6 +424,8 @@ pub(crate) fn abort_after_recovery(
     vm: &Object<Vm>,
     now: Time,
 ) {
+    // `left` asks nodes to delete the files of earlier migrations. These requests are withdrawn
+    // even if no migration is running, because the VM may have moved back to such a node since.
     for cleanup in &vm.status.left {
         let section = key::section(vm_key, &format!("{LEFT}/{}", cleanup.node));
         txn.deletes.push(Key::from(section));
@@ -421,6 +434,7 @@ pub(crate) fn abort_after_recovery(
     let Some(migration) = &vm.status.migration else { return };
     require_unchanged_record(txn, state, &key::section(vm_key, MIGRATION));
     clear(txn, state, vm_key);
+    // The switch to the target releases the reservation itself.
     if before_switch(migration) {
         txn.counters.extend(release_reservation(migration));
     }

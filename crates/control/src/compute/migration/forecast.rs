@@ -80,11 +80,12 @@ fn transfer_ms(rates: &MigrationRates, bytes: u64) -> u64 {
     bytes.saturating_mul(1000) / rates.line.0.max(1)
 }
 
-/// Predicts the pre-copy of memory; `None` if it does not converge.
+/// Predicts the pre-copy of memory; `None` if it does not converge. Each pass sends the memory that
+/// the guest has dirtied during the previous one.
 fn pre_copy(rates: &MigrationRates, max_downtime_ms: u64) -> Option<MigrationStats> {
     let downtime_ms = target_downtime_ms(rates, max_downtime_ms);
     let mut remaining = rates.memory.0;
-    let mut speed_percent = 100;
+    let mut guest_speed_percent = 100;
     let mut predicted = MigrationStats::default();
 
     while predicted.passes < PASSES_MAX {
@@ -100,10 +101,11 @@ fn pre_copy(rates: &MigrationRates, max_downtime_ms: u64) -> Option<MigrationSta
             return Some(predicted);
         }
 
-        let dirtied = rates.changes.0.saturating_mul(pass_ms) / 1000 * speed_percent / 100;
+        // `changes` is the unthrottled dirty rate, in bytes per second.
+        let dirtied = rates.changes.0.saturating_mul(pass_ms) / 1000 * guest_speed_percent / 100;
         if dirtied > remaining / 2 {
             // Auto-converge throttles the guest by another step.
-            speed_percent = speed_percent.saturating_sub(10).max(SPEED_MIN);
+            guest_speed_percent = guest_speed_percent.saturating_sub(10).max(SPEED_MIN);
         }
         remaining = dirtied.min(rates.memory.0);
     }
@@ -125,6 +127,7 @@ pub(super) fn target_downtime_ms(rates: &MigrationRates, max_downtime_ms: u64) -
 }
 
 /// The error for a migration that cannot meet its limits, with a hint at limits it could meet.
+/// Returns `None` if it meets them. `forecast` is `None` if the copy is predicted not to converge.
 pub(super) fn limit_error(
     migration: &Migration,
     rates: &MigrationRates,
@@ -132,18 +135,18 @@ pub(super) fn limit_error(
     now: Time,
 ) -> Option<Error> {
     let Migration { to, max_downtime_ms, .. } = migration;
-    let remaining = migration.began.plus(migration.deadline).since(now);
+    let remaining_ms = migration.began.plus(migration.deadline).since(now);
 
     let reason = match forecast {
         None => "it would not converge".to_owned(),
         Some(predicted) if predicted.downtime_ms > *max_downtime_ms => {
             format!("downtime would be {} ms, not {max_downtime_ms}", predicted.downtime_ms)
         }
-        Some(predicted) if predicted.total_ms > remaining => {
+        Some(predicted) if predicted.total_ms > remaining_ms => {
             format!(
                 "it would take {}, with only {} left",
                 seconds(predicted.total_ms),
-                seconds(remaining)
+                seconds(remaining_ms)
             )
         }
         Some(_) => return None,
@@ -155,7 +158,7 @@ pub(super) fn limit_error(
         describe_data(migration, rates),
         rounded(memory_rates(migration, rates).line)
     );
-    Some(Error::conflict(message).hint(limits_hint(migration, rates, remaining, forecast)))
+    Some(Error::conflict(message).hint(limits_hint(migration, rates, remaining_ms, forecast)))
 }
 
 /// Describes the data to transfer.
@@ -172,7 +175,8 @@ fn describe_data(migration: &Migration, rates: &MigrationRates) -> String {
 }
 
 /// Suggests a downtime limit or a deadline that the migration could meet. `remaining` is the time
-/// until its deadline, in milliseconds.
+/// until its deadline, in milliseconds. `expected` is the forecast under its current limits, or
+/// `None` if the copy would not converge.
 fn limits_hint(
     migration: &Migration,
     rates: &MigrationRates,
@@ -191,7 +195,7 @@ fn limits_hint(
     match (SUGGESTED_DOWNTIMES_MS.into_iter().find(is_enough), expected) {
         (Some(downtime), _) if downtime < 1000 => format!("try `--max-downtime {downtime}ms`"),
         (Some(downtime), _) => format!("try `--max-downtime {}s`", downtime / 1000),
-        // Add 50 %, because the guest may be busier by then.
+        // Only the deadline is too short. Add 50 %, because the guest may be busier at the retry.
         (None, Some(predicted)) if predicted.downtime_ms <= current_limit => {
             format!("try `--deadline {}s`", (predicted.total_ms * 3 / 2).div_ceil(1000))
         }

@@ -49,7 +49,8 @@ pub(super) fn choose_method(
     if fallback.failure.is_none() { fallback } else { preferred }
 }
 
-/// Returns the migration with the settings, forecast and next step of a pre-copy or a post-copy.
+/// Returns the migration with the settings, forecast and next step of a pre-copy or a post-copy. If
+/// the forecast misses the migration's limits, that step is `Undo`, and `failure` says why.
 fn plan_transfer(
     migration: &Migration,
     post_copy: bool,
@@ -67,6 +68,9 @@ fn plan_transfer(
     // Without measurements there is no forecast to check against the limits.
     let Some(rates) = rates else { return planned };
     let memory_rates = forecast::memory_rates(migration, &rates);
+
+    // Compression helps only if it is faster than the link, whose bandwidth is `line`. It runs in
+    // the multifd channels, so a post-copy has none.
     let compression_rate = COMPRESSION_RATE.0 * u64::from(channels);
     planned.method.compressed = can_compress && memory_rates.line.0 < compression_rate;
     planned.calm = forecast::needs_no_throttling(&memory_rates, migration.max_downtime_ms);

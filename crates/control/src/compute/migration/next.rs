@@ -65,9 +65,11 @@ impl<'a> MigrationState<'a> {
             target: vm.status.arrival.as_ref().filter(is_current),
             source_lost: is_lost(state, from),
             target_lost: is_lost(state, to),
+            // A removed node can no longer be fenced, so it counts as fenced.
             target_fenced: fence::is_fenced(state, to) || is_removed(state, to),
             stopping_guests: [from, to].into_iter().find(|node| is_stopping_guests(state, node)),
             replica_error: replica_error(state, vm, migration)?,
+            // A migration whose task no longer exists counts as cancelled.
             cancelled: task.is_none_or(|task| task.spec.cancel),
             now,
         })
@@ -108,9 +110,11 @@ impl<'a> MigrationState<'a> {
     }
 }
 
-/// Decides what the migration does next.
+/// Decides what the migration does next. The switch, which assigns the VM to the target, leads to
+/// `Resume`. A rollback stops the target's process in `Undo`, and resumes the source's guest in
+/// `Release`; each node reports `Back` when it has done its part.
 pub(super) fn next(observed: &MigrationState<'_>) -> Next {
-    let Migration { step, split, .. } = *observed.migration;
+    let Migration { step, split: reached_post_copy, .. } = *observed.migration;
     match step {
         MigrationStep::Prepare | MigrationStep::Snapshots | MigrationStep::Copy => {
             match abort_reason(observed) {
@@ -124,7 +128,7 @@ pub(super) fn next(observed: &MigrationState<'_>) -> Next {
         },
 
         // After the switch there is no rollback.
-        MigrationStep::Resume if split && needs_source(observed) => Next::Wait,
+        MigrationStep::Resume if reached_post_copy && needs_source(observed) => Next::Wait,
         MigrationStep::Resume if observed.target_lost || observed.lost_guest() => Next::Finish,
         MigrationStep::Resume if has_arrived(observed.vm) => await_cleanup(observed),
 
