@@ -35,29 +35,36 @@ pub(super) struct Cgroups {
 }
 
 impl Cgroups {
-    /// Finds the hierarchies in which this process may create cgroups.
+    /// Finds the hierarchies in which this process may create cgroups, and creates the parent of
+    /// the guests' cgroups in each. It finds none if `/proc` cannot be read.
     pub fn probe() -> Self {
         let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
         let memberships = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
         let trees = trees(&mounts);
-        let service = own_service(&memberships)
+
+        // The parent is the cgroup of the daemon's service, if systemd has delegated it
+        // (`Delegate=yes`). Otherwise it is a cgroup of our own at the root.
+        let delegated_service = own_service(&memberships)
             .filter(|service| trees.iter().any(|tree| is_delegated(&tree.mount.join(service))));
 
         let mut seen = BTreeSet::new();
         let mut cgroups = Self::default();
         for Tree { device, mount } in trees {
-            let parent = mount.join(service.unwrap_or(UNDELEGATED));
+            let parent = mount.join(delegated_service.unwrap_or(UNDELEGATED));
             // A tree may be mounted several times, some of them read-only.
             if !seen.contains(&device) && usable(&parent) {
                 seen.insert(device);
                 cgroups.parents.push(parent);
-                if service.is_some() {
+                // Adopted guests may have cgroups from before the delegation, which must be removed
+                // too.
+                if delegated_service.is_some() {
                     cgroups.undelegated.push(mount.join(UNDELEGATED));
                 }
             }
         }
 
         cgroups.cpu = CpuController::probe(&cgroups.parents, &mounts, &memberships);
+        // systemd needs a cgroup beside those of the guests for commands such as `ExecStopPost`.
         for parent in &cgroups.parents {
             make_control_group(parent);
         }

@@ -62,30 +62,32 @@ const VERSION_TIMEOUT: Duration = Duration::from_secs(20);
 /// Runs all checks and returns the findings in display order.
 pub async fn examine(config: &Config) -> Vec<Finding> {
     let binary = crate::probe::find_binary(&config.qemu);
-    let (qemu, qemu_img) = tokio::join!(version(&binary), version(&config.qemu_img));
+    let (qemu_version, qemu_img_version) =
+        tokio::join!(version(&binary), version(&config.qemu_img));
+    // A program that cannot be run has no version. Without QEMU, the test VM is left out.
     let test_vm =
-        if qemu.is_some() { Some(test_vm::boot(config, Tpm::Absent).await) } else { None };
+        if qemu_version.is_some() { Some(test_vm::boot(config, Tpm::Absent).await) } else { None };
     let guests_start = matches!(test_vm, Some(Ok(_)));
-    let root = rustix::process::geteuid().is_root();
+    let is_root = rustix::process::geteuid().is_root();
 
     let mut findings = vec![
-        checks::qemu(qemu.as_deref(), qemu_img.as_deref()),
-        checks::qemu_img(qemu_img.as_deref()),
+        checks::qemu(qemu_version.as_deref(), qemu_img_version.as_deref()),
+        checks::qemu_img(qemu_img_version.as_deref()),
         checks::firmware(uefi()),
         tpm(config, guests_start).await,
-        checks::acceleration(hardware::accelerator(), &hardware::check_kvm_access(), root),
+        checks::acceleration(hardware::accelerator(), &hardware::check_kvm_access(), is_root),
         checks::memory(Hardware::probe().memory),
     ];
     findings.extend(config.listen.iter().map(|address| checks::port(*address, bind(*address))));
     findings.push(data_dir(&config.data_dir));
 
-    findings.push(checks::privileges(root));
+    findings.push(checks::privileges(is_root));
     findings.push(checks::bridges(network::privileges::missing_privilege()));
     findings.push(checks::sandbox(Path::new("/proc/sys/kernel/seccomp").exists()));
 
     let has_cgroup_v2 = Path::new("/sys/fs/cgroup/cgroup.controllers").exists();
     let has_memory_cgroup_v1 = Path::new("/sys/fs/cgroup/memory").exists();
-    findings.push(checks::cgroups(has_cgroup_v2, has_memory_cgroup_v1, root));
+    findings.push(checks::cgroups(has_cgroup_v2, has_memory_cgroup_v1, is_root));
 
     findings.push(checks::kernel(&rustix::system::uname().release().to_string_lossy()));
     findings.extend(test_vm.map(checks::test_vm));

@@ -91,6 +91,7 @@ fn last_line(output: &str) -> Option<&str> {
 }
 
 /// Translates a line of QEMU's output, if it names a cause of a failed start that users can fix.
+/// Returns `None` for any other line, also for a known message in an unexpected form.
 fn known_error(line: &str) -> Option<Error> {
     // `…: CPUID.07H:EBX.avx512f [bit 16]`
     if let Some((_, feature)) = line.split_once("support requested feature: ") {

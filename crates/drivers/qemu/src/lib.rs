@@ -235,8 +235,8 @@ fn choose_accelerator(configured: Option<Accelerator>) -> (Accelerator, String) 
 }
 
 impl QemuHypervisor {
-    /// Finds QEMU, detects the accelerator and queries the available CPU features. The only
-    /// background task it starts trims logs.
+    /// Finds QEMU, detects the accelerator and queries the available CPU features. Starts the task
+    /// that trims logs, and releases the host devices of guests that exited while no daemon ran.
     pub async fn new(mut config: QemuConfig) -> Result<Self> {
         if config.data_dir.to_str().is_none() || !config.data_dir.is_absolute() {
             return Err(Error::invalid(
@@ -248,16 +248,19 @@ impl QemuHypervisor {
         config.binary = probe::find_binary(&config.binary);
         let version = start::version(&config.binary).await?;
         let (accelerator, reason) = choose_accelerator(config.accelerator);
+        let machine_type = "none";
         let (features, cpu) =
-            probe::query(&config.binary, "none", accelerator, &config.cpu_without).await;
+            probe::query(&config.binary, machine_type, accelerator, &config.cpu_without).await;
 
         let runs = config.data_dir.join("run");
         std::fs::create_dir_all(&runs).map_err(|error| io_failed("create", &runs, &error))?;
 
+        // A root daemon gives each guest its own user, unless `as_root` has a reason why it cannot.
         let is_privileged = rustix::process::geteuid().is_root();
         let as_root =
             if is_privileged { user::why_unavailable(config.own_users, &version) } else { None };
 
+        // Dropping the driver cancels this token, which ends its tasks but not the guests.
         let stop = CancellationToken::new();
         let shared = Arc::new(Shared {
             no_io_threads: io_threads::why_unavailable(&version),
@@ -656,7 +659,9 @@ impl Shared {
         guest
     }
 
-    /// Moves the guest into its own cgroup in the background.
+    /// Moves the guest and its TPM emulator into their own cgroup, so that they outlive the
+    /// daemon's service, and applies the guest's CPU weight and limit. This is best effort, and
+    /// runs in the background because a move is slow.
     fn move_to_cgroup(&self, guest: Arc<Guest>) {
         let cgroups = self.cgroups.clone();
         let uid = guest.handle.uid;
@@ -664,6 +669,7 @@ impl Shared {
         let tpm = VmStateDir::new(&self.config.data_dir, uid).tpm_path();
 
         tokio::task::spawn_blocking(move || {
+            // The pid of a guest that has exited may have been reused.
             let is_alive = || !guest.exited.is_cancelled();
             cgroups.add_process(uid, pid, is_alive);
 
@@ -694,6 +700,7 @@ impl Shared {
     }
 
     /// Adds a process to the registry, and starts the tasks that connect to it and await its exit.
+    /// `guests` is the registry, which the caller has locked.
     fn adopt(
         self: &Arc<Self>,
         guests: &mut BTreeMap<Uuid, Arc<Guest>>,
@@ -753,12 +760,14 @@ async fn reap(shared: Arc<Shared>, guest: Arc<Guest>) {
         "the guest's process ended"
     );
 
-    // Before the guest counts as gone, so that the devices are free for its next start.
+    // All host devices are released (none is kept) before the guest counts as gone, so that they
+    // are free for its next start.
     shared.devices.release(uid, &[]).await;
 
     let output = qemu_output(&guest.run, shared.largest_file, 4096);
     shared.exit_reasons.lock().insert(uid, failure::exit_reason(ended.as_deref(), &output));
 
+    // The registry is keyed by VM, so the entry is removed only if it is still this process.
     let mut guests = shared.guests.lock();
     if guests.get(&uid).is_some_and(|known| Arc::ptr_eq(known, &guest)) {
         guests.remove(&uid);
@@ -766,12 +775,14 @@ async fn reap(shared: Arc<Shared>, guest: Arc<Guest>) {
     drop(guests);
 
     shared.cgroups.remove(uid);
+    // This wakes those that wait for the exit, who then find the clean-up done.
     guest.exited.cancel();
     guest.emit("EXITED");
 }
 
 impl Guest {
-    /// Asks QEMU to quit, then kills it. Returns once it has exited.
+    /// Asks QEMU to quit, so that it flushes its disks, and kills it if it does not in time.
+    /// Returns once it has exited.
     async fn terminate(&self) -> Result<()> {
         let quit = async {
             if let Ok(qmp) = self.qmp_within(QUIT_TIMEOUT).await {
@@ -781,8 +792,9 @@ impl Guest {
             }
         };
 
-        // Either side of an unfinished post-copy has nothing to flush, and may block forever on the
-        // other side. If the markers cannot be read, QEMU gets its chance to flush.
+        // The source and the target (`Partial`) of an unfinished post-copy have nothing to flush,
+        // and may block forever on each other. If the markers cannot be read, QEMU gets its chance
+        // to flush.
         let is_in_post_copy = self.run.is_marked(Marker::PostCopySource).unwrap_or(false)
             || self.run.is_marked(Marker::Partial).unwrap_or(false);
         if !is_in_post_copy {

@@ -18,12 +18,14 @@ pub(crate) fn directory(run: &RunDir) -> PathBuf {
     run.path().join(DIRECTORY)
 }
 
-/// Puts a new overlay on each drive of a test, which then is only read.
+/// For a test boot, replaces each drive of `machine` with a throwaway qcow2 overlay, so that the
+/// original disk is only read. Does nothing for any other machine.
 pub(crate) fn create(machine: &mut Machine, run: &RunDir) -> Result<()> {
     let Some(test) = &machine.test_boot else { return Ok(()) };
 
     let directory = directory(run);
     let failed = |error| io_failed("create overlays in", &directory, &error);
+    // An earlier or failed start may have left its overlays.
     remove(run.path()).and_then(|()| fs::create_dir(&directory)).map_err(failed)?;
 
     for (number, drive) in machine.drives.iter_mut().enumerate() {
@@ -34,6 +36,7 @@ pub(crate) fn create(machine: &mut Machine, run: &RunDir) -> Result<()> {
         };
 
         let path = directory.join(format!("{number}.qcow2"));
+        // The header names no backing file, because QEMU is given `drive.backing` explicitly.
         let create = |file| {
             qcow2::create_with_key(&file, qcow2::Geometry::new(*size), None, drive.key.as_ref())
         };
@@ -42,6 +45,7 @@ pub(crate) fn create(machine: &mut Machine, run: &RunDir) -> Result<()> {
         let original = std::mem::replace(&mut drive.source, DiskSource::File(path));
         drive.backing = Some((original, drive.format));
         drive.format = DiskFormat::Qcow2;
+        // The overlay is a local file, even if the original is on shared storage.
         drive.shared = false;
     }
     Ok(())

@@ -116,7 +116,7 @@ fn spawn_paused(
         .kill_on_drop(true)
         .spawn()?;
 
-    // The command holds the other end, which would hide that QEMU has exited.
+    // `command` still holds QEMU's end of the socket, so our end would not see QEMU exit.
     drop(command);
     Ok((qemu, tokio::net::UnixStream::from_std(local)?))
 }

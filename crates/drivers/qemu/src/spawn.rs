@@ -34,7 +34,8 @@ pub(super) struct Launch<'a> {
 }
 
 impl Launch<'_> {
-    /// Spawns the process and returns its pid. The caller must reap it.
+    /// Spawns QEMU in its own session, so that it outlives the daemon, and returns its pid. Of the
+    /// daemon's descriptors, it inherits only the log and `sockets`. The caller must reap it.
     pub fn start(self) -> io::Result<u32> {
         let mut command = Command::new(self.binary);
         command
@@ -55,6 +56,8 @@ impl Launch<'_> {
         // required between fork and exec. The descriptors stay open until `spawn` returns.
         unsafe {
             if self.locks_memory {
+                // VFIO pins all guest memory. `None` lifts the limit of the calling process, the
+                // child.
                 command.pre_exec(|| super::passthrough::allow_locked_memory(None));
             }
             command.pre_exec(move || prepare_child(&sockets, cpus.as_ref(), own_device));

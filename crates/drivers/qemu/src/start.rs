@@ -60,8 +60,8 @@ impl Shared {
         self.exit_reasons.lock().remove(&machine.uid);
         run.create()?;
 
-        // The record explains the options that this host lacks, so it is made before they are
-        // dropped.
+        // The record tells users which tuning options this host lacks, so it is made before
+        // `supported_machine` drops them.
         self.tuning_record(machine).write(&run)?;
         let mut machine = self.supported_machine(machine);
         super::overlays::create(&mut machine, &run)?;
@@ -89,10 +89,13 @@ impl Shared {
 
         match configure_guest(&guest, machine).await {
             Ok(()) => {
-                // Only now: a process cannot create threads while the kernel moves it to a cgroup.
+                // The move waits until QEMU has started up, because a process cannot create threads
+                // while the kernel moves it to a cgroup.
                 self.move_to_cgroup(Arc::clone(&guest));
                 Ok(handle)
             }
+            // QEMU's output explains its exit better than the broken connection does.
+            // `start_failed` also clears the run directory.
             Err(_) if guest.exited.is_cancelled() => Err(self.start_failed(machine, &run)),
             Err(error) => {
                 // A failed start must not leave an unresponsive process behind.
@@ -124,7 +127,7 @@ impl Shared {
     }
 
     /// Creates the files and sockets that QEMU needs, and spawns the TPM emulator and QEMU. Returns
-    /// QEMU's pid.
+    /// QEMU's pid. After an error, the callers stop the emulator and release the host devices.
     fn launch(
         &self,
         machine: &Machine,
@@ -140,7 +143,8 @@ impl Shared {
         }
 
         // A post-copy needs a userfaultfd device that the guest's user can open, and a second
-        // monitor.
+        // monitor. A pre-copy works without the device, so the start continues if it cannot be
+        // made.
         let own_device = machine.incoming
             && user.is_some_and(|user| user::make_device(run.path(), user).is_ok());
         if machine.incoming {
@@ -186,6 +190,7 @@ impl Shared {
         run.write_epoch(machine.epoch)?;
         run.write_uuid(machine.smbios_uuid.unwrap_or(machine.uid))?;
 
+        // The arguments name these descriptors by number, so QEMU must inherit them.
         let mut descriptors: Vec<_> = sockets.into_iter().map(OwnedFd::from).collect();
         descriptors.extend(tpm);
         descriptors.extend(key_pipes.into_values());
@@ -196,6 +201,7 @@ impl Shared {
             arguments: &arguments,
             dir: &work_dir,
             own_device,
+            // All but USB devices use VFIO, which pins the guest's memory.
             locks_memory: machine.devices.iter().any(|device| device.bus != DeviceBus::Usb),
             cpus: machine.affinity.as_ref().map(affinity::union_mask),
             log,

@@ -100,7 +100,8 @@ pub(super) fn apparmor_advice(data_dir: &Path) -> String {
 }
 
 /// Ensures that no process uses this state directory. swtpm exits shortly after its guest, but not
-/// if the guest never connected to it.
+/// if the guest never connected to it. It is killed after [`TIMEOUT`], and is an error after twice
+/// that time.
 pub(super) async fn stop(state: &Path) -> Result<()> {
     let started = Instant::now();
     loop {
@@ -118,6 +119,7 @@ pub(super) async fn stop(state: &Path) -> Result<()> {
         if started.elapsed() > TIMEOUT {
             for pid in pids {
                 tracing::info!(pid, "killing a TPM emulator that has outlived its guest");
+                // The process is checked again before the signal, as its pid may have been reused.
                 let uses_state = || processes(state).is_ok_and(|current| current.contains(&pid));
                 // If this fails, the process is found again, and reported in the end.
                 let _ = signal_if(pid, Signal::KILL, uses_state);

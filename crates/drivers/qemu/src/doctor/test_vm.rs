@@ -92,6 +92,7 @@ async fn wait_for_greeting(driver: &QemuHypervisor, uid: Uuid) -> Result<()> {
 /// Describes a minimal guest with one NIC that boots from `disk`.
 fn machine(driver: &QemuHypervisor, disk: &Path, tpm: Tpm) -> Machine {
     let capabilities = &driver.capabilities;
+    let no_peers = &[];
     let pvpanic_pci = !capabilities.lacks.contains(&PVPANIC_PCI);
     let drive = Drive {
         serial: "root".to_owned(),
@@ -121,7 +122,7 @@ fn machine(driver: &QemuHypervisor, disk: &Path, tpm: Tpm) -> Machine {
         epoch: 1,
         cpus: 1,
         cpu: capabilities.cpu.clone(),
-        platform: Platform::common(&capabilities.machine_types, pvpanic_pci, &[]),
+        platform: Platform::common(&capabilities.machine_types, pvpanic_pci, no_peers),
         tuning: Some(ProfileSpec::default()),
         huge_pages: false,
         devices: Vec::new(),

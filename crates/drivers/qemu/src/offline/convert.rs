@@ -32,7 +32,8 @@ pub(crate) fn is_installed() -> bool {
     program().is_some() && NBDKIT.iter().any(|path| std::path::Path::new(path).exists())
 }
 
-/// Converts the guest on `disks`, which `virt-v2v` finds through a libvirt domain in `run`.
+/// Adapts the operating system on `disks` to QEMU, in place. `virt-v2v` finds the disks through a
+/// libvirt domain file that is written to the directory `run`.
 pub(super) async fn run(
     run: &RunDir,
     disks: &[DiskLayers],
@@ -50,7 +51,9 @@ pub(super) async fn run(
     written.map_err(|error| io_failed("write", &path, &error))?;
 
     let mut command = Command::new(program);
+    // Of several operating systems, the first is converted instead of asking which.
     command.args(["--root", "first", "-i", "libvirtxml"]).arg(&path);
+    // Its errors are parsed, so they must be in English. The direct backend needs no libvirtd.
     command.env("LC_ALL", "C").env("LIBGUESTFS_BACKEND", "direct");
     if accelerator == Accelerator::Tcg {
         command.env("LIBGUESTFS_BACKEND_SETTINGS", "force_tcg");
@@ -76,9 +79,11 @@ fn failure(stderr: &str) -> Option<String> {
     Some(words.chars().filter(|c| !c.is_control()).take(MESSAGE_CHARS_MAX).collect())
 }
 
-/// The libvirt domain that names the disks and their formats.
+/// Returns the XML of a libvirt domain that tells `virt-v2v` the disks, their formats and the
+/// firmware. The domain is never started, so its name and memory are placeholders.
 fn domain(disks: &[DiskLayers], firmware: Firmware) -> Result<String> {
     let mut devices = String::new();
+    // A VM has at most 64 disks, so the range leaves none out.
     for (number, disk) in (0..=u8::MAX).zip(disks) {
         if disk.key.is_some() {
             return Err(Error::unsupported("virt-v2v cannot convert an encrypted volume")

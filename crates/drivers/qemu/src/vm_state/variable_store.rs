@@ -42,9 +42,11 @@ struct Variable {
 }
 
 impl<'a> VariableStore<'a> {
-    /// Reads the variables that are not deleted. `None` if the file has another format, or is
-    /// damaged.
+    /// Reads the UEFI variables that are not deleted from an EDK II firmware volume. Returns `None`
+    /// if the file has another format, or is damaged.
     pub fn parse(file: &'a [u8]) -> Option<Self> {
+        // The volume's header states its own length in 2 bytes. The store's header follows it, and
+        // begins with a 16-byte GUID and the store's size in 4 bytes.
         let start = number(file, VOLUME_HEADER_LENGTH, 2)?;
         if !file.get(start..)?.starts_with(&AUTHENTICATED_STORE.to_bytes_le()) {
             return None;
@@ -57,10 +59,13 @@ impl<'a> VariableStore<'a> {
         let mut rest = file.get(area.clone())?;
         while rest.starts_with(&START_ID) {
             let header = rest.split_off(..VARIABLE_HEADER)?;
-            match header[2] {
+            let state = header[2];
+            match state {
+                // This header may be incomplete, so its lengths are not used.
                 ERASED => {}
                 ADDED => variables.push(Variable::parse(header, &mut rest)?),
                 BEING_REPLACED => replaced.push(Variable::parse(header, &mut rest)?),
+                // A deleted or unfinished variable is parsed only to advance `rest` past it.
                 _ => drop(Variable::parse(header, &mut rest)?),
             }
         }
