@@ -94,14 +94,16 @@ pub(super) fn restore_request(purpose: RestorePurpose) -> BackupRestoreRequest {
     }
 }
 
-/// Adapts the definition of a VM that a controller restores.
+/// Adapts the definition of a VM that is restored for a boot test or a DR failover. `purpose` is
+/// `None` in a user's restore, which is left unchanged.
 pub(crate) fn adapt_definition(
     purpose: Option<RestorePurpose>,
     backup: &str,
     spec: &mut VmSpec,
     labels: &mut BTreeMap<String, String>,
 ) {
-    // Another cluster may have neither the zone nor the node labels.
+    // The node selector becomes a preference, because another cluster may have neither the zone nor
+    // the node labels.
     if purpose.is_some()
         && let Some(selector) = &mut spec.on
     {
@@ -112,6 +114,8 @@ pub(crate) fn adapt_definition(
         // With its labels, the copy would join policies and load balancers.
         *labels = BTreeMap::from([(LABEL.to_owned(), backup.to_owned())]);
 
+        // The copy boots once and is then deleted. It must not compete with the original for host
+        // devices, or affect the placement of other VMs.
         spec.restart = RestartPolicy::Never;
         spec.ha = Ha::None;
         spec.protected = false;
@@ -132,6 +136,9 @@ pub(super) fn test_vm_name(vm: &Name, unique: Uuid) -> Result<Name> {
 }
 
 /// Creates a boot test and restores its VM from the backup.
+///
+/// A DR failover also starts its VMs this way. The returned transaction holds both the test and the
+/// restore, so an error leaves nothing behind.
 pub(super) fn start(
     request: &mut Request<'_>,
     draft: DraftMeta,
@@ -158,6 +165,8 @@ pub(super) fn start(
         BootTestGuest { vm: name, task: restore_task, uid: created_uid(&restore_txn, &vm_key)? };
     txn.merge(restore_txn);
 
+    // This is the UID of the original VM, by which a later test finds the earlier ones. `restore`
+    // has refused a backup without `data`, so the default is never used.
     let vm_uid = backup.status.data.as_ref().map(|data| data.vm_uid).unwrap_or_default();
     let source = BootTestSource { backup_uid: backup.meta.uid, vm: backup.spec.vm.clone(), vm_uid };
     let test = Object::<BootTest> { meta, spec, status: BootTestStatus::default() };
@@ -183,10 +192,14 @@ pub(crate) fn plan(state: &Snapshot, test_key: &str, now: Time) -> Result<Plan> 
 
     let mut controller = Controller::new(state, &test, now)?;
     let is_over = test.status.result.is_some() || test.meta.deleting.is_some();
+    // `guest` is present until the test has released its VM. Storing `None` deletes a section.
     match &test.status.guest {
         Some(guest) if is_over => {
+            // Without a location, the VM's node stops watching the guest.
             controller.store::<Location>(LOCATION, None, Vec::new())?;
-            // A DR plan deletes its test VMs itself, and keeps those of a failover.
+            // A DR plan deletes its test VMs itself, and keeps those of a failover. Otherwise
+            // `delete_vm` requests the deletion, and returns true in a later pass, when the VM is
+            // gone.
             if test.spec.plan.is_some() || controller.delete_vm(&guest.vm, guest.uid) {
                 controller.store::<BootTestGuest>(GUEST, None, Vec::new())?;
             }
@@ -195,6 +208,8 @@ pub(crate) fn plan(state: &Snapshot, test_key: &str, now: Time) -> Result<Plan> 
         None => remove_outdated(&mut controller, &test),
     }
 
+    // The transaction requires these sections to be unchanged. A test with a guest polls in order
+    // to notice its deadlines and the loss of its node.
     Ok(match controller.finish(&[GUEST, LOCATION, RESULT]) {
         Some(txn) => Plan::commit(txn),
         None if test.status.guest.is_some() => Plan::wake(now.plus(POLL_INTERVAL)),
@@ -232,7 +247,8 @@ fn evaluate_boot(
     let failed = |reason: String| Some((BootTestState::Failed, Some(reason)));
     let inconclusive = |reason: String| Some((BootTestState::Inconclusive, Some(reason)));
 
-    // The node reports its probe when the guest is up or the timeout has passed.
+    // The node reports a probe with a signal when the guest is up, and one without when the timeout
+    // has passed. A probe decides the test, whatever has happened to the VM since.
     let timeout = test.spec.timeout;
     match &test.status.probe {
         Some(probe) if probe.signal.is_some() => return Some((BootTestState::Passed, None)),
@@ -254,6 +270,9 @@ fn evaluate_boot(
     let reason = vm.status.reason.as_deref().unwrap_or("its node reported no reason");
     let exit = vm.status.runtime.as_ref().and_then(|runtime| runtime.exit.as_ref());
     let has_shut_down = exit.is_some_and(|exit| exit.cause == ExitCause::Guest);
+
+    // The outcome is `None` while the restore runs, during which a stopped VM proves nothing. A
+    // guest that runs despite a failed restore is left to the probe.
     let restore_outcome = controller.outcome(guest.task);
     match (restore_outcome, vm.status.state) {
         (Some(Err(error)), state) if state != VmState::Running => match error.code {
@@ -280,6 +299,7 @@ fn record_result(
     state: BootTestState,
     reason: Option<String>,
 ) -> Result<()> {
+    // A probe without a signal has timed out, so its duration is not a boot time.
     let probe = test.status.probe.as_ref().filter(|probe| probe.signal.is_some());
     let name = Name::new(test.name())?;
     let boot_ms = probe.map(|probe| probe.boot_ms);
@@ -289,6 +309,7 @@ fn record_result(
         return Ok(());
     }
 
+    // If the backup was deleted meanwhile, only the test has the result.
     let Some(backup) = tested_backup(controller, test) else { return Ok(()) };
     let snapshot = controller.state;
     let scope = Some(controller.scope());
@@ -297,6 +318,7 @@ fn record_result(
     require_unchanged(txn, scope, &backup);
     object::put_section(txn, snapshot, &backup_key, "boot_test", &result, Vec::new())?;
 
+    // A test that has passed has no reason, and needs no event.
     let Some(reason) = &result.reason else { return Ok(()) };
     let message = format!("backup \"{}\" failed its boot test: {reason}", backup.name());
     controller.note(Level::Error, "boot-test.failed", message)
@@ -307,14 +329,16 @@ fn tested_backup(controller: &Controller<'_>, test: &Object<BootTest>) -> Option
     controller.get::<Backup>(&test.spec.backup).filter(|backup| backup.meta.uid == uid)
 }
 
-/// Removes a finished test with its backup, and otherwise the earlier tests of its VM. This bounds
-/// the space that screenshots take in the store.
+/// Cleans up after a test that has released its VM: removes the earlier tests of the same original
+/// VM, and the test itself once its backup is gone. This bounds the space that screenshots take in
+/// the store. If the test's deletion was requested, it removes only that test.
 fn remove_outdated(controller: &mut Controller<'_>, test: &Object<BootTest>) {
     let state = controller.state;
     let project = controller.scope();
 
     let vm_uid = test.status.source.as_ref().map(|source| source.vm_uid).unwrap_or_default();
     let mut outdated = object::indexed::<BootTest>(state, index::BACKUP_OF, &vm_uid.to_string());
+    // Several projects may list backups of one VM. A test with a guest has yet to release it.
     outdated.retain(|other| {
         other.meta.project == test.meta.project
             && other.meta.created < test.meta.created
@@ -332,6 +356,7 @@ fn remove_outdated(controller: &mut Controller<'_>, test: &Object<BootTest>) {
         None => outdated.iter().filter(|other| !is_awaited(other)).collect(),
     };
     for old in removed {
+        // This lets the transaction commit even if the store is full.
         controller.txn.frees = true;
         object::remove(&mut controller.txn, state, Some(project), old);
     }

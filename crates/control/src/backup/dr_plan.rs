@@ -149,7 +149,8 @@ fn resolve_spec(request: &Request<'_>, txn: &mut Txn, spec: &DrPlanSpec) -> Resu
     Ok(vec![row(index::REPOSITORY, &spec.repository)])
 }
 
-/// Starts a test or a failover.
+/// Starts a test or a failover of a DR plan. This only stores the run and its task; the plan's
+/// controller then restores the VMs in ascending `order`.
 pub fn start(
     request: &mut Request<'_>,
     plan: &Object<DrPlan>,
@@ -162,7 +163,8 @@ pub fn start(
     require_idle(request, &mut txn, plan)?;
     require_unchanged(&mut txn, scope, plan);
 
-    // A test restores under other names, so only a failover can meet an existing VM.
+    // A test restores under other names, so only a failover can meet an existing VM. `kept_entry`
+    // accepts a VM that the plan's last failover has restored, and refuses any other.
     let mut vms = Vec::new();
     for vm in &plan.spec.vms {
         let existing = object::get::<Vm>(state, scope, vm.name.as_str())?;
@@ -191,6 +193,7 @@ pub fn start(
         vms,
         error: None,
     };
+    // The row wakes the plan's controller when the task changes, as it does on a cancellation.
     let rows = vec![row(index::WAITS_ON, &key::object::<Task>(scope, &task.to_string()))];
     let plan_key = key::object::<DrPlan>(scope, plan.name());
     object::put_section(&mut txn, state, &plan_key, RUN, &run, rows)?;

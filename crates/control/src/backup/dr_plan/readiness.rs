@@ -14,6 +14,8 @@ use crate::backup::usable::{newest_usable, usable_since};
 use crate::controller::Controller;
 
 /// Each VM's newest usable backup in the plan's repository, by the VM's name.
+///
+/// With `before`, later backups are ignored. Archives hold a volume and no VM, so they never count.
 pub(super) fn newest_backups(
     controller: &Controller<'_>,
     plan: &Object<DrPlan>,
@@ -29,7 +31,7 @@ pub(super) fn newest_backups(
     }
 
     // A name means the VM that was last backed up under it: later entries replace earlier ones in
-    // `owners`. Times in the future cannot be right, so they sort first.
+    // `uid_by_name`. Times in the future cannot be right, so they sort first.
     let now = controller.now;
     let mut usable = Vec::new();
     for (uid, backups) in &by_uid {
@@ -40,12 +42,13 @@ pub(super) fn newest_backups(
         }
     }
     usable.sort_by_key(|(taken, ..)| (!is_future(*taken, now), *taken));
-    let owners: BTreeMap<&Name, &Uuid> =
+    let uid_by_name: BTreeMap<&Name, &Uuid> =
         usable.into_iter().map(|(_, uid, backup)| (&backup.spec.vm, uid)).collect();
 
-    // If that VM has been renamed since, neither it nor an earlier VM stands in for the name.
+    // If that VM's newest backup has another name, the VM has been renamed since. The old name then
+    // gets no backup, rather than an outdated one or that of an earlier VM.
     let mut newest = BTreeMap::new();
-    for (name, uid) in owners {
+    for (name, uid) in uid_by_name {
         if let Some(backup) = newest_usable(&by_uid[uid], now)
             && backup.spec.vm == *name
         {
@@ -56,6 +59,9 @@ pub(super) fn newest_backups(
 }
 
 /// Computes the plan's recovery points, and warns when the plan comes to be at risk.
+///
+/// A VM's recovery point is its newest usable backup, and the plan's is the oldest of those. The
+/// caller stores the result.
 pub(super) fn update(
     controller: &mut Controller<'_>,
     plan: &Object<DrPlan>,
@@ -64,7 +70,8 @@ pub(super) fn update(
     let mut new = old.clone();
     advance_scan(controller, plan, &mut new);
 
-    let backups = newest_backups(controller, plan, None);
+    let taken_before = None;
+    let backups = newest_backups(controller, plan, taken_before);
     let point = |vm: &DrVm| {
         let backup = backups.get(&vm.name);
         RecoveryPoint {
@@ -79,6 +86,7 @@ pub(super) fn update(
     let credible_time =
         |point: &RecoveryPoint| point.taken.filter(|time| !is_future(*time, controller.now));
     new.recovery_point = new.vms.iter().map(credible_time).min().flatten();
+    // A plan without a recovery point is not late; `problem` reports its missing backup instead.
     new.rpo_missed = match (new.recovery_point, plan.spec.rpo_target) {
         (Some(time), Some(target)) => time.plus(target) < controller.now,
         _ => false,
@@ -98,7 +106,8 @@ pub(super) fn update(
     Ok(new)
 }
 
-/// Records the result of a scan, or starts one when it is due.
+/// Records the result of a scan of the plan's repository for new backups, or starts a scan when one
+/// is due: after the interval, a change of the spec, or the start of a run.
 fn advance_scan(
     controller: &mut Controller<'_>,
     plan: &Object<DrPlan>,
@@ -108,6 +117,7 @@ fn advance_scan(
     let now = controller.now;
     if let Some(task) = readiness.scan_task {
         if let Some(result) = controller.outcome(task) {
+            // A scan is dated by its start, because it may have missed the backups that came later.
             readiness.scanned = Some(controller.task(task).map_or(now, |task| task.meta.created));
             readiness.scan_error = result.err().map(|error| error.message);
             readiness.scan_task = None;
@@ -115,9 +125,11 @@ fn advance_scan(
         return;
     }
 
-    // A scan that is dated in the future would pass for the one with which a run must start.
+    // A run waits for a scan that is no older than the run. A time in the future would satisfy it
+    // without a new scan, so such a time is forgotten.
     readiness.scanned.take_if(|scanned| is_future(*scanned, now));
 
+    // `None` is less than any time, so without a run the comparison with `run_started` holds.
     let run_started = plan.status.run.as_ref().map(|run| run.started);
     let is_current = readiness.generation == plan.meta.generation
         && readiness.scanned >= run_started
@@ -136,6 +148,8 @@ fn advance_scan(
     match controller.create::<BackupJob>(plan.name(), BTreeMap::new(), job) {
         Ok((_, task)) => readiness.scan_task = Some(task),
         Err(error) => {
+            // A refused scan counts as a failed one. It is repeated after the interval, and a run
+            // goes on with the backups that are already known.
             readiness.scanned = Some(now);
             readiness.scan_error = Some(error.message);
         }

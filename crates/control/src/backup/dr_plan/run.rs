@@ -62,18 +62,21 @@ fn recover_vms(
         return;
     };
     let is_next = |entry: &DrRunVm| entry.state == DrVmState::Waiting && entry.order == order;
+    // If all remaining VMs of this order are already starting, the run waits for them.
     let Some(next) = run.vms.iter().position(is_next) else { return };
 
-    // A scan from before the run may lack the newest backups.
+    // A scan from before the run may lack the newest backups. `advance_scan` starts a new one.
     if readiness.scanned < Some(run.started) {
         return;
     }
+    // The backups of all VMs are chosen at once, so that a later scan cannot mix two generations.
     let has_chosen_backups =
         run.vms.iter().any(|entry| entry.state == DrVmState::Waiting && entry.backup.is_some());
     if !has_chosen_backups {
         choose_backups(controller, plan, run);
     }
 
+    // A VM that fails does not end the run, so that as many as possible are recovered.
     if let Err(error) = start_vm(controller, plan, run.mode, &mut run.vms[next]) {
         fail(&mut run.vms[next], error);
     }
@@ -116,6 +119,9 @@ fn choose_backups(controller: &Controller<'_>, plan: &Object<DrPlan>, run: &mut 
 }
 
 /// Starts the boot test that restores one VM from its chosen backup.
+///
+/// A failover uses a boot test too, to learn when the guest is up, but keeps the VM. After an
+/// error, nothing was submitted and `entry` is unchanged.
 fn start_vm(
     controller: &mut Controller<'_>,
     plan: &Object<DrPlan>,
@@ -134,7 +140,8 @@ fn start_vm(
 
     let mut body = failover_request(controller, plan, &backup)?;
     if mode == DrMode::Test {
-        // The test VM has no NICs, so a dry run finds the networks that a failover would lack.
+        // The test VM has no NICs, so a dry run finds the networks that a failover would lack. It
+        // uses a temporary name, because the original VM may exist. Its transaction is discarded.
         controller.dry_run(|request| {
             body.name = Some(boot_test::test_vm_name(&entry.name, (request.fresh_uid)())?);
             Ok((restore::restore(request, &backup, &body)?.txn, ()))
@@ -220,6 +227,7 @@ fn finish(controller: &mut Controller<'_>, plan: &Object<DrPlan>, run: &DrRun) -
         DrMode::Test => ("last_test", "test"),
         DrMode::Failover => ("last_failover", "failover"),
     };
+    // Storing `None` deletes the current run, which lets the plan start another one.
     controller.store::<DrRun>(RUN, None, Vec::new())?;
     controller.store(section, Some(run), Vec::new())?;
 
@@ -229,7 +237,8 @@ fn finish(controller: &mut Controller<'_>, plan: &Object<DrPlan>, run: &DrRun) -
         return controller.note(Level::Error, "dr-plan.failed", text);
     }
 
-    // A failover that kept VMs of an earlier one has not measured a full recovery.
+    // The recovery time (RTO) is stored only if this run has brought up every VM. A failover that
+    // kept VMs of an earlier one has not measured a full recovery.
     let measured = run.finished.unwrap_or(controller.now);
     let duration_ms = measured.since(run.started);
     if run.vms.iter().all(|vm| vm.state == DrVmState::Up) {
