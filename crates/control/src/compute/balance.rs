@@ -43,8 +43,9 @@ pub fn propose(state: &Snapshot, body: &BalanceRequest, now: Time) -> Result<Bal
     propose_for(state, body, None, now)
 }
 
-/// Greedily picks the best move until the requested gain is reached or no move helps. `usage` holds
-/// the load that the request names, unless that is the allocations.
+/// Proposes migrations that even out the nodes' loads. Greedily picks the best move until the
+/// imbalance has fallen by the requested gain, the limit of moves is reached, or no move helps.
+/// With `usage`, the loads are the VMs' measured usage; without it, their allocations.
 pub fn propose_for(
     state: &Snapshot,
     body: &BalanceRequest,
@@ -75,6 +76,7 @@ pub fn propose_for(
 
     let is_as_requested = body.gain.is_none() || gains_enough(predicted) || moves.len() == limit;
     let summary = summary(moves.len(), before, predicted, is_as_requested);
+    // In the result, an absent `load` stands for allocations.
     let load = body.load.filter(|load| *load != BalanceLoad::Allocated);
     Ok(Balance { summary, before, predicted, load, measured: None, moves })
 }
@@ -163,7 +165,9 @@ struct BalanceContext {
 }
 
 impl BalanceContext {
-    /// Reads the loads of the ready nodes, and finds the VMs that may be moved.
+    /// Reads the loads of the ready nodes, and finds the VMs that may be moved. With `usage`, the
+    /// loads are the VMs' measured usage; without it, their allocations. Nodes that cannot run VMs
+    /// are left out.
     fn of(state: &Snapshot, usage: Option<&VmUsage>) -> Self {
         let nodes = storage_placement::ready_nodes(state);
         let mut loads: Vec<Load> =
@@ -175,6 +179,7 @@ impl BalanceContext {
             let mut node_vms = object::indexed::<Vm>(state, index::NODE, load.node.as_str());
             node_vms.retain(|vm| node_of(vm) == Some(&load.node));
 
+            // `Load::of` has filled in the allocations, which the sum of the measurements replaces.
             if usage.is_some() {
                 load.allocated = Capacity::default();
                 for vm in &node_vms {
@@ -240,12 +245,14 @@ impl BalanceContext {
         }
     }
 
-    /// The moves that gain enough, best first. Ties go to the emptier target node, then to the
-    /// smaller VM, which migrates faster.
+    /// The moves that reduce the imbalance by at least [`GAIN_MIN`], best first. Ties go to the
+    /// emptier target node, then to the smaller VM, which migrates faster. Only loads are compared:
+    /// the caller checks whether the VM can run on the target.
     fn candidates(&self) -> Vec<Candidate> {
         let utilizations: Vec<u64> = self.loads.iter().map(Load::utilization).collect();
         let before = mean_deviation(&utilizations);
 
+        // `vm` is an index into `self.vms`; `from` and `to` are indexes into `self.loads`.
         let mut candidates = Vec::new();
         for (vm, MovableVm { from, size, .. }) in self.vms.iter().enumerate() {
             let mut source = self.loads[*from].clone();

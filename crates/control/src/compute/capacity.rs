@@ -201,9 +201,12 @@ pub(crate) fn fits_page_size(
 }
 
 /// Returns a corrected allocation for a placed VM, with the counter updates. A correction is needed
-/// if the VM now needs less, if the node's settings have changed what it is charged, or
-/// if the node has since reported NUMA cells. Returns `None` if nothing changes or the new
-/// allocation does not fit.
+/// if the VM now needs less, if the node's settings have changed what it is charged, if the node
+/// has since reported NUMA cells, or if the VM gains or loses huge pages. `live` means that a guest
+/// is running on the current allocation.
+///
+/// Returns `None`, and the VM keeps what it has, if nothing changes, if the VM is stopped and has
+/// released its allocation, or if the new allocation does not fit.
 pub(crate) fn corrected_allocation(
     state: &Snapshot,
     node: &Object<Node>,
@@ -385,6 +388,7 @@ pub fn recount(state: &Snapshot, node: &str) -> Vec<(String, i64, i64)> {
         }
     }
 
+    // VMs on other nodes reserve CPUs and memory here for a failover, but do not count as VMs.
     let standing_by = object::indexed::<Vm>(state, index::FAILOVER, node);
     for reservation in standing_by.iter().flat_map(|vm| &vm.status.failover_reservation) {
         for (name, amount) in amounts(node, &VmAllocation::for_failover(reservation)) {

@@ -57,7 +57,8 @@ pub(crate) fn plan(
     plan_for_lost_node(state, &node, vms, now, cache)
 }
 
-/// Fails over the first of `vms` that can move. If none can, records why each of them stays.
+/// Fails over the first of `vms` that can move. If none can, records why each of them stays. `vms`
+/// are in restart order. The planner runs again for the remaining ones after each failover.
 fn plan_for_lost_node(
     state: &Snapshot,
     node: &Object<Node>,
@@ -66,21 +67,22 @@ fn plan_for_lost_node(
     cache: &mut NodeCache,
 ) -> Result<Plan> {
     let is_fenced = node.status.is_off();
-    let lost = describe_loss(node);
+    let loss_text = describe_loss(node);
     let wake = vms.iter().filter_map(|vm| retry_at(vm, is_fenced, now)).min();
 
     let mut reasons = Vec::new();
     for vm in vms {
         let reason = if let Some(volume) = volume_that_needs_fencing(state, &vm, is_fenced)? {
-            format!("{lost}; volume \"{volume}\" is in a SAN pool, so the node must be fenced")
+            format!("{loss_text}; volume \"{volume}\" is in a SAN pool, so the node must be fenced")
         } else if may_fail_over(&vm, is_fenced) {
             match fail_over(state, node, &vm, now, cache) {
                 Ok(txn) => return Ok(Plan::commit(txn)),
                 // A VM that cannot move must not hold up those after it.
-                Err(cause) => format!("{lost}; {}", cause.message),
+                Err(cause) => format!("{loss_text}; {}", cause.message),
             }
         } else {
-            lost.clone()
+            // The VM has no HA, should not run, is migrating, or may still be running.
+            loss_text.clone()
         };
         reasons.push((vm, Some(reason)));
     }
@@ -140,7 +142,8 @@ fn stays_stopped(vm: &Object<Vm>) -> bool {
         && runtime.observed_generation >= vm.meta.generation
 }
 
-/// Places the VM on another node, or fails with the reason why none fits.
+/// Places a VM of the `lost` node on another node, or fails with the reason why it cannot move. The
+/// caller has checked that the old guest no longer runs.
 fn fail_over(
     state: &Snapshot,
     lost: &Object<Node>,

@@ -72,7 +72,8 @@ pub(crate) fn members_by_group(
     Ok(groups)
 }
 
-/// The locations of a group's VMs, excluding the VM with the key `excluded`.
+/// Counts a placement group's VMs by node or by zone, whichever its topology (`spec.over`) is. The
+/// VM with the key `excluded` is left out, as are VMs without a node or a zone to count them for.
 fn members_by_location(
     state: &Snapshot,
     group: &Object<Group>,
@@ -86,6 +87,7 @@ fn members_by_location(
             continue;
         }
 
+        // The placement has index rows for its node and its zone, so the VM need not be decoded.
         let Some(placement) = state.get(&key::section(member_key, PLACEMENT)) else { continue };
         let mut rows = placement.index.iter().filter(|(name, _)| *name == index_name);
         let location = rows.find_map(|(_, value)| parse_location(value, group.spec.over));
@@ -148,7 +150,9 @@ pub(crate) fn rows<'a>(
     rows
 }
 
-/// Adds the preconditions that enforce a strict group's rule at commit.
+/// Adds the preconditions that enforce a strict group's rule when the VM's placement on `node`
+/// commits. The scheduler has checked the rule on its snapshot; these catch concurrent placements.
+/// A location is a node or a zone, depending on the group.
 pub(crate) fn enforce_rule(
     txn: &mut Txn,
     state: &Snapshot,
@@ -173,6 +177,7 @@ pub(crate) fn enforce_rule(
                 Key::new(vm_key),
             ));
         }
+        // The node has no zone to conflict over. The scheduler's filter rejects such nodes.
         (GroupPolicy::AntiAffinity, None) => {}
         (GroupPolicy::Affinity, _) => {
             // Every member's placement writes this section, so two members cannot choose different

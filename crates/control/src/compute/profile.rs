@@ -127,8 +127,10 @@ pub(crate) fn assign_to_new(state: &Snapshot, spec: &mut VmSpec) -> Result<()> {
     Ok(())
 }
 
-/// Copies the profile's settings if the VM names another profile or has dropped its copy. An
-/// omitted profile is kept. `pinned` and `numa` follow unless the request changes them itself.
+/// Applies the performance profile to a VM's changed spec. `tuning` is the VM's copy of the
+/// profile's settings. It is copied again if the request names another profile or omits `tuning`,
+/// and cannot be edited. A request that omits the profile keeps both. `pinned` and `numa` follow
+/// the profile unless the request changes them itself.
 pub(crate) fn assign_to_changed(state: &Snapshot, old: &VmSpec, new: &mut VmSpec) -> Result<()> {
     let Some(name) = &new.profile else {
         new.profile.clone_from(&old.profile);

@@ -99,8 +99,9 @@ pub(crate) fn next_retry(now: Time) -> Time {
     Time((now.0 / RETRY_MS + 1).saturating_mul(RETRY_MS))
 }
 
-/// Places a VM on the best node and reserves its resources in `cache`. The inner `Err` says why no
-/// node fits.
+/// Builds the transaction that places a VM on the best node, and reserves its resources in `cache`,
+/// so that later placements account for it before it commits. The inner `Err` says why no node
+/// fits.
 pub(crate) fn assign(
     state: &Snapshot,
     vm_key: &str,
@@ -112,7 +113,8 @@ pub(crate) fn assign(
     cache.refresh(state);
     let mut constraints = placement_constraints(state, project, vm)?;
     cache.add_group_members(&mut constraints);
-    // A VM that has a node already is leaving one that is lost or has been removed.
+    // A VM that has a node already is leaving one that is lost or has been removed. It could not
+    // restart on a node whose data directory is full.
     if crate::compute::vm::node(vm).is_some() {
         constraints.excluded_nodes.extend(nodes_with_full_disks(state)?);
     }
@@ -122,6 +124,9 @@ pub(crate) fn assign(
     let Some(mut assignment) = best else {
         return Ok(Err(pending_reason(state, cache, &request)));
     };
+
+    // New replicated volumes need a peer: a second node for their copies. If the best node has no
+    // possible peer, the best one that has is chosen instead.
     if let Some(other) = peer::better_primary(cache, &request, vm, &assignment.node) {
         assignment = other.assignment(&request).unwrap_or(assignment);
     }
@@ -129,8 +134,10 @@ pub(crate) fn assign(
     let mut txn = place(state, vm_key, project, vm, &assignment, &constraints, now)?;
 
     // New replicated volumes get their second copies in the same transaction, so that an HA VM is
-    // placed only if another node could restart it.
+    // placed only if another node could restart it. `txn` is empty if the VM was not placed,
+    // because the node has not reported its capacity.
     if peer::is_needed(&constraints) && !txn.is_empty() {
+        // A stopped VM that has `released` its CPUs and memory reserves none on the peer either.
         let needs_failover_reservation = vm.spec.ha == Ha::Restart && !constraints.released;
         match peer::choose(cache, &request, vm, &assignment.node) {
             Some(peer) => {

@@ -70,7 +70,9 @@ pub fn may_run(state: &Snapshot, now: Time) -> Result<bool> {
     Ok(!open_tasks.iter().any(moves_vms))
 }
 
-/// Starts a balance task with the UID `uid` if the imbalance has reached the threshold.
+/// Starts a balance task with the UID `uid` if the imbalance has reached the threshold. The
+/// transaction is empty otherwise, and while VMs are being moved or the period's budget of moves is
+/// spent.
 pub fn run(state: &Snapshot, usage: Option<&VmUsage>, now: Time, uid: Uuid) -> Result<Txn> {
     if !may_run(state, now)? {
         return Ok(Txn::new());
@@ -85,17 +87,19 @@ pub fn run(state: &Snapshot, usage: Option<&VmUsage>, now: Time, uid: Uuid) -> R
         return Ok(Txn::new());
     }
 
-    let mut times = spent_moves(state, settings, now)?;
-    times.extend(std::iter::repeat_n(now, balance.moves.len()));
+    // The budget is kept as one timestamp for each move in the period. Moves are charged in
+    // advance, so those that fail count too.
+    let mut move_times = spent_moves(state, settings, now)?;
+    move_times.extend(std::iter::repeat_n(now, balance.moves.len()));
 
-    let default = object::expect::<Project>(state, None, project::DEFAULT)?;
+    let default_project = object::expect::<Project>(state, None, project::DEFAULT)?;
     let mut fresh_uid = || uid;
-    let mut request = Request::for_controller(ACTOR, state, now, &default, &mut fresh_uid);
+    let mut request = Request::for_controller(ACTOR, state, now, &default_project, &mut fresh_uid);
     let mut txn = execute::start(&mut request, balance)?.txn;
 
     // Two runs must not spend the same budget.
     require_unchanged_record(&mut txn, state, SETTINGS);
     require_unchanged_record(&mut txn, state, SPENT);
-    txn.puts.push(Put::json(Key::new(SPENT), &times)?);
+    txn.puts.push(Put::json(Key::new(SPENT), &move_times)?);
     Ok(txn)
 }

@@ -128,7 +128,8 @@ fn finish_task(
     now: Time,
 ) -> Result<Txn> {
     // Only allocations can be measured now. The metrics show the effect on usage minutes later.
-    balance.measured = balance.load.is_none().then(|| imbalance(snapshot));
+    let balances_allocations = balance.load.is_none();
+    balance.measured = balances_allocations.then(|| imbalance(snapshot));
     balance.summary = final_summary(snapshot, balance);
 
     let errors: Vec<Error> =
@@ -140,6 +141,7 @@ fn finish_task(
         _ => (TaskState::Succeeded, None),
     };
 
+    // The history keeps the task as it is passed here, so it must include the result.
     let mut task = task.clone();
     task.status.balance = Some(balance.clone());
     let project = ProjectRef::of(snapshot, &task)?;

@@ -130,12 +130,14 @@ pub(crate) fn free_capacities(state: &Snapshot, node: &Object<Node>) -> Vec<Cell
     capacities
 }
 
-/// Reads the allocation of a node's cells. Returns whether it has changed.
+/// Updates the allocated capacity and the pinned CPUs of a node's NUMA cells from the store's
+/// counters. Returns whether anything in `capacities` has changed.
 pub(crate) fn read_allocation(
     state: &Snapshot,
     node: &str,
     capacities: &mut [CellCapacity],
 ) -> bool {
+    // Each pinned CPU has a counter whose name ends with the CPU's number.
     let prefix = format!("{}/", counter(PINNED, node));
     let pinned =
         state.counters(&prefix).filter_map(|(name, _)| name[prefix.len()..].parse::<u32>().ok());
@@ -243,7 +245,8 @@ pub(crate) fn reserve_cells(capacities: &mut [CellCapacity], shares: &[CellShare
     }
 }
 
-/// Chooses a VM's allocation in each cell.
+/// Chooses a VM's allocation in the NUMA cells of a node. The result is empty if the node has at
+/// most one cell and the VM pins no CPUs, because the node's totals are enough then.
 pub(crate) fn fit(
     capacities: &[CellCapacity],
     request: &ResourceRequest,
@@ -252,10 +255,12 @@ pub(crate) fn fit(
         return Ok(Vec::new());
     }
     if capacities.is_empty() {
+        // The VM pins CPUs, but the node has reported no cell to take them from.
         return Err(NumaMisfit::Pinned(request.cpus));
     }
 
     match request.numa {
+        // A strict VM never spans more cells than it would on an empty node.
         NumaPolicy::Strict => split_evenly(capacities, request, min_cells(capacities, request)),
         NumaPolicy::Interleave => split_evenly(capacities, request, capacities.len()),
         NumaPolicy::Preferred => {
@@ -377,7 +382,8 @@ fn split_evenly(
     Ok(shares)
 }
 
-/// Fills the free capacity of the cells in the given order.
+/// Spreads a VM unevenly over NUMA cells, by taking all that is free in each, in the given order,
+/// until the request is met. CPUs and memory are taken independently, so a share may lack either.
 fn fill_in_order(
     capacities: &[&CellCapacity],
     request: &ResourceRequest,

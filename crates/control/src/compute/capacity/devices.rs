@@ -33,8 +33,9 @@ pub(crate) fn reserved(state: &Snapshot, node: &str) -> BTreeSet<String> {
     taken.map(|(name, _)| name[prefix.len()..].to_owned()).collect()
 }
 
-/// Adds devices to those that a VM `holds` until its needs are met, from one NUMA `cell` if given.
-/// `reserved` may include the VM's own addresses. Fails with the first need that cannot be met.
+/// Chooses host devices until a VM's needs are met, from one NUMA `cell` if given, and returns them
+/// after those that the VM already `holds`. `reserved` are the addresses that any VM has on the
+/// node, and may include this VM's. Fails with the first need that cannot be met.
 pub(crate) fn choose<'a>(
     node: &Object<Node>,
     reserved: &BTreeSet<String>,
@@ -55,6 +56,7 @@ pub(crate) fn choose<'a>(
                     && cell.is_none_or(|cell| device.cell == Some(cell))
                     && chosen.iter().all(|other| other.address != device.address)
             });
+            // A VM takes a whole IOMMU group, so every address in the device's group must be free.
             let free = candidates
                 .map(|device| assign(node, device, &need.name))
                 .filter(|device| !device.addresses().any(is_taken));

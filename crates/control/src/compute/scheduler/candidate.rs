@@ -60,7 +60,8 @@ pub(super) fn record_versions(state: &Snapshot) -> Vec<(&str, RecordVersion)> {
     nodes.map(|(name, node)| (name, RecordVersion { node, member: member(name) })).collect()
 }
 
-/// The version stamps of all objects of a cluster-scoped kind, sorted by name.
+/// The version stamps of all objects of a cluster-scoped kind, sorted by name. A stamp changes
+/// whenever a record of its object is written or deleted, and is computed without decoding any.
 fn record_stamps<K: Kind>(state: &Snapshot) -> Vec<(&str, ObjectStamp)> {
     let mut stamps: Vec<(&str, ObjectStamp)> = Vec::new();
     let prefix = key::prefix::<K>(None);
@@ -68,7 +69,8 @@ fn record_stamps<K: Kind>(state: &Snapshot) -> Vec<(&str, ObjectStamp)> {
     for record in state.scan(&prefix, &prefix) {
         let name = &record.key.object_key()[prefix.len()..];
 
-        // The hosts of remote hypervisors are no candidates.
+        // This section marks a host of a remote hypervisor, which the scheduler does not use. The
+        // stamp that its earlier records have begun is dropped.
         if record.key.section() == Some(crate::compute::hypervisor::REMOTE) {
             stamps.pop_if(|(last, _)| *last == name);
             continue;
@@ -82,7 +84,7 @@ fn record_stamps<K: Kind>(state: &Snapshot) -> Vec<(&str, ObjectStamp)> {
             None if record.key.section().is_none() => {
                 stamps.push((name, ObjectStamp { records: 1, newest: record.revision }));
             }
-            // An orphaned section of a deleted object.
+            // An orphaned section of a deleted object, or a later section of a remote host.
             None => {}
         }
     }

@@ -128,8 +128,10 @@ impl PlacementConstraints {
     }
 }
 
-/// The disks of other VMs that are migrating into a pool.
+/// The disks of other VMs that are migrating into a pool, with the space that they will take there.
+/// A volume that is missing or has not reported its usage counts as empty.
 fn incoming_disks(state: &Snapshot, vm: &Object<Vm>, pool: &str) -> Result<Vec<IncomingDisk>> {
+    // The index lists records of all kinds in key order, so those of VMs form one range.
     let prefix = key::prefix::<Vm>(None);
     let keys = state.index_keys(index::POOL, pool, &prefix);
     let migrations = keys
@@ -158,7 +160,8 @@ fn incoming_disks(state: &Snapshot, vm: &Object<Vm>, pool: &str) -> Result<Vec<I
     Ok(incoming)
 }
 
-/// Collects what a VM needs from its node, from its spec, volumes, networks and images.
+/// Collects what a VM needs from its node, from its spec, volumes, networks and images. One of
+/// those objects that does not exist adds no constraint.
 pub(crate) fn placement_constraints(
     state: &Snapshot,
     project_ref: &ProjectRef,
@@ -191,6 +194,7 @@ pub(crate) fn placement_constraints(
 
     for name in vm.spec.nics.iter().flatten().filter_map(|nic| nic.network.as_ref()) {
         let network = object::get::<Network>(state, Some(project_ref.uid), name.as_str())?;
+        // User-mode networking is available on every node.
         if let Some(network) = network
             && network.spec.kind != NetworkKind::User
         {
@@ -201,7 +205,8 @@ pub(crate) fn placement_constraints(
     images.sort();
     images.dedup();
     for name in images {
-        // An image in a local pool is copied to any node that needs it.
+        // An image in a shared pool needs a node with that pool. One in a local pool is copied to
+        // any node that needs it, so the nodes that have it are only preferred.
         if let Some(image) = object::get::<Image>(state, Some(project_ref.uid), name.as_str())? {
             match storage_placement::shared(state, &image.spec.pool)? {
                 Some(pool) => constraints.pools.push(pool),
@@ -234,7 +239,7 @@ fn constrain_by_volume(
     images: &mut Vec<ImageName>,
 ) -> Result<()> {
     let volume_key = key::object::<Volume>(Some(project.uid), volume.name());
-    let shared = storage_placement::shared(state, &volume.spec.pool)?;
+    let shared_pool = storage_placement::shared(state, &volume.spec.pool)?;
 
     let Some(location) = &volume.status.location else {
         // The volume will be created on the VM's node. A copy can be made only where its source is.
@@ -252,17 +257,18 @@ fn constrain_by_volume(
     };
 
     let replicated = ReplicatedVolume::read(state, &volume)?.filter(|replicated| {
-        // A volume that is moving into the pool still depends on its source.
-        let is_movable = shared.is_some() || replicated.placement.pool == volume.spec.pool;
+        // A volume that is moving into a replicated pool still depends on its old pool. Unless that
+        // one is shared, the volume is treated as a local one.
+        let is_movable = shared_pool.is_some() || replicated.placement.pool == volume.spec.pool;
         is_movable && !replicated.placement.nodes.is_empty()
     });
 
     if let Some(replicated) = replicated {
         let replicated_pool = replicated.pool(state)?;
-        constraints.pools.extend(shared);
+        constraints.pools.extend(shared_pool);
         constraints.pools.push(replicated_pool);
         constraints.replicated.push(replicated);
-    } else if let Some(pool) = shared {
+    } else if let Some(pool) = shared_pool {
         constraints.shared_volumes.push(volume_key);
         constraints.pools.push(pool);
     } else if unused_volume::is_movable(state, &volume_key, &volume) {
@@ -270,6 +276,7 @@ fn constrain_by_volume(
         constraints.pools.extend(storage_placement::restricted(state, &volume.spec.pool)?);
         images.extend(volume.spec.image);
     } else {
+        // The volume pins the VM to its node, unless a migration sets `into` to a destination pool.
         let display_name = display_ref(&volume.reference());
         let node = location.node.clone();
         constraints.local.push(LocalVolume { volume, display_name, node, into: None });

@@ -27,8 +27,8 @@ pub(crate) fn dry_run_evacuation(state: &Snapshot, node: &Object<Node>) -> Resul
     })
 }
 
-/// Places a node's VMs on the other nodes. They share one cache, so each VM finds only the room
-/// that the earlier ones have left.
+/// Dry-runs the placement of a node's VMs on the other nodes. They share one cache, so each VM
+/// finds only the room that the earlier ones have left.
 fn dry_run_without(
     state: &Snapshot,
     node: &Object<Node>,

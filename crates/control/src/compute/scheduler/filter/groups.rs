@@ -14,7 +14,8 @@ pub(super) fn check<'a>(
     strict.try_for_each(|constraint| check_group(candidate, request, constraint))
 }
 
-/// Checks that the VM would keep one group's rule on this node.
+/// Checks that the VM would keep one group's rule on this node. A location is a node or a zone,
+/// depending on the group, and `constraint.others` holds the locations of the group's other VMs.
 fn check_group<'a>(
     candidate: &CandidateNode,
     request: &PlacementRequest<'_>,
@@ -29,6 +30,7 @@ fn check_group<'a>(
     };
 
     match (spec.policy, location) {
+        // A node without a zone cannot be shown to be in another zone than the other VMs.
         (GroupPolicy::AntiAffinity, None) => Err(Rejection::NoZone(name)),
         (GroupPolicy::AntiAffinity, Some(location)) => match constraint.others.get(location) {
             Some(members) => Err(Rejection::AntiAffinity(name, &members.first, relation)),
@@ -45,6 +47,7 @@ fn check_group<'a>(
                 return Ok(());
             };
 
+            // If the group is split already, the location of any of its VMs is accepted.
             if location.is_some_and(|location| constraint.others.contains_key(location)) {
                 return Ok(());
             }
