@@ -126,7 +126,9 @@ impl Autoscaler {
         let predictions =
             tracked.forecasts.update(&*self.metrics, group, &readings, now, &mut series).await;
 
-        // The queries take time. If the group was changed meanwhile, they answer an old policy.
+        // The queries take time. If the group was changed meanwhile, they answer an old policy, and
+        // the decision is left to the next evaluation. Otherwise `latest` differs only in its
+        // status.
         let state = self.store.snapshot();
         let project = object::expect::<novacron_model::Project>(&state, None, project_of(group))?;
         let latest = object::get::<ScalingGroup>(&state, Some(project.meta.uid), group.name())?;
@@ -136,6 +138,7 @@ impl Autoscaler {
             tracked.evaluator.evaluate(&state, &latest, &readings, &predictions, now)?;
         let txn = evaluation.txn.take();
         add_sizes(&mut series, &latest, &evaluation);
+        // The next scrape of this node's metrics exports the loads, forecasts and sizes.
         self.published.lock().insert(group.meta.uid, series);
 
         let Some(txn) = txn else { return Ok(()) };

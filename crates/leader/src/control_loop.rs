@@ -63,9 +63,11 @@ impl ControlLoop {
             let state = self.store.snapshot();
             let mut watch = self.store.watch(Selection::Prefix(String::new()), state.revision());
             self.queue.extend(control::object_keys(&state));
-            // A snapshot keeps every record that is replaced or deleted later.
+            // Holding the snapshot would keep every record in memory that is replaced or deleted
+            // later.
             drop(state);
 
+            // The audit checks the store's counters against its objects.
             let mut audit_at = self.clock.now();
             loop {
                 audit_at = self.audit_if_due(audit_at).await;
@@ -80,6 +82,7 @@ impl ControlLoop {
                         Some(Err(_)) => break,
                         Some(Ok(changes)) => self.on_changes(&changes),
                     },
+                    // `next_timer` is the present while any object is still queued.
                     () = sleep_until(&*self.clock, self.next_timer().min(audit_at)) => {}
                 }
             }
@@ -118,8 +121,11 @@ impl ControlLoop {
         self.queue.insert(key.clone());
     }
 
-    /// Runs one round of planning and commits the plans.
+    /// Plans a limited number of queued objects against one snapshot, and commits the plans.
+    /// Objects whose plans cannot be committed are queued again.
     async fn reconcile(&mut self) {
+        // `sweep` is the rest of the previous queue. It is finished first, so that objects that
+        // keep changing cannot starve the others.
         if self.sweep.is_empty() {
             self.sweep.extend(std::mem::take(&mut self.queue));
         }
@@ -132,6 +138,7 @@ impl ControlLoop {
         let plans = self.planners.round(&state, &round, self.clock.now());
         metrics::histogram!("novacron_scheduler_round_seconds").record(started.elapsed());
 
+        // There is one plan and one span for each key, in the order of `round`.
         let mut commits = Vec::new();
         for ((key, plan), span) in round.iter().zip(plans).zip(spans) {
             if let Some(wake) = plan.wake {

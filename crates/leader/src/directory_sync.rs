@@ -35,8 +35,9 @@ impl DirectorySync {
         while_leading(&self.store, || self.schedule()).await;
     }
 
-    /// Starts a round for each provider that is due. Rounds run concurrently, so that a provider
-    /// that is down does not delay the others.
+    /// Starts a round, which checks all known users against the directory, for each LDAP provider
+    /// that is due. Rounds run concurrently, so that a provider that is down does not delay the
+    /// others. Never returns; dropping it cancels the running rounds.
     async fn schedule(&self) {
         // The end of each provider's last round; `None` while one is running.
         let mut finished: BTreeMap<Uuid, Option<Instant>> = BTreeMap::new();
@@ -60,6 +61,7 @@ impl DirectorySync {
                 let Some(spec) = provider.spec.ldap.clone() else { continue };
                 let pause = Duration::from_secs(spec.sync_interval.0);
                 let is_due = match finished.get(&provider.meta.uid) {
+                    // This leader has not checked the provider yet.
                     None => true,
                     Some(None) => false,
                     Some(Some(ended_at)) => ended_at.elapsed() >= pause,
@@ -106,7 +108,8 @@ impl DirectorySync {
         first_error.map_or(Ok(()), Err)
     }
 
-    /// Looks one user up in the directory, and stores the account's state and groups.
+    /// Looks one user up in the directory, and stores the account's state and groups. Skips a user
+    /// who has been deleted, or no longer has an external identity.
     async fn check_user(
         &self,
         directory: &mut Directory,
@@ -117,7 +120,8 @@ impl DirectorySync {
         let Some(user) = object::get::<User>(&state, None, name)? else { return Ok(()) };
         let Some(identity) = &user.status.identity else { return Ok(()) };
 
-        // After a change of the provider, the next round checks the user.
+        // `directory` was connected with the provider as it was when this round of checks began. If
+        // the provider has changed since, the user is left to the next round.
         let current = provider::directory_of(&state, &user);
         if current.is_none_or(|(current, _)| current.meta != provider.meta) {
             return Ok(());
@@ -136,6 +140,8 @@ impl DirectorySync {
 
         let now = self.clocks.now();
         let txn = plan_user(&state, provider, &user, &account, now, &mut Uuid::now_v7)?;
+        // After a concurrent change the result is dropped, and the next round checks the user
+        // again.
         commit_unless_stale(self.store.as_ref(), txn).await
     }
 }

@@ -45,6 +45,7 @@ impl HistoryMirror {
         };
 
         let event = Event {
+            // The store assigns the sequence number.
             sequence: 0,
             time: self.clock.now(),
             level,

@@ -128,8 +128,10 @@ impl Leases {
         self.clocks.clone()
     }
 
-    /// Renews this node's lease. If another member is the leader, `call_leader` calls
-    /// [`Leases::handle_renewal`] on that member.
+    /// Asks one member, the presumed leader, to renew this node's lease. If that is another member,
+    /// `call_leader` calls [`Leases::handle_renewal`] on it, and yields `None` without a response.
+    ///
+    /// No response counts as a refusal. After a refusal, later calls try the other members too.
     pub async fn renew<F: Future<Output = Option<LeaseResponse>>>(
         &self,
         store: &RaftStore,
@@ -140,7 +142,8 @@ impl Leases {
             return RenewResponse::Alone;
         }
 
-        // A leader that Raft has newly named is asked first.
+        // A leader that Raft has newly named is asked first. Without such a candidate, the search
+        // guesses by asking the members in turn, because Raft's view on this node may be stale.
         let mut leader = store.leader();
         let raft_leader = *leader.borrow_and_update();
         let peer = {
@@ -165,7 +168,8 @@ impl Leases {
             _ = leader.changed() => None,
         };
 
-        // A new leader refuses until it has recorded its tenure, so it gets every other request.
+        // A new leader refuses until it has committed its tenure record. So after each guess that
+        // brings no hint, the leader that Raft names is asked again.
         let (search, known_leader) = &mut *self.search();
         let outcome = search.record(&peer, response.as_ref());
         if search.candidate.is_none() && search.is_guessing {
@@ -254,7 +258,8 @@ async fn monitor_leases(leases: &Leases, store: &RaftStore) {
     tokio::join!(watch_quorum, watch_health);
 }
 
-/// Starts a tenure if one is due, and otherwise commits the changes of the nodes' health.
+/// Starts a tenure if one is due, and otherwise commits the changes of the nodes' health. A tenure
+/// is the record of the leader and its lease length, without which it grants no lease.
 async fn check_leases(leases: &Leases, store: &RaftStore) -> Result<()> {
     // Without a quorum no node can renew, so silence says nothing about it. A transaction that
     // declared it lost would wait in the log, and commit as soon as the quorum is back.
@@ -266,17 +271,20 @@ async fn check_leases(leases: &Leases, store: &RaftStore) -> Result<()> {
         return start_tenure(leases, store, txn).await;
     }
 
-    let (changes, checkpoint) = leases.due_changes(store)?;
+    let (changes, suspensions_txn) = leases.due_changes(store)?;
     let commits = changes.iter().map(|change| store.commit_leading(change.txn.clone()));
+    // `join_all` keeps the order of `changes`.
     for (change, outcome) in changes.iter().zip(join_all(commits).await) {
         match outcome {
             Some(Ok(_)) => {
                 debug!(node = change.node, state = ?change.state, "a node's health has changed");
+                // A node that was declared lost gets leases again only once its return is stored.
                 if let Some(table) = leases.lock().as_mut() {
                     table.mark_committed(change);
                 }
             }
-            // The next check decides again.
+            // The leadership was lost (`None`), or the change is stale. The next check decides
+            // again.
             None | Some(Err(CommitError::Precondition { .. })) => {}
             Some(Err(error)) => {
                 warn!(%error, node = change.node, "cannot store a node's health state");
@@ -284,8 +292,9 @@ async fn check_leases(leases: &Leases, store: &RaftStore) -> Result<()> {
         }
     }
 
-    if !checkpoint.is_empty() {
-        commit(store, checkpoint).await?;
+    // This stores how long each suspension of HA still lasts, and deletes those that have run out.
+    if !suspensions_txn.is_empty() {
+        commit(store, suspensions_txn).await?;
     }
     Ok(())
 }

@@ -84,7 +84,8 @@ async fn add_missing_learner(
     }
 }
 
-/// The replicas that Raft should have, and which of them should vote.
+/// Returns the replicas that Raft should have, and which of them should vote. `observed` is Raft's
+/// current membership, and `members` are the cluster's members in the store.
 fn desired_membership(
     state: &Snapshot,
     observed: &[RaftMember],
@@ -96,6 +97,7 @@ fn desired_membership(
     let current_voters: BTreeSet<u64> =
         observed.iter().filter(|member| member.voter).map(|member| member.number).collect();
 
+    // The candidates borrow their zones from this list, which is in the order of `members`.
     let zones: Vec<Option<Name>> = members.iter().map(|member| zone(state, member)).collect();
     let candidates = members.iter().zip(&zones).map(|(member, zone)| {
         let number = member.spec.number;

@@ -15,6 +15,8 @@ use crate::{CommitLogger, control_loop, meters};
 
 /// Runs the leader's services whenever this node is the leader. If the control loop exits on its
 /// own, the whole server shuts down: a server that responds but plans nothing would look healthy.
+///
+/// `end` is the server's shutdown token. Returns when it is cancelled or the store is closed.
 pub async fn lead(
     leases: Arc<Leases>,
     store: Arc<RaftStore>,
@@ -40,7 +42,7 @@ pub async fn lead(
         let health = tokio::spawn(watch_nodes(leases.clone(), store.clone(), term.clone()));
         let metering = tokio::spawn(meters::run(store.clone(), leases.clock(), term.clone()));
 
-        let early_exit = tokio::select! {
+        let planning_exit = tokio::select! {
             result = &mut planning => Some(result),
             _ = leader.wait_for(|leader| *leader != Some(own)) => None,
             () = end.cancelled() => None,
@@ -54,7 +56,9 @@ pub async fn lead(
         health.await.map_err(failed("the node health monitor failed"))?;
         metering.await.map_err(failed("metering has failed"))?;
 
-        match early_exit {
+        // The control loop is awaited only if it was still running. Its exit during a shutdown is
+        // expected.
+        match planning_exit {
             None => planning.await.map_err(failed("the control loop failed"))?,
             Some(_) if end.is_cancelled() => {}
             Some(result) => {

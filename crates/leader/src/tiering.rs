@@ -83,7 +83,8 @@ impl Tiering {
         while_leading(&self.store, || self.lead()).await;
     }
 
-    /// Evaluates each policy whenever its inputs have changed.
+    /// Evaluates each tiering policy once per step (its sampling period), and again when its spec
+    /// changes or its time window opens or closes. Runs until it is dropped at the end of the term.
     async fn lead(&self) {
         self.store.catch_up().await;
         let cache = HistoryCache::default();
@@ -96,6 +97,7 @@ impl Tiering {
 
             for Object { meta, spec, .. } in policies {
                 let inputs = EvaluationInputs {
+                    // A step counts only once the nodes have had time to store its last samples.
                     step: settled_steps(self.clock.now(), spec.step),
                     generation: meta.generation,
                     is_in_window: spec.is_in_window(self.clock.now()),
@@ -104,6 +106,7 @@ impl Tiering {
                     continue;
                 }
 
+                // After a failure the inputs are not recorded, so the policy stays due.
                 if let Err(error) = self.run_policy(&cache, &meta.name).await {
                     tracing::warn!(%error, policy = meta.name, "tiering failed; retrying");
                     sleep(RETRY_DELAY).await;

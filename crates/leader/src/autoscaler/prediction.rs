@@ -29,7 +29,9 @@ pub(super) struct Forecasts {
 }
 
 impl Forecasts {
-    /// Adds the readings, and returns the predicted peaks. Adds both to `series`.
+    /// Feeds the readings to a predictor for each signal (metric or query) that the group's policy
+    /// targets, and returns the peak load that each predicts until a new member could be serving.
+    /// Records the loads and the peaks in `series`.
     pub async fn update(
         &mut self,
         metrics: &dyn MetricsQuery,
@@ -41,14 +43,16 @@ impl Forecasts {
         let policy = &group.spec.policy;
         let settings = Some((policy.interval, policy.season));
 
-        // Only the predictors of the current targets are put back.
+        // Only the predictors of the current targets are put back. A predictor is built for one
+        // interval and season, so a change of either discards them all.
         let mut old_predictors = std::mem::take(&mut self.predictors);
         if self.settings != settings {
             self.settings = settings;
             old_predictors.clear();
         }
 
-        // Metrics are averages, so they lag by half of the window.
+        // The forecast must cover a member's start-up, the time until the next evaluation, and the
+        // lag of the metrics, which are averages over the window.
         let startup = group.status.fleet.startup.unwrap_or(STARTUP_DEFAULT);
         let horizon = millis(startup) + millis(policy.interval) + millis(policy.window) / 2;
 
@@ -73,7 +77,8 @@ impl Forecasts {
                 ("metric", &*name),
             ];
 
-            // Members that have not reported yet are assumed to carry their share.
+            // The load is the total of the group. Members that have not reported yet are assumed to
+            // carry the average.
             let serving = f64::from(group.status.serving.max(1));
             let load = readings.get(&signal).map(|reading| reading.average * serving);
             if let Some(load) = load {
@@ -87,12 +92,16 @@ impl Forecasts {
                 Some(predictor) => Some(predictor),
                 None => restore_predictor(metrics, group, &name, now).await,
             };
+            // If the history cannot be read, the next evaluation tries again.
             let Some(mut predictor) = predictor else { continue };
 
+            // The predictor ignores NaN, and predicts nothing for it.
             let sample = Sample::new(now.0, load.unwrap_or(f64::NAN));
             let observed = tokio::task::spawn_blocking(move || {
                 (predictor.observe(sample, horizon), predictor)
             });
+            // A predictor that panics is lost, and the next evaluation restores it from the
+            // history.
             let Ok((peak, predictor)) = observed.await else { continue };
 
             if let Some(peak) = peak {
@@ -105,7 +114,9 @@ impl Forecasts {
     }
 }
 
-/// A predictor with the stored history of a load; `None` while that cannot be read.
+/// Builds a predictor from the load that was published for the group earlier, possibly by another
+/// leader. Returns `None` if the query fails, so that the caller tries again later instead of
+/// keeping a predictor without history.
 async fn restore_predictor(
     metrics: &dyn MetricsQuery,
     group: &Object<ScalingGroup>,
@@ -114,12 +125,12 @@ async fn restore_predictor(
 ) -> Option<DemandPredictor> {
     let policy = &group.spec.policy;
     let mut predictor = DemandPredictor::new(millis(policy.interval), policy.season.map(millis));
-    let (step, length) = predictor.history_needed();
+    let (step, history_ms) = predictor.history_needed();
 
     let selector = format!("{LOAD}{{scaling_group=\"{}\",metric=\"{metric}\"}}", group.name());
     let expression = format!("max(avg_over_time({selector}[{step}ms]))");
     let resolution = Duration::from_millis(step.unsigned_abs());
-    let mut query = Query::range(expression, Time((now.0 - length).max(0)), now, resolution)
+    let mut query = Query::range(expression, Time((now.0 - history_ms).max(0)), now, resolution)
         .in_project(project_of(group));
     query.timeout = Some(QUERY_TIMEOUT);
 
@@ -127,6 +138,8 @@ async fn restore_predictor(
     let result =
         result.inspect_err(|error| debug!(%error, "cannot read a group's past load")).ok()?;
 
+    // A point is the average of the step that ends at its time, so it belongs in that step's
+    // middle.
     for point in result.series.iter().flat_map(|series| &series.points) {
         predictor.remember(Sample::new(point.time.0 - step / 2, point.value));
     }

@@ -39,6 +39,8 @@ impl CapacityMetrics {
 
 #[async_trait]
 impl MetricSource for CapacityMetrics {
+    /// Records the cluster's allocated and allocatable CPUs and memory, and the time until each
+    /// resource is forecast to run out. Only the leader does, so that each series exists once.
     async fn collect(&self, out: &mut Scrape) {
         if !(self.is_leader)() {
             return;
@@ -50,6 +52,7 @@ impl MetricSource for CapacityMetrics {
         let mut allocated_memory = 0.0;
         let mut total_memory = 0.0;
         for node in object::list::<Node>(&state, None) {
+            // A node has no capacity until it has reported. CPUs are counted in thousandths.
             let Some(size) = capacity::of(&node) else { continue };
             let allocated = capacity::allocated(&state, node.name());
             allocated_cpus += float(allocated.cpu.0) / 1000.0;

@@ -33,8 +33,9 @@ impl Schedule {
     }
 }
 
-/// Starts the check of each BMC that is due, and never returns.
+/// Reads the power state from each BMC whenever its check is due, and never returns.
 pub(super) async fn run(control: &PowerControl) {
+    // A BMC has the name of its node. Its `next_at` is `None` while its check is running.
     let mut schedules: BTreeMap<String, Schedule> = BTreeMap::new();
     let mut running = FuturesUnordered::new();
     let mut ticks = interval(POLL_INTERVAL);
@@ -58,11 +59,14 @@ pub(super) async fn run(control: &PowerControl) {
         schedules.retain(|node, schedule| {
             schedule.next_at.is_none() || bmcs.iter().any(|bmc| bmc.name() == node)
         });
+        // Only the checks of a responding node that could become the leader count.
         if bmcs.is_empty() || !checks::is_checker(&state, control.node.as_str()) {
             continue;
         }
 
         for bmc in bmcs {
+            // The basis is the state whose change makes a check due at once. A BMC has none, and
+            // must not be contacted, if its node's name may stand for another machine by now.
             let Some(basis) = CheckBasis::of_bmc(&state, &bmc) else { continue };
             let is_due = schedules.get(bmc.name()).is_none_or(|schedule| schedule.is_due(basis));
             if is_due && running.len() < CONCURRENT_MAX {

@@ -93,6 +93,9 @@ async fn change_power(control: &PowerControl, pending: &PendingOperation) -> Res
     let bmc = control.connect(&pending.bmc.spec)?;
     let action = pending.operation.action;
 
+    // `record_off` stores that the machine was seen off, which may fence a lost node. Before a
+    // power-on, it also keeps fencing and a new leader from cutting the power during the boot: a
+    // cycle that is resumed skips this step.
     if pending.needs_power_off() {
         power_off(control, pending, &bmc).await?;
         commit(control, |state, now| pending.record_off(state, now)).await?;
@@ -104,6 +107,7 @@ async fn change_power(control: &PowerControl, pending: &PendingOperation) -> Res
 
     match bmc.power_state().await {
         Ok(PowerState::On) => return Ok(()),
+        // A cycle has recorded this already.
         Ok(PowerState::Off) if action == PowerAction::On => {
             commit(control, |state, now| pending.record_off(state, now)).await?;
         }

@@ -25,6 +25,8 @@ impl AlertSeries {
 
 #[async_trait]
 impl MetricSource for AlertSeries {
+    /// Records the number of pending and of firing alerts by rule, severity and project. Only the
+    /// leader does, so that each series exists once.
     async fn collect(&self, out: &mut Scrape) {
         if !(self.is_leader)() {
             return;
