@@ -278,11 +278,13 @@ pub(crate) fn plan(state: &Snapshot, policy_key: &str, now: Time) -> Result<Plan
         run = Some(new_run(&pass.coverage.vms, now));
     }
 
-    // The error of a background step belongs to the current run, or else to the last one.
+    // A background step is one that had not ended when the next run was due. Its error belongs to
+    // the current run, or else to the last one.
     let mut last_run = policy.status.last_run.clone().unwrap_or_default();
     pass.collect_background_steps(run.as_mut().unwrap_or(&mut last_run))?;
     match &mut run {
         Some(run) => pass.advance(run)?,
+        // Without `finished`, `last_run` is only the default from above, and is not stored.
         None if last_run.finished.is_some() => {
             pass.controller.store("last_run", Some(&last_run), Vec::new())?;
         }
@@ -290,11 +292,14 @@ pub(crate) fn plan(state: &Snapshot, policy_key: &str, now: Time) -> Result<Plan
     }
 
     let PolicyPass { mut controller, coverage, maintenance, wake, .. } = pass;
+    // Taking a finished run leaves `None`, which deletes the section `RUN` below.
     if let Some(finished) = run.take_if(|run| run.finished.is_some()) {
         let section = if finished.prune_only { "last_prune" } else { "last_run" };
         controller.store(section, Some(&finished), Vec::new())?;
     }
 
+    // The policy wakes when a task changes: a VM's backup, a manual run's own, or the current
+    // step's.
     let tasks = run.iter().flat_map(|run| {
         run.vms.iter().filter_map(|vm| vm.task).chain(run.task).chain(run.step_task)
     });
@@ -303,6 +308,7 @@ pub(crate) fn plan(state: &Snapshot, policy_key: &str, now: Time) -> Result<Plan
     controller.store(COVERAGE, Some(&coverage), Vec::new())?;
     controller.store("maintenance", Some(&maintenance), Vec::new())?;
 
+    // The transaction requires these sections to be unchanged, so that no run starts twice.
     Ok(match controller.finish(&[RUN, COVERAGE]) {
         Some(txn) => Plan::commit(txn),
         None => Plan::wake(wake),

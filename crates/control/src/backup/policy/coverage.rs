@@ -25,7 +25,8 @@ impl PolicyPass<'_> {
             && vm.status.import.is_none()
     }
 
-    /// The selected VMs with their newest backups.
+    /// The VMs that the policy selects, with the times of their newest backups and replicas. The
+    /// other fields carry over from the stored status; `update_overdue` later recomputes `overdue`.
     pub(super) fn covered_vms(&self) -> Result<Vec<CoveredVm>> {
         let controller = &self.controller;
         let spec = &self.policy.spec;
@@ -42,6 +43,7 @@ impl PolicyPass<'_> {
             Ok(CoveredVm {
                 name: Name::new(vm.name())?,
                 uid,
+                // Runs that were due before this time do not make the VM overdue.
                 since: old.map_or(controller.now, |old| old.since.min(controller.now)),
                 last_backup: backups.get(&uid).copied(),
                 last_replica: replicas.get(&uid).copied(),
@@ -76,27 +78,30 @@ impl PolicyPass<'_> {
         let policy = self.policy;
         let now = self.controller.now;
         let schedule = &policy.spec.schedule;
-        let is_changed = self.coverage.generation != policy.meta.generation;
+        let is_spec_changed = self.coverage.generation != policy.meta.generation;
 
         let upcoming = schedule.after(now)?;
         let next = match self.coverage.next {
             _ if policy.spec.paused => None,
+            // A run that is due stays due until it starts, even if the spec has changed.
             Some(next) if next <= now => Some(next),
-            // A later time was computed while the clock was ahead. One run of slack keeps a clock
-            // that steps back from repeating a run.
-            Some(next) if !is_changed && next <= schedule.after(upcoming)? => Some(next),
+            // The stored time stays unless it lies beyond the next two runs, which means that it
+            // was computed while the clock was ahead. Allowing the second run keeps a clock that
+            // steps back from repeating the first.
+            Some(next) if !is_spec_changed && next <= schedule.after(upcoming)? => Some(next),
             _ => Some(upcoming),
         };
 
         let mut vms = self.covered_vms()?;
         for vm in &mut vms {
             // A new schedule must not make a VM overdue for runs that it would have had earlier.
-            if is_changed && !vm.overdue {
+            if is_spec_changed && !vm.overdue {
                 vm.since = now;
             }
             self.update_overdue(vm)?;
         }
 
+        // A paused policy has no next run, and `wake_at` ignores a time that is not in the future.
         self.wake_at(next.unwrap_or(now));
         self.coverage.generation = policy.meta.generation;
         self.coverage.next = next;

@@ -42,7 +42,8 @@ impl PolicyPass<'_> {
         Ok(true)
     }
 
-    /// Requests the deletion of one backup that nothing keeps. Returns whether it has.
+    /// Requests the deletion of one backup that no retention rule or exemption keeps, and returns
+    /// whether it has. It stops at one, because a reconciliation submits at most one request.
     fn delete_next_expired(&mut self, run_started: Time) -> Result<bool> {
         for decision in self.decide_retention(run_started)? {
             if !decision.kept_by.is_empty() {
@@ -52,6 +53,9 @@ impl PolicyPass<'_> {
 
             let deleted = self.controller.submit(|request| {
                 let mut txn = Txn::new();
+
+                // If the repository is a second name for another one, this would delete the
+                // original.
                 repository::check_distinct(request.state, &backup.spec.repository)?;
                 volume_copy::require_no_copies(request.state, &mut txn, &backup)?;
                 storage_placement::mark_for_deletion(request, &mut txn, &backup)?;
@@ -88,15 +92,18 @@ impl PolicyPass<'_> {
         Ok(decisions)
     }
 
-    /// What keeps each of the policy's backups. A failed one stays until the next run.
+    /// Lists the reasons to keep each of the policy's backups; one without any has expired. Backups
+    /// that are already being deleted are left out. A failed one stays until the next run.
     fn decide_retention(&self, run_started: Time) -> Result<Vec<RetentionDecision>> {
-        // The rules count the backups of each VM in each repository separately.
+        // The rules count the backups of each VM in each repository separately. Unfinished and
+        // failed backups have no `data`, and so no VM and no time. Only an exemption keeps them.
         let mut groups: BTreeMap<(&Name, Option<Uuid>), Vec<&Object<Backup>>> = BTreeMap::new();
         for backup in self.backups.iter().filter(|backup| backup.meta.deleting.is_none()) {
             let vm_uid = backup.status.data.as_ref().map(|data| data.vm_uid);
             groups.entry((&backup.spec.repository, vm_uid)).or_default().push(backup);
         }
 
+        // Only a backup that this cluster has created has a `source`, unlike one that a scan found.
         let sources = self.backups.iter().filter_map(|backup| backup.status.source.as_ref());
         let own_vms: BTreeSet<Uuid> = sources.map(|source| source.vm_uid).collect();
 
@@ -122,7 +129,8 @@ impl PolicyPass<'_> {
         Ok(decisions)
     }
 
-    /// Why the retention rules do not apply to a backup.
+    /// The reason to keep a backup whatever the retention rules say, or `None` if they alone
+    /// decide. `own_vms` are the VMs that this policy has backed up in this cluster.
     fn exemption(
         &self,
         backup: &Object<Backup>,
@@ -131,6 +139,9 @@ impl PolicyPass<'_> {
     ) -> Option<&'static str> {
         let spec = &self.policy.spec;
         let repository = &backup.spec.repository;
+
+        // A backup without `data` is unfinished or has failed. A failed one stays until the next
+        // run.
         let Some(data) = &backup.status.data else {
             let failed_earlier = backup.status.error.is_some() && backup.meta.created < run_started;
             return if failed_earlier { None } else { Some("part of the current run") };
@@ -146,6 +157,7 @@ impl PolicyPass<'_> {
         let state = self.controller.state;
         let project = self.controller.scope();
         if *repository == spec.repository {
+            // A replication that continues in the background may have yet to copy this backup.
             let lacks_backup = |replica| find_by_id(state, project, replica, data.id).is_none();
             if self.is_in_background(PolicyStep::Replicate)
                 && spec.replicate_to.as_ref().is_some_and(lacks_backup)
@@ -154,7 +166,7 @@ impl PolicyPass<'_> {
             }
 
             // A scan restores the labels that a backup was created with, which a user may have
-            // changed since.
+            // changed since. They therefore do not prove that the policy may delete it.
             let is_from_scan = backup.status.source.is_none();
             return if is_from_scan { Some("found by a scan") } else { None };
         }
@@ -167,13 +179,13 @@ impl PolicyPass<'_> {
             return Some("found by a scan");
         }
 
-        // A replica expires only after its original.
+        // A replica is exempt only while its original exists and is not being deleted.
         let original = find_by_id(state, project, &spec.repository, data.id)?;
         if original.meta.deleting.is_some() { None } else { Some(ORIGINAL_KEPT) }
     }
 
-    /// The rules that keep each time. Damaged backups do not displace intact ones. The backups that
-    /// were taken last stay whatever their clocks showed, as does the newest that has booted.
+    /// Applies the retention rules to the backups of one VM in one repository. Returns the times of
+    /// the backups to keep, each with the names of the rules that keep it.
     fn apply_rules(
         &self,
         backups: &[&Object<Backup>],
@@ -182,15 +194,19 @@ impl PolicyPass<'_> {
         let now = self.controller.now;
         let all = backups.iter().copied().filter_map(taken).collect();
         let intact = backups.iter().copied().filter_map(usable_since).collect();
+        // The rules run a second time on the intact backups, so that damaged ones displace none.
         let mut kept = spec.keep.select(&spec.schedule, &all, now)?;
         kept.extend(spec.keep.select(&spec.schedule, &intact, now)?);
 
+        // A wrong clock can make a recent backup look older than its predecessor. The rule `last`
+        // therefore also follows the recorded order of the backups.
         let usable = backups.iter().filter(|backup| usable_since(backup).is_some());
         let usable = usable.filter_map(|backup| backup.status.data.as_ref()).collect();
         for data in order::last_with_earlier_time(usable, spec.keep.last, now) {
             kept.entry(data.taken).or_insert_with(|| vec!["last"]);
         }
 
+        // The newest usable backup always stays, as does the newest that has passed a boot test.
         let mut booted = backups.to_vec();
         booted.retain(|backup| {
             backup.status.boot_test.as_ref().is_some_and(|test| test.state == BootTestState::Passed)

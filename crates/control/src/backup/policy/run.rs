@@ -176,6 +176,7 @@ impl PolicyPass<'_> {
         let replica = spec.replicate_to.as_ref();
 
         let is_scrub_due = |last| spec.scrub && has_elapsed(last, spec.scrub_interval, run.started);
+        // Each `?` skips a step that needs a quota or a replica, if the policy has none.
         let (operation, repository) = match run.step {
             PolicyStep::CheckQuota if maintenance.usage >= spec.quota? => {
                 (BackupOperation::Prune, primary)
@@ -203,7 +204,8 @@ impl PolicyPass<'_> {
             return None;
         }
 
-        // Backups from releases up to 0.2.0 lack the UID label, and must be replicated too.
+        // A sync selects the policy's backups by their labels. Those from releases up to 0.2.0 lack
+        // the label with the policy's UID, and must be replicated too.
         let mut selector = if is_sync { self.labels() } else { BTreeMap::new() };
         if self.backups.iter().any(|backup| !backup.meta.labels.contains_key(UID_LABEL)) {
             selector.remove(UID_LABEL);
@@ -218,17 +220,20 @@ impl PolicyPass<'_> {
         })
     }
 
-    /// Tests the VM whose last test is oldest. Returns `true` when none is left, or when the next
-    /// run is due: tests must not delay backups.
+    /// Starts a boot test of this run's backup of the VM whose last test is oldest. Returns `true`
+    /// if the step is complete instead: no VM is left to test, or the next run is due, whose
+    /// backups must not be delayed.
     fn start_boot_test(&mut self, run: &mut PolicyRun) -> Result<bool> {
         let spec = &self.policy.spec;
         // Even a late run tests one VM, so that each gets its turn eventually.
-        let has_started =
+        let has_tested_one =
             self.coverage.vms.iter().any(|vm| vm.last_boot_test >= Some(run.step_started));
-        if !spec.boot_test || (has_started && self.is_due()) {
+        if !spec.boot_test || (has_tested_one && self.is_due()) {
             return Ok(true);
         }
 
+        // A candidate was backed up by this run, was not tested in this step, and is due for a
+        // test. `None` is less than any time, so a VM that was never tested comes first.
         let candidates = self.coverage.vms.iter_mut().filter_map(|vm| {
             let entry = run.vms.iter().find(|entry| entry.name == vm.name)?;
             let is_wanted = entry.state == PolicyVmState::Succeeded
@@ -247,6 +252,7 @@ impl PolicyPass<'_> {
         vm.last_boot_test = Some(self.controller.now.max(run.step_started));
         let stem = vm.name.to_string();
         let test = BootTestSpec { backup, timeout: spec.boot_timeout, plan: None };
+        // A refused test is recorded as an error of the run, and the next pass takes the next VM.
         match self.controller.create::<BootTest>(&stem, BTreeMap::new(), test) {
             Ok((_, task)) => run.step_task = Some(task),
             Err(error) => self.fail_step(run, &format!("VM \"{stem}\": {error}"))?,

@@ -33,6 +33,9 @@ impl PolicyPass<'_> {
         let is_due = |vm: &PolicyRunVm| {
             vm.state == PolicyVmState::Pending && vm.retry_at.is_none_or(|retry| retry <= now)
         };
+
+        // A VM that is busy with a migration, a move or another backup is passed over without using
+        // up an attempt. The end of that work does not wake the policy, so it polls.
         let next = run.vms.iter().position(|vm| is_due(vm) && !self.is_busy(vm));
         if next.is_none() && run.vms.iter().any(is_due) {
             self.wake_at(now.plus(BUSY_DELAY));
@@ -43,6 +46,7 @@ impl PolicyPass<'_> {
         if let Some(position) = next
             && running < parallel as usize
         {
+            // The bandwidth is divided among as many backups as this run can have at once.
             let concurrent = parallel.min(u32::try_from(run.vms.len()).unwrap_or(parallel));
             if let Err(error) = self.start_backup(&mut run.vms[position], concurrent) {
                 self.record_attempt(run, position, Err(error))?;
@@ -81,6 +85,7 @@ impl PolicyPass<'_> {
     /// Requests the backup of one VM. `concurrent` backups share the policy's bandwidth.
     fn start_backup(&mut self, entry: &mut PolicyRunVm, concurrent: u32) -> Result<()> {
         let spec = &self.policy.spec;
+        // A refused request counts as an attempt too. The caller records its error.
         entry.attempts += 1;
         if let Some(quota) = spec.quota.filter(|quota| self.maintenance.usage >= *quota) {
             let usage = self.maintenance.usage;
@@ -89,6 +94,7 @@ impl PolicyPass<'_> {
         }
 
         // The policy's list is for all of its VMs, but a backup refuses a disk that its VM lacks.
+        // If the VM is gone, the backup's admission reports that below.
         let mut exclude_disks = spec.exclude_disks.clone();
         if let Some(vm) = self.controller.get::<Vm>(&entry.name) {
             self.controller.check_node(&vm)?;
@@ -119,12 +125,18 @@ impl PolicyPass<'_> {
         result: Result<()>,
     ) -> Result<()> {
         let entry = &mut run.vms[position];
+
+        // The task is taken out of the entry, so that the next pass does not record its result
+        // again.
         let was_cancelled =
             entry.task.take().is_some_and(|task| self.controller.is_cancelled(task));
 
         let Err(error) = result else {
             entry.state = PolicyVmState::Succeeded;
             entry.error = None;
+
+            // The new data counts against the quota at once. The next prune measures the real
+            // usage.
             let backup = entry.backup.as_ref().and_then(|name| self.controller.get::<Backup>(name));
             let stored =
                 backup.and_then(|backup| backup.status.data).map_or(0, |data| data.stored.0);
@@ -138,6 +150,7 @@ impl PolicyPass<'_> {
         let is_permanent =
             matches!(error.code, Code::Exhausted | Code::Invalid | Code::Unsupported);
         let may_retry = is_scheduled && !was_cancelled && !is_permanent;
+        // There is one delay for each retry, so the attempts end when the delays run out.
         let retries = entry.attempts.saturating_sub(1) as usize;
         if may_retry && let Some(delay) = RETRY_DELAYS.get(retries) {
             entry.retry_at = Some(self.controller.now.plus(*delay));
