@@ -71,7 +71,8 @@ impl Resource for Hypervisor {
         Ok(Admitted::done(txn))
     }
 
-    /// Removes its nodes and discovered VMs too. Nothing on the hypervisor changes.
+    /// Removes a remote hypervisor with its nodes and discovered VMs, unless it still runs managed
+    /// VMs. Nothing on the hypervisor changes.
     fn delete(
         request: &mut Request<'_>,
         old: &Object<Self>,
@@ -92,7 +93,8 @@ impl Resource for Hypervisor {
 
         let unused = Precondition::NoIndex(VMS_INDEX.to_owned(), name.to_owned());
         let mut txn = Txn::new().require(unused);
-        // The gateway writes this section with every change of the inventory.
+        // The gateway node writes this section with every change of the inventory, so a host or VM
+        // that it adds meanwhile fails this commit and is not left behind.
         require_unchanged_record(&mut txn, state, &section_key(name, CONNECTION));
 
         let prefix = discovered_prefix(name);
@@ -115,7 +117,8 @@ impl Resource for DiscoveredVm {
     }
 }
 
-/// Validates the spec and encrypts its password.
+/// Validates the spec and encrypts its password in place. In an update, `old` is the stored spec,
+/// whose password can be kept only for the same server.
 fn resolve_spec(
     request: &Request<'_>,
     spec: &mut HypervisorSpec,
@@ -227,7 +230,9 @@ pub(crate) fn all(state: &Snapshot) -> Vec<Key> {
     keys.filter(|key| key.section().is_none()).collect()
 }
 
-/// Assigns a gateway node, and another one when that node is lost or no longer has a replica.
+/// Chooses the gateway of a remote hypervisor: the node that talks to it for the cluster. The
+/// gateway is replaced only when it is no longer a candidate, such as when it is lost, or has no
+/// replica of the store and so cannot decrypt the password.
 pub(crate) fn plan(state: &Snapshot, hypervisor_key: &str, now: Time) -> Result<Plan> {
     let Some(hypervisor) = object::by_key::<Hypervisor>(state, hypervisor_key)? else {
         return Ok(Plan::default());

@@ -45,7 +45,8 @@ pub struct Mirror<'a> {
 }
 
 impl Mirror<'_> {
-    /// Creates, updates or removes the discovered VMs with these IDs.
+    /// Creates, updates or removes the discovered VMs with these IDs, so that they match
+    /// `inventory`. All others are left as they are.
     pub fn vms(&self, inventory: &Inventory, ids: &[String]) -> Result<Txn> {
         let hypervisor = Name::new(self.hypervisor.name())?;
         let spec =
@@ -83,8 +84,8 @@ impl Mirror<'_> {
         Ok(txn)
     }
 
-    /// Records the hosts, and that the hypervisor is reachable. It follows [`Self::vms`], so a
-    /// ready hypervisor has its whole inventory.
+    /// Records the hosts as nodes, and that the hypervisor is reachable. Call it after
+    /// [`Self::vms`], so that a ready hypervisor has its whole inventory.
     pub fn reachable(&self, inventory: &Inventory) -> Result<Txn> {
         let mut txn = Txn::new();
         let known = hosts(self.state, self.hypervisor.name());
@@ -92,10 +93,10 @@ impl Mirror<'_> {
             self.update_host(&mut txn, node, remote, inventory.hosts.get(&remote.host.id))?;
         }
 
-        let mut taken = BTreeSet::new();
+        let mut new_node_names = BTreeSet::new();
         for host in inventory.hosts.values() {
             if known.iter().all(|(_, remote)| remote.host.id != host.id) {
-                self.add_host(&mut txn, host, &mut taken)?;
+                self.add_host(&mut txn, host, &mut new_node_names)?;
             }
         }
 
@@ -126,6 +127,8 @@ impl Mirror<'_> {
     }
 
     /// Stores the result of a connection attempt, with an event if the reachability has changed.
+    /// `new.error` is set if the hypervisor is unreachable. `new.since` and `new.generation` are
+    /// filled in here.
     fn record_contact(&self, txn: &mut Txn, mut new: HypervisorConnection) -> Result<()> {
         let old = self.stored_connection()?;
         // Generation 0 marks the empty section that `vms` writes before the first contact is
@@ -151,7 +154,8 @@ impl Mirror<'_> {
             events::note(txn, self.now, EventDraft { actor: CONTROL, level, kind, object, text })?;
         }
 
-        // As in `vms`, every change of the inventory also writes this section.
+        // Even an unchanged section is written if `txn` changes the inventory. That makes a
+        // concurrent deletion of the hypervisor fail, which would otherwise leave new nodes behind.
         if txn.is_empty() && old.as_ref() == Some(&new) {
             return Ok(());
         }
@@ -187,6 +191,7 @@ impl Mirror<'_> {
             Some(host) => host.clone(),
             None => HostInfo { state: HostState::Disconnected, ..stored.host.clone() },
         };
+        // `reachable` is about the hypervisor, which has just answered, and not about the host.
         let new = RemoteHost { reachable: true, host, ..stored.clone() };
         if new != *stored {
             self.put_host(txn, node.name(), &new)?;
