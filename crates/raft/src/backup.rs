@@ -131,6 +131,8 @@ impl Backup {
         }
 
         let head: Head = reader.parse(&head).map_err(chunk_error)?;
+        // The jump skips the revisions that were issued after the backup was made, so that a client
+        // that holds one of them is not treated as up to date.
         let state = reader.state(head.revision + REVISION_JUMP).map_err(chunk_error)?;
         Ok(Self { head, state })
     }

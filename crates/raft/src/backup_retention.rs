@@ -104,7 +104,11 @@ impl BackupDir {
         Ok(path)
     }
 
-    /// Moves a backup to `kept/`, unless the one at `position` is known to supersede it.
+    /// Moves the backup `name` to `kept/` before the caller replaces or deletes it, unless the new
+    /// backup at `position` is known to supersede it.
+    ///
+    /// Only a backup of the same history does, and a restore or a recovery begins another history.
+    /// A backup that is not superseded may have the only copy of a volume's key.
     fn keep_unless_superseded(&self, name: &str, position: HistoryPosition<'_>) -> io::Result<()> {
         let path = self.dir.join(name);
         let kept_name = match Backup::read(&path).map(|backup| backup.head) {
@@ -114,6 +118,7 @@ impl BackupDir {
             Err(BackupError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
                 return Ok(());
             }
+            // This gives the interim backup, whose name has no date, a dated name too.
             Ok(head) => file_name(head.created),
             // An unreadable backup may be of any history.
             Err(_) => name.to_owned(),

@@ -92,23 +92,25 @@ impl Pipeline {
 
         let started = std::time::Instant::now();
         let (reply, receiver) = oneshot::channel();
-        let is_first = {
+        let must_propose = {
             let mut queue = self.lock();
             if let Some(why) = &queue.closed {
                 return unknown_outcome(why.clone());
             }
             queue.waiting.push_back(Pending { proposal, reply });
+            // `drain` waits for `idle`. Its watchers are woken only if the value changes.
             self.idle.send_if_modified(|idle| std::mem::replace(idle, false));
             !std::mem::replace(&mut queue.proposing, true)
         };
 
         // While a batch is in flight, its completion proposes the next one.
-        if is_first {
+        if must_propose {
             self.propose();
         }
 
         let result = receiver.await;
         metrics::histogram!("novacron_raft_commit_seconds").record(started.elapsed());
+        // The reply channel is dropped if Raft stops, and the batch may have been written by then.
         result.unwrap_or_else(|_| unknown_outcome(self.failure().unwrap_or_default()))
     }
 
@@ -170,12 +172,15 @@ impl Pipeline {
         tokio::spawn(self.clone().complete_batch(raft.clone(), proposed, replies));
     }
 
-    /// Takes the next batch from the queue, with the reply channel of each transaction.
+    /// Takes the next batch from the queue, with the reply channel of each transaction. If nothing
+    /// is waiting, it returns `None` and marks the queue as idle, so that the next writer proposes
+    /// its own batch.
     fn next_batch(&self) -> Option<(Batch, Vec<oneshot::Sender<CommitResult>>)> {
         let mut queue = self.lock();
 
-        // Busy writers form two equal groups, and one is served while the other is replicated.
-        // Otherwise the first writer and all the others would take turns, and nothing would overlap.
+        // A batch takes at most half of the active writers: those that wait, and those of the last
+        // batch. One half then gets its results while the other is replicated. Otherwise the first
+        // writer and all the others would take turns, and nothing would overlap.
         let writers = queue.waiting.len() + queue.last_batch_len;
         let limit = writers.div_ceil(2).clamp(MIN_BATCH_LIMIT, MAX_BATCH);
 
@@ -209,16 +214,20 @@ impl Pipeline {
         let results = match wait_for_outcome(&raft, proposed).await {
             BatchOutcome::Written(outcomes) => outcomes,
             BatchOutcome::Unknown(why) => vec![Err(CommitError::Unknown(why)); replies.len()],
+            // This drops `replies`, which the batch's writers report as an unknown outcome.
             BatchOutcome::Stopped => return self.fail(STOPPED),
         };
 
         let has_next_batch = !self.lock().waiting.is_empty();
         if has_next_batch {
-            // The followers then write that batch while these writers continue.
+            // Yielding lets Raft send the next batch before this batch's writers are woken, so that
+            // the followers write it while those writers continue.
             self.propose();
             tokio::task::yield_now().await;
         }
 
+        // Both lists are in the order of the batch's transactions. A writer may have stopped
+        // waiting.
         for (reply, result) in replies.into_iter().zip(results) {
             let _ = reply.send(CommitResult::Done(result));
         }

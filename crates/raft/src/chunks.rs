@@ -117,7 +117,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reads the next chunk's payload and verifies its checksum.
+    /// Reads the next chunk's payload and verifies its checksum. A chunk is a CRC-32, the payload's
+    /// length and the payload; the checksum covers the last two.
     fn read_chunk(&mut self) -> Result<Vec<u8>, Fault> {
         let header = self.read(HEADER)?;
         let u32_at = |offset: usize| {
@@ -138,6 +139,7 @@ impl<'a> Reader<'a> {
         hasher.update(&header[4..]);
         hasher.update(&payload);
         if hasher.finalize() != crc {
+            // The error reports the current offset, which should be that of the damaged chunk.
             self.offset = start;
             return Err(self.damaged("checksum"));
         }

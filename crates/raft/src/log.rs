@@ -208,7 +208,8 @@ impl RaftLogStorage<TypeConfig> for Log {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        // `save_committed` leaves the commit index to be written here.
+        // `save_committed` keeps the commit index in memory, and it is written with the next
+        // entries. That is early enough, because it only saves a quorum round trip after a restart.
         let mut frames = Vec::new();
         let committed = self.index().take_unwritten_commit();
         if let Some(committed) = committed {
@@ -231,7 +232,9 @@ impl RaftLogStorage<TypeConfig> for Log {
         let send = |callback| self.writer.send(Command::Append { frames, callback });
         if is_replicating {
             send(None).map_err(|error| StorageIOError::write_logs(&error))?;
-            // Acknowledge early, so that followers write in parallel: see `durable`.
+            // The writer gets no callback: the leader acknowledges early, so that followers write
+            // in parallel. That is safe because it waits for its own disk before it applies an
+            // entry or announces its commit. A failed write surfaces there; see `durable`.
             callback.log_io_completed(Ok(()));
         } else {
             send(Some(callback)).map_err(|error| StorageIOError::write_logs(&error))?;

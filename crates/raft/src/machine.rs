@@ -80,7 +80,8 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// A state machine that starts from a snapshot, or empty.
+    /// Creates a state machine from the `loaded` snapshot, or an empty one. Also returns the part
+    /// that it shares with the store's readers.
     pub fn new(
         disk: Arc<dyn Disk>,
         space: Arc<Space>,
@@ -112,8 +113,10 @@ impl Machine {
             shared: shared.clone(),
             log,
             applied,
+            // The log may drop only the entries that a snapshot covers.
             purge_limit: watch::Sender::new(applied),
             membership: membership.unwrap_or_default(),
+            // These count what is applied after a snapshot, to tell when the next one is due.
             entries: 0,
             bytes: 0,
             max_entries: options.snapshot_entries,
@@ -141,7 +144,8 @@ impl Machine {
     }
 
     /// Applies entries to `state`, and returns their outcomes in order. The transactions that
-    /// succeed are added to `applied_txns`, for the watches.
+    /// succeed are added to `applied_txns`, for the watches. A refused transaction is an outcome,
+    /// whereas an error stops Raft.
     #[expect(clippy::result_large_err, reason = "openraft defines the error")]
     fn apply_entries(
         &mut self,
@@ -161,6 +165,8 @@ impl Machine {
                     Outcomes::default()
                 }
                 EntryPayload::Normal(batch) => {
+                    // An earlier entry may have activated a cluster version that this binary does
+                    // not know, and whose entries it could misinterpret.
                     check_version(state)
                         .map_err(|error| StorageIOError::apply(entry.log_id, &error))?;
                     self.bytes += batch.bytes();
@@ -214,7 +220,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
             published = shared.state.lock();
             let apply =
                 || self.apply_entries(Arc::make_mut(&mut published), entries, &mut applied_txns);
-            // After a panic, readers would see half of a transaction.
+            // A panic aborts the process, or readers would see half of a transaction.
             outcomes =
                 catch_unwind(AssertUnwindSafe(apply)).unwrap_or_else(|_| std::process::abort())?;
         } else {
@@ -256,7 +262,8 @@ impl RaftStateMachine<TypeConfig> for Machine {
         meta: &SnapshotMeta,
         snapshot: Box<StoredSnapshot>,
     ) -> Result<(), StorageError> {
-        // A local snapshot that is being written is older, and must not replace this one.
+        // The lock waits for a local snapshot that is being written. That one is older, and must
+        // not replace the leader's file afterwards.
         let _building = self.shared.building.lock().await;
         let announced = meta.clone();
         let installed =
@@ -273,6 +280,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         *self.shared.applied.lock() = meta.last_log_id;
         *self.shared.snapshot.lock() = Some(meta.clone());
         self.shared.snapshot_bytes.store(bytes, Ordering::Relaxed);
+        // The changes that led to this state are unknown, so watches cannot continue across it.
         self.shared.hub.reset(revision);
 
         // Only now may the log drop the entries that the snapshot replaces.
@@ -325,7 +333,8 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
                 return Err(StorageIOError::write_snapshot(None, &error).into());
             }
 
-            // Meanwhile the leader may have sent a newer one.
+            // The leader may have sent a newer snapshot meanwhile. It is then returned instead of
+            // being overwritten.
             let existing = self.shared.snapshot.lock().clone();
             if let Some(existing) = existing
                 && existing.last_log_id > self.meta.last_log_id

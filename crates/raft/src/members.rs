@@ -71,7 +71,8 @@ impl Voters {
     }
 }
 
-/// The members, if this node is the leader.
+/// Returns Raft's members with their reachability and lag, or `None` if this node is not the
+/// leader.
 pub fn leader_view(
     current: &RaftMetrics<u64, BasicNode>,
     last_contact: &LastContact,
@@ -87,6 +88,7 @@ pub fn leader_view(
 
     let member = |(number, node): (&u64, &BasicNode)| {
         let leader = *number == current.id;
+        // The lag, in log entries, is unknown until the member has acknowledged one to this leader.
         let acknowledged = replication.get(number).copied().flatten();
         let lag = acknowledged.map(|id| log_end.saturating_sub(id.index + 1));
         Member {
@@ -130,10 +132,13 @@ pub fn next_step(
 
     let voters: BTreeSet<u64> =
         current_members.iter().filter(|member| member.voter).map(|member| member.number).collect();
+    // Repeating the change completes a joint configuration. An empty set of voters is never
+    // applied, because it could form no quorum.
     let must_change_voters = joint || voters != wanted.voters;
     if must_change_voters && !wanted.voters.is_empty() {
         let is_ready = |number: &u64| by_number.get(number).copied().is_some_and(is_ready_to_vote);
         if !wanted.voters.iter().all(is_ready) {
+            // Removals wait too, because an unwanted member may still be a voter.
             return None;
         }
         return Some(ChangeMembers::ReplaceAllVoters(wanted.voters.clone()));

@@ -25,6 +25,9 @@ pub struct Recovered {
 
 /// Opens the log, or creates an empty one if there is no store. `has_snapshot` says that the
 /// directory holds a snapshot, and therefore a store.
+///
+/// The `meta` file holds the vote and lists the segment files. Nothing is repaired until all
+/// segments have been validated, so a damaged log is left as it was found.
 pub fn recover(
     disk: &dyn Disk,
     options: &Options,
@@ -34,7 +37,8 @@ pub fn recover(
     let segments: Vec<u32> = names.iter().filter_map(|name| segment_number(name)).collect();
 
     let Some(meta) = Meta::read(disk)? else {
-        // A store that has only lost `meta` must not be replaced by an empty one.
+        // A store that has only lost `meta` must not be replaced by an empty one. A segment without
+        // entries does not count: a crash during the creation leaves one.
         if has_snapshot || segments.iter().any(|number| !is_unused(disk, *number)) {
             return Err(OpenError::Missing { file: disk.path(META) });
         }
@@ -57,6 +61,7 @@ pub fn recover(
     let mut index = reader.build_index()?;
     index.resume(options.node, reader.meta.vote);
 
+    // A crash interrupted the last write. Its remains must be erased before the space is reused.
     if torn_bytes > 0 {
         let zeroed = zero_torn_write(&active, torn_bytes);
         zeroed.map_err(|error| OpenError::io(reader.path(active.number), error))?;

@@ -109,8 +109,11 @@ fn was_durable(bytes: &[u8], byte_offset: usize, number: u32) -> bool {
         .any(|header| header.segment == number && header.durable as usize > byte_offset)
 }
 
-/// Whether a sector of the extent still holds the zeros from before the write, at least from some
-/// byte on to its end.
+/// Whether the invalid header or payload at `extent` of the segment `bytes` looks like a torn write
+/// rather than corruption.
+///
+/// Segments are filled with zeros in advance. So a torn write leaves a hole: a sector that is still
+/// zero, at least from some byte on to its end.
 fn has_hole(bytes: &[u8], extent: &Range<usize>) -> bool {
     /// Fewer zeros than these at the end of a sector may be a flipped byte.
     const MIN_ZERO_RUN: usize = 8;
@@ -119,13 +122,15 @@ fn has_hole(bytes: &[u8], extent: &Range<usize>) -> bool {
     while start < extent.end {
         let sector_end = (start / SECTOR + 1) * SECTOR;
         let sector = &bytes[start..sector_end.min(bytes.len())];
-        let zeros = sector.iter().rev().take_while(|byte| **byte == 0).count();
+        let trailing_zeros = sector.iter().rev().take_while(|byte| **byte == 0).count();
 
         // Zeros after the extent's end prove nothing about it.
         let bytes_after_extent = (start + sector.len()).saturating_sub(extent.end);
-        let zeros_in_extent = zeros.saturating_sub(bytes_after_extent);
+        let zeros_in_extent = trailing_zeros.saturating_sub(bytes_after_extent);
 
-        let sector_is_zero = start.is_multiple_of(SECTOR) && zeros == sector.len();
+        // A shorter run counts if the whole sector is zero, or nothing was written after the
+        // extent.
+        let sector_is_zero = start.is_multiple_of(SECTOR) && trailing_zeros == sector.len();
         let rest_is_zero = || is_zero(&bytes[extent.end.min(bytes.len())..]);
         if zeros_in_extent >= MIN_ZERO_RUN
             || (zeros_in_extent > 0 && (sector_is_zero || rest_is_zero()))

@@ -60,7 +60,8 @@ type Started = (Writer, Arc<Mutex<Index>>, Option<JoinHandle<()>>);
 
 impl Writer {
     /// Starts a writer for a recovered log. `failed` is called once, with the reason, when the log
-    /// can no longer be written.
+    /// can no longer be written. Returns the writer, the log's index, and the writer's thread if it
+    /// has one.
     pub fn start(
         disk: Arc<dyn Disk>,
         space: Arc<Space>,
@@ -79,8 +80,8 @@ impl Writer {
             failed: Box::new(failed),
         };
 
-        // A single-threaded runtime blocks on the disk, which saves each commit two thread
-        // switches.
+        // On a single-threaded runtime the writer is a task, which deliberately blocks the runtime
+        // during disk I/O. That saves each commit two thread switches.
         if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
             let (sender, commands) = mpsc::unbounded_channel();
             tokio::spawn(writer.run_as_task(commands));
