@@ -85,9 +85,14 @@ impl Resource for Backup {
 
         let backup_key = store_key::object::<Self>(scope, backup.name());
         object::put_section(&mut txn, state, &backup_key, "source", &source, Vec::new())?;
+
+        // The UIDs behind the names in the VM's spec are recorded, so that a restore follows
+        // renames.
         let targets = RecordedTargets::of_vm(state, project.uid, &vm)?;
         targets.write(&mut txn, &backup_key, recorded::SECTION)?;
 
+        // While it lasts, the assignment marks the VM as being backed up, and lets the node decrypt
+        // the backup key.
         assign(&mut txn, state, &backup_key, &node, running_rows(&project, &vm))?;
         let task = task::start(request, &mut txn, Action::Backup, &backup, 0)?;
         Ok(Admitted::task(txn, task))
@@ -118,15 +123,19 @@ impl Resource for Backup {
         let scope = request.scope::<Self>();
         require_no_readers(request.state, &mut txn, old)?;
 
+        // This deletes no data, so the checks for pins, locks and archives below do not apply. An
+        // unfinished backup takes the normal path, because its node must clean up after it.
         if options.force && !old.status.is_unfinished() {
             let leaves_data = old.status.data.is_some() && old.status.missing_at.is_none();
             if leaves_data {
+                // The key is still needed to read that data, which a deletion of the key must know.
                 key::mark_data_kept(request.state, &mut txn, scope, &old.spec.key, request.now)?;
             }
             request.remove(&mut txn, old)?;
             return Ok(Admitted::done(txn));
         }
 
+        // A repeated request gets a task for the deletion that is already in progress.
         if old.meta.deleting.is_some() {
             return task::find_or_start(request, old, Action::Delete);
         }
@@ -138,6 +147,7 @@ impl Resource for Backup {
                 .hint("--force removes it from the list of backups, and keeps its data"));
         }
         check_not_archive_of_volume(request, old)?;
+        // If the repository is only a second name for another one, this would delete the original.
         repository::check_distinct(request.state, &old.spec.repository)
             .map_err(|error| error.hint("remove the backup from the list with --force"))?;
 
@@ -344,6 +354,7 @@ pub(crate) fn plan(state: &Snapshot, backup_key: &str, now: novacron_model::Time
     let project = ProjectRef::of(state, &backup)?;
     let location = backup.status.location.as_ref();
 
+    // The node writes this section when it has finished a deletion, so only the object is left.
     if state.get(&store_key::section(backup_key, store_key::CLEANED)).is_some() {
         let mut txn = Txn::new().freeing();
         object::remove(&mut txn, state, Some(project.uid), &backup);
@@ -353,11 +364,13 @@ pub(crate) fn plan(state: &Snapshot, backup_key: &str, now: novacron_model::Time
     if backup.status.is_unfinished() {
         return assign_to_vm_node(state, backup_key, &project, &backup);
     }
+    // A deletion ends if its node has found a pin in the repository that the cluster did not know.
     if let Some(txn) = pin::cancel_deletion(state, backup_key, &project, &backup)? {
         return Ok(Plan::commit(txn));
     }
 
-    // A pin must not keep the VM waiting, so the assignment of the creation ends first.
+    // The assignment that created the backup marks the VM as busy. A pending pin must not prolong
+    // that, so this assignment is removed below, and the next plan makes a new one for the pin.
     let is_pinning = pin::is_pending(&backup) && !is_assigned_to_vm_node(state, backup_key);
     if backup.meta.deleting.is_some() || is_pinning {
         return repository::keep_assigned(
@@ -369,7 +382,7 @@ pub(crate) fn plan(state: &Snapshot, backup_key: &str, now: novacron_model::Time
         );
     }
 
-    // No work is left, so the node must lose its access to the key.
+    // No work is left for this assignment. Removing it ends the node's access to the backup key.
     if location.is_some() {
         return Ok(Plan::commit(unassign(state, backup_key)));
     }
@@ -392,6 +405,8 @@ fn assign_to_vm_node(
     let vm = object::get::<Vm>(state, Some(project.uid), backup.spec.vm.as_str())?;
     let source_uid = backup.status.source.as_ref().map(|source| source.vm_uid);
     let Some(vm) = vm.filter(|vm| Some(vm.meta.uid) == source_uid) else {
+        // The VM is gone, even if another has taken its name. The backup fails, unless its node
+        // reports success in the section `data` before this commits.
         let mut txn = unassign(state, backup_key);
         require_unchanged_record(&mut txn, state, &store_key::section(backup_key, "data"));
         let error = Error::conflict(format!("VM \"{}\" was deleted", backup.spec.vm));
@@ -399,6 +414,7 @@ fn assign_to_vm_node(
         return Ok(Plan::commit(txn));
     };
 
+    // The assignment stays as it is if the VM has not moved, or has no node at present.
     let current = backup.status.location.as_ref().map(|location| &location.node);
     let Some(node) = vm::node(&vm).filter(|node| Some(*node) != current) else {
         return Ok(Plan::default());
@@ -433,11 +449,14 @@ pub(crate) fn goal(state: &Snapshot, project: &ProjectRef, task: &Object<Task>) 
         _ => {}
     }
 
+    // `evaluate_target` decides the remaining deletions, and the tasks whose backup is gone. The
+    // closure therefore sees only a creation, which includes storing a requested pin.
     goal::evaluate_target::<Backup>(state, project, task, |_, backup| {
         if pin::is_pending(backup) {
             return pin::verdict(state, project, backup);
         }
-        // The VM can be migrated or backed up again only once the assignment is gone.
+        // The task waits until the backup is no longer assigned to a node, because only then can
+        // the VM be migrated or backed up again.
         if backup.status.location.is_some() {
             return Verdict::Wait;
         }

@@ -55,6 +55,9 @@ impl Resource for BackupJob {
         let job = Object::<Self> { meta, spec, status: BackupJobStatus::default() };
         request.put_new(&mut txn, &job, Vec::new())?;
         let job_key = key::object::<Self>(Some(project.uid), job.name());
+
+        // The index rows keep the keys and repositories from being deleted. They belong to the
+        // assignment and not to the job, so that a finished job blocks nothing.
         assign(&mut txn, state, &job_key, &node, rows)?;
 
         let action = match job.spec.operation {
@@ -154,10 +157,13 @@ pub(crate) fn plan(state: &Snapshot, job_key: &str, now: Time) -> Result<Plan> {
         return Ok(Plan::commit(txn));
     }
 
+    // The node reports the backups that it finds in batches, also before the job has a result.
     if let Some(txn) = scan::import_found(state, job_key, &project, &job, now)? {
         return Ok(Plan::commit(txn));
     }
 
+    // A job without a result is still running. One with a result but no assigned node has had its
+    // findings applied, and only waits for its removal.
     let location = job.status.location.as_ref();
     let Some(result) = &job.status.result else {
         return repository::keep_assigned(state, job_key, &job.spec.repository, location, now);
@@ -167,7 +173,8 @@ pub(crate) fn plan(state: &Snapshot, job_key: &str, now: Time) -> Result<Plan> {
     }
 
     // The listing adds absent backups to the result, so it is applied before the result is
-    // recorded. The assignment ends last, which marks the findings as applied.
+    // recorded. The assignment ends last, which marks the findings as applied. Each of the two
+    // steps returns `None` once it has nothing left to change.
     if let Some(txn) = super::listing::apply(state, job_key, &project, &job, result)? {
         return Ok(Plan::commit(txn));
     }
@@ -224,6 +231,7 @@ fn damage_error(
     }
     let names = names.join(", ");
 
+    // A job with `from` is a sync or a repair, which has already tried another repository.
     let hint = if job.spec.from.is_some() {
         "the other repository has no intact copy; restore or recall the rest with --skip-damaged"
     } else {

@@ -16,11 +16,13 @@ use crate::storage::volume_copy;
 /// The most backups that one transaction changes.
 const BATCH: usize = 200;
 
-/// Marks the backups that the repository did not list: as damaged after a scrub, and as missing
-/// after a scan. Returns `None` without a listing.
+/// Compares the project's backups with the listing of ids that a job's node has reported. The
+/// unlisted ones count as damaged after a scrub, and as missing after a scan. Returns the next
+/// batch of changes, the last of which deletes the listing, or `None` without a listing.
 ///
-/// Where a DR plan receives another cluster's backups, they are forgotten instead, because that
-/// cluster expires them. That needs a listing that shows some other backup of their key.
+/// Where a DR plan receives another cluster's backups, unlisted ones are removed from the project
+/// instead, because that cluster expires them. An empty listing proves nothing, so this needs a
+/// listing that shows some other backup of their key.
 pub(super) fn apply(
     state: &Snapshot,
     job_key: &str,
@@ -34,6 +36,7 @@ pub(super) fn apply(
     let mut txn = guarded_txn(state, job_key);
     let scope = Some(project.uid);
 
+    // Only the backups and volume archives from before the job are sure to be in its listing.
     let (present, absent): (Vec<_>, Vec<_>) =
         backups_before(state, project, job).into_iter().partition(|(id, _)| listed.contains(id));
     let listed_keys: BTreeSet<&Name> = present.iter().map(|(_, backup)| &backup.spec.key).collect();
@@ -44,6 +47,7 @@ pub(super) fn apply(
     let mut changes = 0;
     let is_foreign = foreign_backups(state, project, &job.spec.repository);
     for (id, backup) in &absent {
+        // A backup that is pinned, or that a volume reads from, stays and is reported as unlisted.
         let is_forgotten = is_foreign(backup)
             && !pin::is_pinned(backup)
             && listed_keys.contains(&backup.spec.key)
@@ -60,7 +64,8 @@ pub(super) fn apply(
         }
     }
 
-    // Any listing clears the mark of a backup that has returned, but only a scan sets it.
+    // Any listing clears `missing_at` of a backup that has returned. Only a scan sets it, and only
+    // if the cluster version has that record.
     let is_scrub = matches!(job.spec.operation, BackupOperation::Verify | BackupOperation::Repair);
     let marks_missing = !is_scrub && has_integrity_records(state);
     let returned = present.iter().filter(|(_, backup)| backup.status.missing_at.is_some());

@@ -17,6 +17,9 @@ pub(super) fn check_version(state: &Snapshot) -> Result<()> {
 }
 
 /// Pins or unpins a backup and its copies in the project's other repositories.
+///
+/// A pinned backup cannot be deleted. This changes only the specs; the returned task waits until a
+/// node has stored the change in each repository.
 pub fn set(request: &mut Request<'_>, backup: &Object<Backup>, pinned: bool) -> Result<Admitted> {
     check_version(request.state)?;
     check_not_deleting(backup)?;
@@ -27,6 +30,7 @@ pub fn set(request: &mut Request<'_>, backup: &Object<Backup>, pinned: bool) -> 
     let mut txn = Txn::new();
     let scope = request.scope::<Backup>();
     let mut watched = Vec::new();
+    // The copies include `backup` itself.
     for copy in copies(request.state, &request.project_ref()?, backup) {
         let mut new = copy.clone();
         new.spec.pinned = pinned;

@@ -63,6 +63,7 @@ pub fn restore(
     };
     let source = RestoreSource { backup, data, body, mode };
 
+    // The backup's deletion must not begin before the restore is committed.
     let mut txn = Txn::new();
     require_unchanged(&mut txn, Some(request.project_ref()?.uid), backup);
     let task = if body.in_place {
@@ -70,13 +71,14 @@ pub fn restore(
     } else if let Some(name) = &body.disk {
         restore_disk(request, &mut txn, &source, source.disk(name)?)?
     } else if data.is_archive {
-        // An archive has one disk and no VM definition.
+        // An archive is the backup of a single volume. It has one disk and no VM definition.
         let disk = source.disk(&Name::new(archive::DISK)?)?;
         restore_disk(request, &mut txn, &source, disk)?
     } else {
         vm::create_from_backup(request, &mut txn, &source)?
     };
 
+    // If the volume has a newer archive, the task's log tells the user.
     if data.is_archive {
         log_newer_archive(request, &mut txn, &source, task)?;
     }
@@ -194,6 +196,7 @@ fn check_options(body: &BackupRestoreRequest, data: &BackupData) -> Result<()> {
     }
 
     let creates_vm = !body.in_place && body.disk.is_none() && !data.is_archive;
+    // Each option, and whether it is given although this kind of restore does not take it.
     let options = [
         ("run", body.run != Run::Stopped && !creates_vm),
         ("networks", !body.networks.is_empty() && !creates_vm),
@@ -223,7 +226,7 @@ impl RestoreSource<'_> {
         })
     }
 
-    /// Builds a new volume for one disk, and its index rows.
+    /// Builds a new volume for one disk, and its index rows. The caller adds the volume to `txn`.
     pub fn new_volume(
         &self,
         request: &mut Request<'_>,
@@ -235,9 +238,12 @@ impl RestoreSource<'_> {
         let rows = volume::resolve_spec(request, txn, &request.project_ref()?, &mut spec, "spec")
             .map_err(|error| error.at("pool"))?;
 
-        // The user has not opted out of encryption, so later clones follow the default.
+        // `volume_spec` sets `Some(false)` only to get a raw volume past a default of encryption.
+        // Clones would inherit that value as if the user had opted out, so it is not stored.
         spec.encrypted = spec.encrypted.filter(|is_encrypted| *is_encrypted);
 
+        // Except in a full copy, the volume is a qcow2 file that is backed by the backup, and a
+        // block pool cannot hold one.
         if self.mode != RestoreMode::Copy
             && crate::storage::storage_placement::is_block(request.state, &spec.pool)?
         {
@@ -262,13 +268,16 @@ impl RestoreSource<'_> {
             None => Name::new(pool::DEFAULT)?,
         };
 
-        // Only qcow2 can be backed by another disk.
+        // Except in a full copy, the volume is backed by the backup, which only qcow2 allows. A
+        // format that the pool requires still wins; `new_volume` refuses an unsuitable pool.
         let format = if self.mode == RestoreMode::Copy { disk.format } else { DiskFormat::Qcow2 };
         let found = object::get::<Pool>(state, None, pool.as_str())?;
         let format = found.and_then(|pool| pool.spec.kind.required_format()).unwrap_or(format);
-        let has_clusters = cluster_size::is_supported(state, format);
+        let supports_cluster_size = cluster_size::is_supported(state, format);
 
-        // A default of the pool or project must not prevent a restore into a raw volume.
+        // `None` follows the default of the pool or project. An encrypted disk stays encrypted. A
+        // raw volume cannot be encrypted, so it opts out, or that default would prevent the
+        // restore.
         let follows_default = !disk.encrypted && format != DiskFormat::Raw;
         let encrypted = if follows_default { None } else { Some(disk.encrypted) };
 
@@ -280,12 +289,13 @@ impl RestoreSource<'_> {
             image_disk: None,
             source: None,
             limits: disk.limits,
-            cluster_size: if has_clusters { disk.cluster_size } else { None },
+            cluster_size: if supports_cluster_size { disk.cluster_size } else { None },
             encrypted,
         })
     }
 
-    /// Marks volumes as being restored. `targets` pairs each disk's name with its volume's.
+    /// Marks volumes as being restored, upon which their node fills them. `targets` pairs the name
+    /// of each disk in the backup with that of its volume. `id` identifies the restore as a whole.
     pub fn start_restore(
         &self,
         request: &Request<'_>,
@@ -309,13 +319,16 @@ impl RestoreSource<'_> {
                 repository: backup.spec.repository.clone(),
                 key: backup.spec.key.clone(),
                 disk: disk.clone(),
+                // The actor of this volume does the work that concerns the whole VM.
                 first_volume: first_volume.clone(),
+                // The machine state is the VM's UEFI variables and TPM state.
                 machine_state: is_whole_vm,
                 bandwidth: self.body.bandwidth,
                 skip_damaged: self.body.skip_damaged,
             };
 
-            // An unused volume may be created anew on another node, which would lose this data.
+            // A volume that is marked as unused may be created anew on another node, which would
+            // lose the restored data. The mark is therefore removed.
             let volume_key = key::object::<Volume>(Some(project), volume.as_str());
             let marker = key::section(&volume_key, unused_volume::UNUSED);
             if request.state.get(&marker).is_some() {

@@ -24,14 +24,17 @@ pub(super) fn restore_in_place(
     let state = request.state;
     let project = request.project_ref()?;
     let backup = source.backup;
+    // The last argument is the flag that an error suggests for naming another VM.
     let target = super::target_vm(state, &project, backup, source.body.name.as_ref(), "--as")?;
     let name = target.name();
     target.spec.driver.require(Capability::Backups)?;
 
-    // The backup may be from before BitLocker was suspended.
+    // Enrolling Secure Boot certificates makes BitLocker ask for its recovery key unless it is
+    // suspended, and the backup may be from before it was suspended.
     let mut restored = target.clone();
     restored.spec.enroll_certificates = false;
-    // Requests that were admitted on the VM's earlier state must be admitted again.
+    // The spec is written even if it is unchanged, so that concurrent requests that were admitted
+    // on the VM's earlier state fail their precondition.
     vm::put_spec(txn, state, &target, restored, None)?;
 
     let disks = match &source.body.disk {
@@ -41,6 +44,9 @@ pub(super) fn restore_in_place(
     let mut targets = Vec::new();
     for disk in disks {
         let volume = overwritten_volume(state, txn, &project, &target, disk)?;
+
+        // Any volume but the one that was backed up is overwritten only if the request names its
+        // VM, and that VM is not protected.
         let is_original =
             target.meta.uid == source.data.vm_uid && volume.meta.uid == disk.volume_uid;
         if !is_original {
@@ -58,6 +64,7 @@ pub(super) fn restore_in_place(
     };
     let volume_key =
         |(_, name): &(Name, Name)| key::object::<Volume>(Some(project.uid), name.as_str());
+    // `in_place_goal` evaluates the task from the volumes that it watches.
     let task = task::create(request, txn, spec, targets.iter().map(volume_key))?;
 
     // The guest must be able to tell that its disks have gone back in time.
@@ -88,7 +95,8 @@ fn check_foreign_target(
     Err(Error::conflict(message).hint(hint))
 }
 
-/// The VM's volume that receives a disk.
+/// Returns the volume of the VM's disk that has the name of the backup's `disk`, after checking
+/// that the restore may overwrite it. Adds the preconditions of those checks to `txn`.
 fn overwritten_volume(
     state: &Snapshot,
     txn: &mut Txn,
@@ -104,6 +112,7 @@ fn overwritten_volume(
     let volume = object::expect::<Volume>(state, Some(project.uid), name.as_str())?;
     txn.merge(conflict::admit_volume(state, Operation::RestoreBackup, &volume)?);
 
+    // The size that the node reports counts, because a resize in the spec may still be pending.
     let data = volume.status.data.as_ref().filter(|data| data.ready.is_some());
     if data.is_none_or(|data| data.size.unwrap_or(volume.spec.size) < disk.size) {
         let message = format!("volume \"{name}\" is not ready, or smaller than {}", disk.size);
@@ -133,18 +142,26 @@ pub(crate) fn in_place_goal(
     project: &ProjectRef,
     task: &Object<Task>,
 ) -> Result<Verdict> {
+    // The task's target is the backup. Its volumes are named by the index rows that wake the task.
     let open = key::section(&key::object::<Task>(Some(project.uid), task.name()), index::OPEN);
     let rows = state.get(&open).into_iter().flat_map(|record| record.index.iter());
 
     let mut verdict = Verdict::Done;
     for (_, volume_key) in rows.filter(|(name, _)| name == index::WAITS_ON) {
         let status = object::by_key::<Volume>(state, volume_key)?.map(|volume| volume.status);
+        // A deleted volume gets an empty status, which counts as an interrupted restore below.
         let status = status.unwrap_or_default();
         let progress = status.restore_progress(task.meta.uid);
+
+        // A search error means that the node has not found the volume's data after the cluster's
+        // state was restored. The `?` leaves only the closure, if no progress has been reported
+        // yet.
         if let Some(error) = status.search_error().or_else(|| progress?.error.as_ref()) {
             return Ok(Verdict::Failed(error.clone()));
         }
 
+        // `restoring` stays until the volume's restore has ended. The loop goes on meanwhile,
+        // because another volume may have failed.
         if status.restoring.as_ref().is_some_and(|restore| restore.request == task.meta.uid) {
             verdict = Verdict::Wait;
         } else if progress.is_none_or(|progress| progress.phase != RestorePhase::Done) {
