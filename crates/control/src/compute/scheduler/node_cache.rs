@@ -58,6 +58,10 @@ impl NodeCache {
     }
 
     /// Refreshes the cache from a snapshot, once after each [`Self::start_round`].
+    ///
+    /// Later calls in the same round do nothing, so that the round's tentative placements stay in
+    /// the cache. The first call discards those of the previous round: if they were committed,
+    /// `state` has them.
     pub fn refresh(&mut self, state: &Snapshot) {
         if self.is_refreshed {
             return;
@@ -65,9 +69,11 @@ impl NodeCache {
         self.is_refreshed = true;
         self.new_members.clear();
 
+        // Both lists are sorted by node name, so with equal names a node has the same position in
+        // each.
         let versions = candidate::record_versions(state);
-        let known = self.nodes.iter().map(|candidate| candidate.name.as_str());
-        let has_same_nodes = known.eq(versions.iter().map(|(name, _)| *name));
+        let cached_names = self.nodes.iter().map(|candidate| candidate.name.as_str());
+        let has_same_nodes = cached_names.eq(versions.iter().map(|(name, _)| *name));
         if has_same_nodes {
             for (position, (_, version)) in versions.into_iter().enumerate() {
                 if self.nodes[position].refresh(state, version) {
@@ -77,12 +83,14 @@ impl NodeCache {
         } else {
             // Rankings refer to nodes by their positions, which are about to change.
             self.rankings = Rankings::default();
+            // A node whose record cannot be decoded is left out, and so gets no VMs.
             self.nodes = versions
                 .into_iter()
                 .filter_map(|(name, version)| CandidateNode::of(state, name, version))
                 .collect();
         }
 
+        // NUMA cells matter to a placement only if some node has more than one.
         self.has_cells = self.nodes.iter().any(|candidate| candidate.cells.len() > 1);
     }
 

@@ -53,8 +53,12 @@ fn min_free_space(request: &PlacementRequest<'_>, candidate: &CandidateNode) -> 
     least.flatten().unwrap_or_default()
 }
 
-/// The node for the second copies: preferably one where the VM could run, which `ha: restart`
-/// requires, then one in another zone, then the one with the most free space.
+/// Chooses the node for the second copies of a VM's new replicated volumes, whose first copies go
+/// to `primary`. Prefers a node where the VM could run, then one in another zone, then the one with
+/// the most free space.
+///
+/// Returns `None` if no node can store the copies, or if the VM has `ha: restart` and none of those
+/// nodes could run it.
 pub(super) fn choose<'a>(
     cache: &'a NodeCache,
     request: &PlacementRequest<'_>,
@@ -73,12 +77,13 @@ pub(super) fn choose<'a>(
             && min_free_space(request, candidate) > Bytes(0)
     });
 
-    let fits = |candidate: &CandidateNode| filter::check_for_failover(candidate, request);
+    let can_run_vm = |candidate: &CandidateNode| filter::check_for_failover(candidate, request);
     let best = candidates.max_by_key(|candidate| {
         let is_in_other_zone = candidate.node.spec.zone != primary.spec.zone;
-        (fits(candidate), is_in_other_zone, min_free_space(request, candidate))
+        (can_run_vm(candidate), is_in_other_zone, min_free_space(request, candidate))
     });
-    best.filter(|best| vm.spec.ha == Ha::None || fits(best))
+    // `can_run_vm` ranks first, so if the best node cannot run the VM, no other candidate can.
+    best.filter(|best| vm.spec.ha == Ha::None || can_run_vm(best))
 }
 
 /// The best node that has a peer, if the VM needs one and `preferred` has none. Only nodes with the
@@ -101,8 +106,11 @@ pub(super) fn better_primary<'a>(
     paired.max_by_key(|candidate| score::sum(candidate, request))
 }
 
-/// Why a VM with `ha: restart` stays pending although it fits on `primary`.
+/// Explains why a VM with `ha: restart` stays pending although it fits on `primary`: [`choose`] has
+/// found no node for the second copies of its replicated volumes.
 pub(super) fn missing_reason(constraints: &PlacementConstraints, primary: &str) -> String {
+    // Only nodes with the same sector size are paired. If that has ruled out a node, the message
+    // says so.
     for pool in new_pools(constraints) {
         let status = &pool.status;
         if status.has_unique_sector_size(primary) {
@@ -123,6 +131,8 @@ pub(super) fn missing_reason(constraints: &PlacementConstraints, primary: &str) 
         }
     }
 
+    // The message names only the first pool. A second node is sought only if there is such a pool,
+    // so the empty default is never shown.
     let pool = new_pools(constraints).next().map(Object::name).unwrap_or_default();
     format!(
         "no node besides \"{primary}\" has space in pool \"{pool}\" and could restart the VM, \

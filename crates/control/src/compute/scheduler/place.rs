@@ -49,13 +49,15 @@ pub(crate) fn place(
     let node_key = key::object::<Node>(None, node.name());
     require_unchanged_record(&mut txn, state, &key::section(&node_key, "report"));
 
-    let before = vm.status.placement.clone().unwrap_or_default();
-    txn.counters.extend(capacity::release(&before));
+    // A VM that moves gives back its allocation on the old node. It also gives back its failover
+    // reservation, which may be on the new node, where the VM would count twice.
+    let old_placement = vm.status.placement.clone().unwrap_or_default();
+    txn.counters.extend(capacity::release(&old_placement));
     replicas::release_reservation(&mut txn, state, vm_key, vm);
     txn.counters.extend(capacity::allocate(node, share));
 
     // Operations that still carry the epoch of the earlier placement are rejected.
-    let epoch = before.epoch + 1;
+    let epoch = old_placement.epoch + 1;
     let mut placement = Placement { node: Some(name.clone()), epoch, ..Placement::default() };
     share.clone().write(&mut placement);
     let groups = constraints.groups.iter().map(|members| &members.group);
@@ -75,11 +77,14 @@ pub(crate) fn place(
     for replicated in &constraints.replicated {
         replicated.relocate(&mut txn, state, &name, now)?;
     }
+    // A local volume that no VM has used holds no data of its own, so it is created anew on the
+    // node.
     unused_volume::bind_to_node(&mut txn, state, project.uid, vm, &name)?;
     for local in &constraints.local {
         relocate_local_volume(&mut txn, state, project, local, &name)?;
     }
 
+    // With a single node, the event would tell the user nothing.
     if !is_only_node(state, &node_key) {
         let reference = vm.reference();
         let text = format!("{} was placed on node \"{name}\"", display_ref(&reference));
@@ -103,11 +108,14 @@ fn relocate_local_volume(
     local: &LocalVolume,
     node: &Name,
 ) -> Result<()> {
+    // A volume without a destination pool is not migrating. It pins the VM to the node that it is
+    // on already.
     let Some(pool) = &local.into else { return Ok(()) };
 
     let volume = &local.volume;
     let volume_key = key::object::<Volume>(Some(project.uid), volume.name());
     storage_placement::relocate(txn, state, &volume_key, node)?;
+    // If the pool has the same name on both nodes, the volume's spec is still right.
     if volume.spec.pool.as_str() == pool.name() {
         return Ok(());
     }
@@ -115,7 +123,8 @@ fn relocate_local_volume(
     let mut moved = volume.clone();
     moved.spec.pool = Name::new(pool.name())?;
 
-    // `rewrite` adds the label rows itself.
+    // Of the volume's index rows, only the pool's changes. The label rows are left out because
+    // `rewrite` adds them itself.
     let mut rows = state.get(&volume_key).map(|record| record.index.to_vec()).unwrap_or_default();
     rows.retain(|(name, _)| name != index::POOL && !is_label(name));
     rows.push(row(index::POOL, &moved.spec.pool));
@@ -138,7 +147,9 @@ pub(crate) fn placement_rows(state: &Snapshot, vm_key: &str) -> Vec<Row> {
     record.map(|record| record.index.to_vec()).unwrap_or_default()
 }
 
-/// Updates the index rows of a placement to match the VM's groups and its node's zone.
+/// Updates the index rows of a placement to match the VM's placement groups and its node's zone.
+/// These rows record where each group has members. Returns `None` if they are up to date, or if the
+/// VM has no node or its node was removed.
 pub(crate) fn sync_index_rows(
     state: &Snapshot,
     vm_key: &str,
@@ -148,8 +159,8 @@ pub(crate) fn sync_index_rows(
     let Some(name) = &placement.node else { return Ok(None) };
 
     // Every placement has one row for its node. Any others belong to groups.
-    let current = placement_rows(state, vm_key);
-    let has_group_rows = current.len() > 1;
+    let stored_rows = placement_rows(state, vm_key);
+    let has_group_rows = stored_rows.len() > 1;
     if !has_group_rows && vm.spec.groups.is_empty() {
         return Ok(None);
     }
@@ -157,8 +168,8 @@ pub(crate) fn sync_index_rows(
     let Some(node) = object::get::<Node>(state, None, name.as_str())? else { return Ok(None) };
     let project = ProjectRef::of(state, vm)?;
     let groups = group::members_by_group(state, &project, vm)?;
-    let rows = group::rows(groups.iter().map(|members| &members.group), &node);
-    if current == rows {
+    let wanted_rows = group::rows(groups.iter().map(|members| &members.group), &node);
+    if stored_rows == wanted_rows {
         return Ok(None);
     }
 
@@ -166,7 +177,8 @@ pub(crate) fn sync_index_rows(
     require_unchanged(&mut txn, Some(project.uid), vm);
     require_unchanged(&mut txn, None, &node);
     require_unchanged_record(&mut txn, state, &key::section(vm_key, PLACEMENT));
-    object::put_section(&mut txn, state, vm_key, PLACEMENT, placement, rows)?;
+    // Index rows belong to a record, so the unchanged placement is written again with the new rows.
+    object::put_section(&mut txn, state, vm_key, PLACEMENT, placement, wanted_rows)?;
     Ok(Some(txn))
 }
 

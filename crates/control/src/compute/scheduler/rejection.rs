@@ -78,6 +78,7 @@ impl From<Rejection<'_>> for NoFit {
 }
 
 impl fmt::Display for Rejection<'_> {
+    /// Writes the reason as a clause that follows a node's name, as in `node1: it is not ready`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Elsewhere(volume, node) => write!(f, "{volume} is on node \"{node}\""),

@@ -67,11 +67,14 @@ impl<'a> PlacementRequest<'a> {
         constraints: &'a PlacementConstraints,
     ) -> Self {
         let placement = vm.status.placement.as_ref();
+        // A pending VM may have a placement without a node, and then holds no allocation.
         let current = placement.and_then(|placement| {
             let allocated = Capacity { cpu: placement.cpu, memory: placement.memory };
             Some((placement.node.as_ref()?, allocated))
         });
 
+        // A machine feature that no schedulable node has is not required. The VM is then placed
+        // anyway, and reports the missing feature when it starts.
         let features = constraints
             .features
             .iter()
