@@ -46,7 +46,8 @@ pub fn add_disk(
         bus: body.bus,
     };
 
-    // Check the disk's name before the volume's name is derived from it.
+    // The disk's name is checked before the volume's name is derived from it. The disk is in the
+    // spec only for this check, and is added for good once `create_empty` has given it its volume.
     let mut new = vm.clone();
     new.spec.disks.push(disk.clone());
     hardware::check(&new.spec).map_err(|error| error.at("name"))?;
@@ -55,6 +56,7 @@ pub fn add_disk(
     let created = disks::create_empty(request, &mut txn, &project, vm.name(), &mut disk)
         .map_err(at_body_field)?;
     new.spec.disks.push(disk);
+    // The new volume is not in `state` yet, so the checks get it as an argument.
     let created = [created];
     ha::check(state, &project, &new.spec, &created).map_err(|error| error.at("pool"))?;
     super::xen::check_disks(state, &project, &new.spec, &created)?;
@@ -64,7 +66,8 @@ pub fn add_disk(
     object::create(&mut txn, Some(project.uid), &volume, rows)?;
     volume::attach(&mut txn, state, &volume_key, vm)?;
 
-    // A VM that has no node yet takes its volumes along when it is placed.
+    // A VM that has no node yet takes its volumes along when it is placed. A concurrent placement
+    // would miss the new volume, so it must make this commit fail.
     let vm_key = key::object::<Vm>(Some(project.uid), vm.name());
     require_unchanged_record(&mut txn, state, &key::section(&vm_key, PLACEMENT));
     if let Some(node) = super::node(vm) {

@@ -30,6 +30,9 @@ use crate::task::{self, Watched};
 const RUNTIME: &str = "runtime";
 
 /// Attaches a volume to a VM as its last disk.
+///
+/// The volume is not deleted with the VM. If it is being detached from this VM and the guest cannot
+/// unplug it, the detach is cancelled instead.
 pub fn attach(
     request: &mut Request<'_>,
     vm: &Object<Vm>,
@@ -58,12 +61,16 @@ pub fn attach(
         encrypted: None,
     });
     hardware::check(&new.spec).map_err(|error| error.at("disk"))?;
-    ha::check(request.state, &project, &new.spec, &[]).map_err(|error| error.at("volume"))?;
-    super::xen::check_disks(request.state, &project, &new.spec, &[])?;
+    let no_new_volumes = &[];
+    ha::check(request.state, &project, &new.spec, no_new_volumes)
+        .map_err(|error| error.at("volume"))?;
+    super::xen::check_disks(request.state, &project, &new.spec, no_new_volumes)?;
     let new = put_spec(&mut txn, request.state, vm, new, None)?;
 
     let volume_key = key::object::<Volume>(Some(project.uid), volume.name());
     volume::attach(&mut txn, request.state, &volume_key, vm)?;
+    // The volume must be usable on the VM's node. If the VM has no node yet, the scheduler takes
+    // the volume into account when it chooses one.
     if let Some(node) = node(vm) {
         volume::assign_to_vm_node(
             &mut txn,
@@ -73,10 +80,12 @@ pub fn attach(
             (vm.name(), node),
             request.now,
         )?;
+        // A local volume that no VM has used is created anew if it is on another node.
         unused_volume::bind_to_node(&mut txn, request.state, project.uid, &new, node)?;
     }
 
-    // Neither may be placed concurrently, or they could end up on different nodes.
+    // Neither the volume nor the VM may be placed concurrently, or they could end up on different
+    // nodes.
     let vm_key = key::object::<Vm>(Some(project.uid), vm.name());
     for section in [key::section(&volume_key, LOCATION), key::section(&vm_key, PLACEMENT)] {
         require_unchanged_record(&mut txn, request.state, &section);
@@ -90,6 +99,8 @@ pub fn attach(
 
 /// Finds a volume that is being detached from this VM but stays in the guest until its next start.
 /// Returns it with the disk that the guest has for it.
+///
+/// Returns `None` unless the node's report shows for certain that the guest keeps the disk.
 fn kept_by_guest(
     state: &StateSnapshot,
     project: &ProjectRef,
@@ -98,8 +109,9 @@ fn kept_by_guest(
 ) -> Result<Option<(Object<Volume>, Disk)>> {
     let volume_key = key::object::<Volume>(Some(project.uid), name.as_str());
     let Some(volume) = attached_volume(state, &volume_key, vm)? else { return Ok(None) };
-    let is_leaving = volume.status.attachment.as_ref().is_some_and(|attachment| attachment.leaving);
-    if !is_leaving || !is_live(vm) {
+    let is_detaching =
+        volume.status.attachment.as_ref().is_some_and(|attachment| attachment.leaving);
+    if !is_detaching || !is_live(vm) {
         return Ok(None);
     }
 
@@ -109,7 +121,9 @@ fn kept_by_guest(
         return Ok(None);
     };
 
-    // A guest may complete a pending unplug at any time, unless unplugging is unsupported.
+    // A guest may complete a pending unplug at any time, unless unplugging is unsupported. A
+    // refusal from an older generation does not count, because the node tries again after each
+    // change of the spec.
     let cannot_unplug = runtime.refused.iter().any(|refused| {
         refused.device == disk.name.as_str()
             && refused.error.code == Code::Unsupported
@@ -119,6 +133,8 @@ fn kept_by_guest(
 }
 
 /// Reverts a pending detach: restores the disk's position and its place in the boot order.
+///
+/// `disk` is the disk as the guest still has it, so the request cannot give it another name or bus.
 fn cancel_detach(
     request: &mut Request<'_>,
     mut txn: Txn,
@@ -144,7 +160,9 @@ fn cancel_detach(
     reinsert_disk(&mut new, disk);
     hardware::check(&new.spec).map_err(|error| error.at("volume"))?;
     // HA may have been turned on while the disk was not in the spec.
-    ha::check(request.state, &project, &new.spec, &[]).map_err(|error| error.at("volume"))?;
+    let no_new_volumes = &[];
+    ha::check(request.state, &project, &new.spec, no_new_volumes)
+        .map_err(|error| error.at("volume"))?;
 
     let new = put_spec(&mut txn, request.state, vm, new, None)?;
 
@@ -156,6 +174,8 @@ fn cancel_detach(
 
     let attachment = volume.status.attachment.clone();
     let kept = attachment.map(|attachment| Attachment { leaving: false, ..attachment });
+    // The empty list drops the `LEAVING` index row, by which `release_detached` would find the
+    // volume and free it.
     object::put_section(&mut txn, request.state, &volume_key, ATTACHMENT, &kept, Vec::new())?;
 
     let text = format!("volume \"{}\" stays with {}", volume.name(), display_ref(&vm.reference()));
@@ -203,13 +223,17 @@ pub fn detach(
 
     let mut new = vm.clone();
     new.spec.disks.retain(|disk| disk.volume.as_ref() != Some(&body.volume));
-    if new.spec.disks.len() == vm.spec.disks.len() {
-        // Already detaching: a new generation makes the agent ask the guest again.
+    // A volume that is attached but not in the spec was taken out of the spec by an earlier
+    // request.
+    let is_already_detaching = new.spec.disks.len() == vm.spec.disks.len();
+    if is_already_detaching {
+        // Rewriting the spec raises its generation, which makes the agent ask the guest again.
         let new = put_spec(&mut txn, request.state, vm, new, None)?;
         return start_volume_task(request, txn, Action::Detach, &volume, &new);
     }
 
-    // The boot order also names CD-ROM drives, which must stay in it.
+    // Only the detached disk leaves the boot order. The order also names CD-ROM drives, which are
+    // not in `disks` either but must stay.
     let is_removed = |name: &String| new.spec.disks.iter().all(|disk| disk.name.as_str() != name);
     let was_disk = |name: &String| vm.spec.disks.iter().any(|disk| disk.name.as_str() == name);
     new.spec.boot.retain(|name| !(was_disk(name) && is_removed(name)));
@@ -283,8 +307,11 @@ fn attached_volume(
     }))
 }
 
-/// Frees the detaching volumes that no guest can still have open. Frees them all at once, because
-/// freeing a volume does not requeue the VM.
+/// Completes the detach of each volume that no guest can still have open, so that other VMs can
+/// attach it. Returns `None` if there is no such volume.
+///
+/// All of them are freed in one transaction, because freeing a volume does not make the VM's
+/// planner run again.
 pub(super) fn release_detached(
     state: &StateSnapshot,
     vm: &Object<Vm>,
@@ -297,8 +324,9 @@ pub(super) fn release_detached(
         return Ok(None);
     }
 
+    // With `frees`, the store accepts the transaction even when its disk is nearly full.
     let mut txn = Txn { frees: true, ..Txn::new() };
-    // A guest that starts concurrently could open one again.
+    // A guest that starts concurrently could open one of the volumes again.
     let vm_key = key::object::<Vm>(Some(project.uid), vm.name());
     require_unchanged_record(&mut txn, state, &vm_key);
     require_unchanged_record(&mut txn, state, &key::section(&vm_key, RUNTIME));

@@ -18,7 +18,8 @@ use crate::task::{self, Watched};
 /// Leaves space in a volume's name of 63 characters for the disk's name.
 const STEM_MAX: usize = 50;
 
-/// Creates the volume, attaches it as the VM's last disk, and returns the task.
+/// Creates a volume that is a read-only view of the disk `stored` in a backup, and attaches it as
+/// the VM's last disk. `name` overrides the volume's default name. Returns the UID of the task.
 pub(crate) fn attach_backup(
     request: &mut Request<'_>,
     txn: &mut Txn,
@@ -54,8 +55,8 @@ pub(crate) fn attach_backup(
     ha::check(state, &project, &new.spec, &created)?;
     let new = put_spec(txn, state, vm, new, None)?;
 
-    let [(created, rows)] = created;
-    request.put_new(txn, &created, rows)?;
+    let [(view, rows)] = created;
+    request.put_new(txn, &view, rows)?;
     volume::attach(txn, state, &key::object::<Volume>(Some(project.uid), name.as_str()), vm)?;
 
     let backup = source.backup.name();
@@ -63,9 +64,13 @@ pub(crate) fn attach_backup(
     let text = format!("backup \"{backup}\" was attached to VM \"{vm_name}\" as volume \"{name}\"");
     request.record_event(txn, "backup.attached", &vm.reference(), text)?;
 
+    // The task's target is the volume, but it also waits for the VM's node to apply this generation
+    // of the spec.
     let vm_key = key::object::<Vm>(Some(project.uid), vm_name);
     let watched = Watched { order: new.meta.generation, also: Some(vm_key) };
-    let task = task::start_watching(request, txn, Action::Attach, &created, watched)?;
+    let task = task::start_watching(request, txn, Action::Attach, &view, watched)?;
+    // A view is recorded as a restore in read-only mode, which links the volume to the backup's
+    // disk and keeps the backup from being deleted.
     source.start_restore(request, txn, task, &[(stored.name.clone(), name)])?;
     Ok(task)
 }

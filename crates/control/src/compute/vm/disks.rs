@@ -30,7 +30,8 @@ pub(super) struct Disks {
     pub existing: Vec<String>,
 }
 
-/// Brings `spec.disks` into the stored form, in which each names its volume.
+/// Brings the disks of the new VM named `vm` into the stored form, in which each names its volume.
+/// Returns the volumes to create and the existing ones to attach; the caller does both.
 pub(super) fn resolve_disks(
     request: &mut Request<'_>,
     txn: &mut Txn,
@@ -39,7 +40,7 @@ pub(super) fn resolve_disks(
     spec: &mut VmSpec,
     image: Option<&Object<Image>>,
 ) -> Result<Disks> {
-    // A container's image is not a disk, and the host mounts its volumes.
+    // A container's image is not a disk, and its volumes are raw because the host mounts them.
     let is_container = spec.driver.is_container();
     let (image, format) =
         if is_container { (None, DiskFormat::Raw) } else { (image, DiskFormat::Qcow2) };
@@ -60,9 +61,11 @@ pub(super) fn resolve_disks(
                 return Err(Error::invalid(format!("{path}.volume"), message));
             }
             disks.existing.push(volume_key);
+            // A volume that existed before the VM is not deleted with it.
             disk.owned = false;
         } else {
-            // The image fills the first disk. A full-VM image also fills the others that it has.
+            // The image fills the first disk. An image of a whole VM has named disks, and also
+            // fills each disk with one of those names.
             let image = image.filter(|image| n == 0 || image_disk_for(image, disk).is_some());
             let volume = VolumeSpec { format, ..volume_spec(disk, image)? };
             disks.created.push(new_volume(request, txn, project, vm, disk, &path, volume)?);
@@ -71,11 +74,14 @@ pub(super) fn resolve_disks(
     Ok(disks)
 }
 
-/// Adds a root disk if the VM's image has a disk, even if the request lists only existing volumes.
+/// Inserts a first disk named `root` for the content of the VM's image, unless the spec has a disk
+/// of that name or asks for any new volume.
 fn add_root(spec: &mut VmSpec, image: Option<&Object<Image>>) -> Result<()> {
     let Some(image) = image else { return Ok(()) };
+    // An image that is still being imported is assumed to have a disk. If it turns out to have
+    // none, `pending_image::resolve_pending` drops the root disk again.
     let has_disk = is_awaited(image) || volume::disk_of(image).is_some();
-    // The disks of a full-VM image are already in the spec.
+    // For an image of a whole VM, `image_defaults` has already put the disks into the spec.
     let is_full_vm = image.status.content.as_ref().is_some_and(|content| content.machine.is_some());
     if !has_disk || is_full_vm {
         return Ok(());
@@ -84,6 +90,7 @@ fn add_root(spec: &mut VmSpec, image: Option<&Object<Image>>) -> Result<()> {
     let root = Name::new("root")?;
     let has_root = spec.disks.iter().any(|disk| disk.volume.is_none() || disk.name == root);
     if !has_root {
+        // `resolve_disks` gives the disk its volume, with the image and the default size and pool.
         let disk = Disk {
             name: root,
             volume: None,
@@ -138,7 +145,7 @@ fn check_existing(disk: &Disk, path: &str) -> Result<()> {
     }
 }
 
-/// Resolves an existing, unattached volume.
+/// Finds an existing volume that a VM may attach. `field` is the request's field in errors.
 pub(super) fn resolve_free_volume(
     state: &Snapshot,
     txn: &mut Txn,
@@ -151,6 +158,8 @@ pub(super) fn resolve_free_volume(
             .hint("list volumes with `novacron volume list`"));
     };
 
+    // This refuses a volume that is attached, moving or being deleted, and makes the commit fail if
+    // one of these begins meanwhile.
     let no_conflict = conflict::admit_volume(state, Operation::AttachToNewVm, &volume);
     txn.merge(no_conflict.map_err(|error| error.at(field))?);
 
@@ -178,8 +187,8 @@ pub(super) fn create_empty(
     new_volume(request, txn, project, vm, disk, "disk", spec)
 }
 
-/// Builds the volume `VM-DISK`, and makes the disk refer to it. `path` is the disk's field in
-/// errors.
+/// Builds the volume `VM-DISK` with its index rows, and makes the disk refer to it. The caller
+/// stores the volume, which is deleted with the VM. `path` is the disk's field in errors.
 fn new_volume(
     request: &mut Request<'_>,
     txn: &mut Txn,
@@ -189,6 +198,7 @@ fn new_volume(
     path: &str,
     mut spec: VolumeSpec,
 ) -> Result<NewVolume> {
+    // A size of zero means that none was given. Only an image can then supply it.
     if spec.size == Bytes(0) && spec.image.is_none() {
         let message = format!("disk \"{}\" needs a size", disk.name);
         return Err(Error::invalid(format!("{path}.size"), message));
@@ -221,6 +231,9 @@ fn image_disk_for<'a>(image: &'a Object<Image>, disk: &Disk) -> Option<&'a Image
 }
 
 /// The spec of a disk's new volume. `image` is the VM's image, if this disk is created from it.
+///
+/// The size is zero if neither the disk nor the VM's image gives one. `volume::resolve_spec`
+/// completes the result, and changes the format if the pool requires another.
 fn volume_spec(disk: &Disk, image: Option<&Object<Image>>) -> Result<VolumeSpec> {
     let mut source_image = disk.image.clone();
     let mut image_disk = None;
@@ -230,7 +243,9 @@ fn volume_spec(disk: &Disk, image: Option<&Object<Image>>) -> Result<VolumeSpec>
     if disk.image.is_none()
         && let Some(image) = image
     {
+        // Only an image of a whole VM has named disks to choose from.
         image_disk = image_disk_for(image, disk);
+        // An image that contains no disk gives no size, and the volume then starts empty.
         if let Some(size) = default_size_from(image, image_disk) {
             source_image = Some(Name::new(image.name())?.into());
             default_size = size;

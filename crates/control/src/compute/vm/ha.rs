@@ -37,7 +37,10 @@ pub(super) fn check(
     check_can_fail_over(state, project, spec, created)
 }
 
-/// Requires that the VM's disks and TPM state survive the loss of its node.
+/// Requires that the VM's disks and TPM state survive the loss of its node. `created` are the
+/// volumes that the same transaction creates, which `state` does not have yet.
+///
+/// It does not check that volumes and pools exist, and skips those that do not.
 fn check_can_fail_over(
     state: &Snapshot,
     project: &ProjectRef,
@@ -62,6 +65,7 @@ fn check_can_fail_over(
         }
     }
 
+    // From this cluster version on, the store has a copy of the TPM state for the next node.
     if spec.tpm {
         version::require(state, FIRMWARE_STATE, "failover of a VM with a TPM")
             .map_err(|error| error.at("spec.ha"))?;

@@ -67,6 +67,9 @@ fn merge(into: &mut Value, from: &Value) {
 }
 
 /// The image's disks with the draft's overrides, followed by the draft's other disks.
+///
+/// `machine` is the definition in an image of a whole VM, and `drafted` is the draft's `spec.disks`
+/// as JSON. A drafted disk overrides the image's disk of the same name.
 fn disks(machine: &ImageMachine, drafted: Value) -> Vec<Value> {
     let Value::Array(mut others) = drafted else {
         return machine.disks.iter().map(|disk| merge_disk(disk, None)).collect();
@@ -80,6 +83,8 @@ fn disks(machine: &ImageMachine, drafted: Value) -> Vec<Value> {
     for disk in &machine.disks {
         let position = others.iter().position(|other| other["name"] == disk.name.as_str());
         let mut disk = merge_disk(disk, position.map(|position| others.remove(position)));
+        // That choice applies to each of the image's disks that gets a new volume. `merge` adds
+        // only missing fields, so a disk's own choice wins.
         if let Some(encrypted) = &encrypted
             && disk.get("volume").is_none()
         {

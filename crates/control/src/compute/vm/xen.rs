@@ -9,7 +9,10 @@ use novacron_store::{Snapshot, object};
 use super::disks::NewVolume;
 use crate::admission::ProjectRef;
 
-/// Refuses disks that Xen cannot serve. `created` are the volumes that are created with the VM.
+/// Refuses disks that Xen cannot serve; a VM of another driver always passes.
+///
+/// `created` are the volumes that the same transaction creates, which `state` does not have yet. It
+/// does not check that volumes and pools exist, and skips those that do not.
 pub(super) fn check_disks(
     state: &Snapshot,
     project: &ProjectRef,
