@@ -47,15 +47,21 @@ pub(super) fn size(state: &Snapshot, spec: &VmSpec) -> Result<()> {
 }
 
 /// Refuses more CPUs or more memory than any node has. Passes while no node has reported.
+///
+/// It compares total capacities, whatever is allocated. It also passes if one node has enough CPUs
+/// and only another has enough memory; the scheduler then finds no node for the VM.
 fn check_fits_a_node(state: &Snapshot, spec: &VmSpec) -> Result<()> {
     if any_node_fits(state, spec) {
         return Ok(());
     }
 
+    // The rest finds out which resource to name in the error. Nodes that have not reported have no
+    // capacity, and are left out.
     let nodes = object::list::<Node>(state, None);
     let capacities: Vec<_> =
         nodes.iter().filter_map(|node| Some((node, capacity_for_guest(node, spec)?))).collect();
 
+    // CPU capacity is counted in thousandths of a CPU.
     let most_cpu = capacities.iter().max_by_key(|(_, capacity)| capacity.cpu.0);
     if let Some((node, capacity)) = most_cpu
         && capacity.cpu.0 < u64::from(spec.cpus) * 1000
@@ -138,8 +144,11 @@ pub(super) fn initial_node(state: &Snapshot, spec: &VmSpec) -> Result<()> {
         .hint("`novacron node list` shows the nodes"))
 }
 
-/// Normalizes and validates the cloud-init settings, and encrypts the password; `{set: true}` keeps
-/// the old one.
+/// Normalizes and validates the cloud-init settings, and encrypts the password. A password given as
+/// `{set: true}` keeps the one in `old`, the stored settings.
+///
+/// SSH keys and documents that equal those in `old` are not checked again, so that a VM which an
+/// older version stored with an invalid one can still be updated.
 pub(super) fn cloud_init(
     request: &Request<'_>,
     new: &mut CloudInit,
@@ -167,6 +176,7 @@ pub(super) fn cloud_init(
     if let Some(meta_data) = new.meta_data.as_deref()
         && Some(meta_data) != previous
     {
+        // This refuses an instance ID or host name that YAML reads as a floating-point number.
         check_names(meta_data)?;
     }
 

@@ -37,11 +37,13 @@ pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) ->
     let label_warnings =
         copy_identity::choose_labels(request.state, &project, &mut labels, body.no_labels);
     let mut annotations = vm.meta.annotations.clone();
+    // With this annotation, a restore could take the clone for the VM that a backup was made of.
     annotations.remove(RESTORED_FROM);
     let draft = DraftMeta { name: body.name.to_string(), labels, annotations };
     let meta = request.new_meta::<Vm>(&mut txn, draft).map_err(|error| error.at("name"))?;
 
-    // A guest may be writing to the disks, so they are copied from a snapshot.
+    // A guest may be writing to the disks, so they are copied from a snapshot. One is taken unless
+    // the request names one.
     let temporary = match &body.snapshot {
         None if !is_stopped(vm) && !vm.spec.disks.is_empty() => {
             Some(volume_copy::take_temporary_snapshot(request, &mut txn, vm, &meta)?)
@@ -55,7 +57,8 @@ pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) ->
         log.push(format!("temporary snapshot \"{}\" is taken for the clone", temporary.name()));
     }
 
-    let rows = hardware::rows(request.state, &mut txn, &project, &mut spec, None)?;
+    let no_stored_vm = None;
+    let rows = hardware::rows(request.state, &mut txn, &project, &mut spec, no_stored_vm)?;
     let mut disks = disks::Disks::default();
     for disk in &mut spec.disks {
         disks.created.push(copy_disk(request, &mut txn, &project, body, temporary.as_ref(), disk)?);
@@ -66,10 +69,12 @@ pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) ->
     crate::network::port::sync(request.state, &mut txn, &project, &new)?;
     attach_all(request, &mut txn, &project, &new, disks)?;
     if let Some(temporary) = &temporary {
+        // The link has the snapshot deleted once the last disk is copied.
         volume_copy::link_to_clone(&mut txn, request.state, &project, temporary, &new)?;
     }
 
-    let task = task::start(request, &mut txn, Action::Create, &new, 0)?;
+    let no_request_number = 0;
+    let task = task::start(request, &mut txn, Action::Create, &new, no_request_number)?;
     if !log.is_empty() {
         let line = |text| LogLine { time: request.now, text };
         let log: Vec<_> = log.into_iter().map(line).collect();
@@ -104,7 +109,11 @@ fn spec_for_clone(vm: &Object<Vm>, run: Run) -> (VmSpec, Vec<String>) {
     (spec, log)
 }
 
-/// Builds the volume for one disk of the clone. It is deleted with the clone.
+/// Builds the volume for one disk of the clone, and points `disk` at it instead of the original's
+/// volume. The caller stores the new volume, which is deleted with the clone.
+///
+/// The data comes from the snapshot that `body` names, or else from `temporary`, the snapshot that
+/// this transaction takes for the clone, or else from the original volume itself.
 fn copy_disk(
     request: &mut Request<'_>,
     txn: &mut Txn,
@@ -124,7 +133,8 @@ fn copy_disk(
     let source = Some(VolumeSource { volume, snapshot });
     let mut spec = VolumeSpec { source, ..original.spec.clone() };
 
-    // An error must name a field of the clone request, not of the volume.
+    // An error must name a field of the clone request, not of the volume. Its field is replaced, so
+    // `resolve_source` gets an empty field path.
     let field = body.snapshot.as_ref().map(|_| "snapshot".to_owned());
     let copying = volume_copy::resolve_source(request, txn, project, &mut spec, "", temporary)
         .map_err(|error| Error { field, ..error })?;

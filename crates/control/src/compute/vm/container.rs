@@ -17,8 +17,8 @@ const PATH_BYTES_MAX: usize = 1024;
 /// The container engine mounts these itself.
 const RESERVED: [&str; 4] = ["proc", "sys", "dev", ".novacron"];
 
-/// Normalizes and validates the container settings, and encrypts the password. `{set: true}` keeps
-/// `stored_password`.
+/// Normalizes and validates the container settings, and encrypts the registry password. A password
+/// given as `{set: true}` keeps `stored_password`.
 pub(super) fn check(
     request: &Request<'_>,
     spec: &mut VmSpec,
@@ -35,6 +35,7 @@ pub(super) fn check(
     check_disks(spec)?;
 
     let container = spec.container.get_or_insert_default();
+    // Exactly one must be set: `container.image` is in a registry, and `spec.image` is imported.
     if container.image.is_some() == spec.image.is_some() {
         let message = "a container needs either an image in a registry or an imported image";
         return Err(Error::invalid("spec.container.image", message));
@@ -53,6 +54,7 @@ pub(super) fn check(
         return Err(Error::invalid(field, "write an environment variable as NAME=value"));
     }
 
+    // The credentials are checked last, because only `secret` tells whether a password remains.
     let password = container.password.take();
     let stored = stored_password.cloned();
     container.password = request.secret("spec.container.password", password, stored)?;

@@ -53,6 +53,8 @@ fn selecting_objects(state: &Snapshot, project: &ProjectRef, labels: &Labels) ->
         }
     }
 
+    // Tiering policies belong to the cluster, not to the project. One that lists no projects
+    // applies to all of them.
     let is_tiered = object::list::<TieringPolicy>(state, None).iter().any(|policy| {
         let projects = &policy.spec.projects;
         let is_listed = projects.iter().any(|name| name == project.name.as_str());
@@ -76,8 +78,12 @@ pub(super) fn check_smbios_uuid(state: &Snapshot, spec: &VmSpec) -> Result<()> {
     version::require(state, SMBIOS_UUID, "setting an SMBIOS UUID")
 }
 
-/// Gives a spec the identifiers that the VM with the UID `original` showed to its guest. Returns
-/// the index row that keeps a concurrent restore from taking them too.
+/// Gives the spec of a restored VM the SMBIOS UUID and MAC addresses that the VM with the UID
+/// `original` showed to its guest. Returns the index row that keeps a concurrent restore from
+/// taking the UUID too.
+///
+/// Fails if an existing VM has that UUID. `spec.smbios_uuid` is set even then, so a caller that
+/// carries on must clear it.
 pub(super) fn keep(
     state: &Snapshot,
     txn: &mut Txn,
@@ -85,11 +91,13 @@ pub(super) fn keep(
     spec: &mut VmSpec,
     original: Uuid,
 ) -> Result<Row> {
+    // A VM whose spec has no SMBIOS UUID shows its UID to the guest.
     let identity = *spec.smbios_uuid.get_or_insert(original);
     check_smbios_uuid(state, spec)?;
 
     let is_in_project = |vm: &Object<Vm>| vm.meta.project.as_ref() == Some(&project.name);
-    // Anyone can set any UUID, so in other projects only the original counts.
+    // Anyone can put any UUID into a spec, and another tenant must not block the restore that way.
+    // So in other projects only a VM's own UID counts.
     let has_identity = |vm: &Object<Vm>| match vm.spec.smbios_uuid {
         Some(uuid) => uuid == identity && is_in_project(vm),
         None => vm.meta.uid == identity,

@@ -20,12 +20,16 @@ pub(super) fn create(request: &mut Request<'_>, mut draft: Draft<Vm>) -> Result<
     create_with_secrets(request, draft, None)
 }
 
-/// Creates a VM whose draft may repeat the encrypted secrets of its template.
+/// Admits a new VM: builds one transaction with the VM, its volumes and ports, and its task.
+///
+/// `template` is the spec of the template that the draft comes from, if any. A draft must give its
+/// secrets in plain text, except that it may repeat the encrypted ones of that template.
 pub(crate) fn create_with_secrets(
     request: &mut Request<'_>,
     mut draft: Draft<Vm>,
     template: Option<&VmSpec>,
 ) -> Result<Admitted> {
+    // A Windows answer file usually holds passwords, so it is stored encrypted.
     super::unattend::seal(request, template, &mut draft.spec)?;
     if draft.spec.driver.is_remote() {
         return super::remote::create(request, draft);
@@ -49,15 +53,18 @@ pub(crate) fn create_with_secrets(
         }
     }
 
-    let mut rows = hardware::rows(request.state, &mut txn, &project, &mut spec, None)?;
+    let no_stored_vm = None;
+    let mut rows = hardware::rows(request.state, &mut txn, &project, &mut spec, no_stored_vm)?;
     if let Some(image) = &image {
-        // An image that this transaction creates is not in the store yet, and so has no row.
+        // `hardware::rows` misses an image that this transaction creates from the catalogue,
+        // because that image is not in the store yet.
         let image_row = row(index::IMAGE, &image.meta.uid);
         if !rows.contains(&image_row) {
             rows.push(image_row);
         }
     }
 
+    // The checks need the final disks: this may add a root disk, and builds the new volumes.
     let disks =
         disks::resolve_disks(request, &mut txn, &project, &meta.name, &mut spec, image.as_ref())?;
     hardware::check(&spec)?;
@@ -68,6 +75,7 @@ pub(crate) fn create_with_secrets(
     check::initial_node(request.state, &spec)?;
 
     let vm = Object::<Vm> { meta, spec, status: VmStatus::default() };
+    // An imported VM must not run on the network while the VM that it was imported from may run.
     crate::compute::import::exclusive::check_start(request.state, &vm)?;
     request.put_new(&mut txn, &vm, rows)?;
     crate::network::port::sync(request.state, &mut txn, &project, &vm)?;
@@ -82,11 +90,14 @@ pub(crate) fn create_with_secrets(
         request.record_event(&mut txn, "vm.ports_stay", &reference, text)?;
     }
 
-    let task = task::start(request, &mut txn, Action::Create, &vm, 0)?;
+    let no_request_number = 0;
+    let task = task::start(request, &mut txn, Action::Create, &vm, no_request_number)?;
     Ok(Admitted::task(txn, task))
 }
 
-/// Validates the fields that refer to no other object, and fills in the driver's defaults.
+/// Validates a new VM's driver, size, and container and cloud-init settings, encrypts its password,
+/// and fills in the driver's defaults. The spec may keep the encrypted password of `template`. The
+/// caller resolves images, volumes and networks.
 fn complete_spec(
     request: &Request<'_>,
     spec: &mut VmSpec,
@@ -95,7 +106,8 @@ fn complete_spec(
     let driver = spec.driver;
     driver::check_available(request.state, driver)?;
 
-    // Only the server marks a volume as the VM's own.
+    // An owned volume is deleted with the VM, and a client cannot ask that for an existing volume.
+    // This precedes `check_spec`, which recognizes an attached volume by its not being owned.
     for disk in &mut spec.disks {
         if disk.volume.is_some() {
             disk.owned = false;
@@ -125,10 +137,13 @@ fn complete_spec(
         spec.cloud_init.get_or_insert_default();
     }
     if let Some(cloud_init) = &mut spec.cloud_init {
+        // Only the template's password counts as stored already, so all other settings are
+        // validated.
         let stored = CloudInit { password: password.cloned(), ..CloudInit::default() };
         check::cloud_init(request, cloud_init, Some(&stored))?;
     }
 
+    // Only an omitted list gets the default. An empty one asks for a VM without NICs.
     if spec.nics.is_none() {
         let has_default_nic = driver.supports(Capability::UserNetworks);
         spec.nics = Some(if has_default_nic { vec![Nic::default()] } else { Vec::new() });

@@ -36,6 +36,7 @@ pub(super) fn check_spec(spec: &VmSpec) -> Result<()> {
         return Err(Error::invalid("spec.remote", message).hint("use vsphere or hyperv"));
     }
 
+    // An owned volume was created for this VM. Any other existed before, and has to be attached.
     let attaches_volumes = spec.disks.iter().any(|disk| disk.volume.is_some() && !disk.owned);
     // Each field, whether the spec uses it, and the capability that it needs.
     let needs = [

@@ -31,7 +31,11 @@ use crate::{reference, task};
 /// The upper bound of the numeric suffix for a volume whose name is taken.
 const SUFFIX_MAX: u32 = 1000;
 
-/// Adds the VM and its volumes to `txn`, and returns its task.
+/// Adds to `txn` a new VM with the definition in a backup, and the volumes that its disks are
+/// restored to. Returns the UID of its task.
+///
+/// Settings that are unavailable here are dropped if the VM works without them, and the task's log
+/// reports these changes.
 pub(crate) fn create_from_backup(
     request: &mut Request<'_>,
     txn: &mut Txn,
@@ -47,6 +51,7 @@ pub(crate) fn create_from_backup(
     for disk in &backup.spec.exclude_disks {
         log.push(format!("disk \"{disk}\" was excluded from the backup"));
     }
+    // This changes the definition only for a boot test or a disaster recovery failover.
     boot_test::adapt_definition(source.body.purpose, backup.name(), &mut spec, &mut labels);
 
     let name = source.body.name.as_ref().unwrap_or(&backup.spec.vm);
@@ -58,10 +63,12 @@ pub(crate) fn create_from_backup(
 
     spec.run = source.body.run;
     if let Some(cloud_init) = &mut spec.cloud_init {
+        // A copy under another name does not keep the original's host name.
         if *name != backup.spec.vm {
             cloud_init.hostname = None;
         }
-        check::cloud_init(request, cloud_init, None)?;
+        let no_stored_settings = None;
+        check::cloud_init(request, cloud_init, no_stored_settings)?;
     }
 
     log.extend(update_references(state, &project, &backup_key, &mut spec, source.body)?);
@@ -73,9 +80,12 @@ pub(crate) fn create_from_backup(
     log.extend(drop_missing_references(state, &project, &mut spec)?);
     log.extend(drop_unavailable_addresses(state, &project, &mut spec)?);
     log.extend(drop_unavailable_ports(state, &project, &mut spec));
-    rows.extend(hardware::rows(state, txn, &project, &mut spec, None)?);
+    let no_stored_vm = None;
+    rows.extend(hardware::rows(state, txn, &project, &mut spec, no_stored_vm)?);
 
     let (disks, targets) = create_volumes(request, txn, source, name, &mut spec)?;
+    // A pool that cannot fail over must not prevent the restore. `check_spec` repeats this check,
+    // so an error that is not about HA still refuses the request.
     if spec.ha != Ha::None
         && let Err(error) = ha::check(state, &project, &spec, &disks.created)
     {
@@ -93,7 +103,8 @@ pub(crate) fn create_from_backup(
     crate::network::port::sync(state, txn, &project, &vm)?;
     attach_all(request, txn, &project, &vm, disks)?;
 
-    let task = task::start(request, txn, Action::Create, &vm, 0)?;
+    let no_request_number = 0;
+    let task = task::start(request, txn, Action::Create, &vm, no_request_number)?;
     source.start_restore(request, txn, task, &targets)?;
 
     let log: Vec<_> = log.into_iter().map(|text| LogLine { time: request.now, text }).collect();
@@ -120,8 +131,11 @@ fn read_definition(state: &Snapshot, backup_key: &str, backup_name: &str) -> Res
     Ok(definition)
 }
 
-/// Sets the SMBIOS UUID and the MAC addresses, and returns the index rows that claim the former.
-/// A collision fails a user's request, but a failover must bring the VM up in any case.
+/// Decides whether a restored VM keeps the original's SMBIOS UUID and MAC addresses. Returns the
+/// index row that claims a kept UUID, or no rows if the VM gets a new UUID.
+///
+/// If the request asks to keep them and they are in use, a user's restore fails. A disaster
+/// recovery failover must bring the VM up in any case, so it takes new ones and says so in `log`.
 fn choose_identity(
     state: &Snapshot,
     txn: &mut Txn,
@@ -134,6 +148,7 @@ fn choose_identity(
     if source.body.keep_identity {
         let kept = copy_identity::keep(state, txn, project, spec, source.data.vm_uid);
         if source.body.purpose != Some(RestorePurpose::Failover) {
+            // The MAC addresses stay too. The caller's `hardware::rows` refuses one that is in use.
             return Ok(vec![kept?]);
         }
         match kept {
@@ -144,18 +159,20 @@ fn choose_identity(
 
     // Only with a new UUID does cloud-init configure the network for new MAC addresses.
     let mac_warning = drop_unavailable_macs(state, project, spec);
-    let needs_network_setup = mac_warning.is_some() && spec.cloud_init.is_some();
+    let has_new_macs = mac_warning.is_some();
+    let needs_network_setup = has_new_macs && spec.cloud_init.is_some();
     let has_new_identity = rows.is_empty();
     if has_new_identity || needs_network_setup {
         rows.clear();
+        // The guest then sees the new VM's own UID.
         spec.smbios_uuid = None;
     }
     log.extend(mac_warning);
     Ok(rows)
 }
 
-/// Gives each disk a new volume, and returns these with the pairs of disk and volume names. A
-/// volume that outlived the original VM also outlives this one.
+/// Builds a new volume for each disk of the VM named `vm`, and points the disk at it. Returns the
+/// volumes, which the caller stores, and each disk's name with its volume's name.
 fn create_volumes(
     request: &mut Request<'_>,
     txn: &mut Txn,
@@ -169,6 +186,7 @@ fn create_volumes(
     let mut disks = disks::Disks::default();
     let mut targets: Vec<(Name, Name)> = Vec::new();
     for disk in &mut spec.disks {
+        // The volumes of the earlier disks are not in `state` yet.
         let is_taken = |name: &str| {
             state.get(&key::object::<Volume>(scope, name)).is_some()
                 || targets.iter().any(|(_, volume)| volume.as_str() == name)
@@ -176,12 +194,14 @@ fn create_volumes(
         let name = free_name(format!("{vm}-{}", disk.name), is_taken);
         let name = Name::new(name).map_err(|error| error.at("name"))?;
 
-        let stored = source.disk(&disk.name)?;
-        disks.created.push(source.new_volume(request, txn, stored, name.to_string())?);
+        let backup_disk = source.disk(&disk.name)?;
+        disks.created.push(source.new_volume(request, txn, backup_disk, name.to_string())?);
         targets.push((disk.name.clone(), name.clone()));
 
-        // A test must leave no volumes behind.
+        // An owned volume is deleted with the VM. Each disk keeps the original's setting, except in
+        // a test restore, which must leave no volumes behind.
         let owned = disk.owned || source.body.purpose == Some(RestorePurpose::Test);
+        // In a stored spec, only the volume has the size, pool and image.
         *disk =
             Disk { volume: Some(name), owned, size: None, pool: None, image: None, ..disk.clone() };
     }
@@ -254,11 +274,12 @@ fn resolve_boot_image(
     })
 }
 
-/// Moves the NICs to the networks that the request maps theirs to, or removes them all for a
-/// disconnected restore.
+/// Moves each NIC whose network the request maps to another one, and leaves the other NICs on their
+/// networks. For a disconnected restore, removes all NICs; the mappings must be valid even then.
 fn connect_nics(spec: &mut VmSpec, body: &BackupRestoreRequest) -> Result<()> {
     let nics = spec.nics.get_or_insert_default();
-    let originals: Vec<String> = nics
+    // This has one name for each NIC, in the order of the NICs.
+    let original_networks: Vec<String> = nics
         .iter()
         .map(|nic| nic.network.as_ref().map_or(network::DEFAULT, Name::as_str).to_owned())
         .collect();
@@ -269,13 +290,13 @@ fn connect_nics(spec: &mut VmSpec, body: &BackupRestoreRequest) -> Result<()> {
             return Err(Error::invalid(format!("networks[{n}].from"), message));
         }
         // A mistyped name would otherwise leave the copy on the production network.
-        if !originals.iter().any(|original| original == mapping.from.as_str()) {
+        if !original_networks.iter().any(|original| original == mapping.from.as_str()) {
             let message = format!("the VM has no NIC on network \"{}\"", mapping.from);
             return Err(Error::invalid(format!("networks[{n}].from"), message));
         }
     }
 
-    for (nic, original) in nics.iter_mut().zip(&originals) {
+    for (nic, original) in nics.iter_mut().zip(&original_networks) {
         let mapping = body.networks.iter().find(|mapping| mapping.from.as_str() == original);
         if let Some(mapping) = mapping {
             nic.network = Some(mapping.to.clone());
@@ -384,7 +405,8 @@ fn drop_unavailable_ports(
     Some(format!("no ports are forwarded: {error}"))
 }
 
-/// A copy gets new MAC addresses while the original still has them.
+/// Clears the MAC addresses of all NICs if any of them cannot be used, as when the original VM
+/// still has it. The NICs then get default addresses. Returns a log line if it has cleared them.
 fn drop_unavailable_macs(
     state: &Snapshot,
     project: &ProjectRef,
@@ -395,13 +417,17 @@ fn drop_unavailable_macs(
         return None;
     }
 
-    // The dry run has no ports, because an error about a port could hide one about an address.
+    // A dry run of the NICs' validation, as for a new VM, finds such an address. It stops at the
+    // first error, so the forwarded ports are left out: an error about one could hide an error
+    // about an address.
     let mut probe = nics.clone();
     for nic in &mut probe {
         nic.ports.clear();
     }
     let dry_run =
         ports::resolve_ports(state, &mut Txn::new(), project, Driver::Qemu, &mut probe, None);
+    // The addresses stay if the dry run succeeds or fails for another reason. The NICs are
+    // validated again before the VM is stored.
     let error = dry_run.err()?;
     let is_about_mac = error.field.as_ref().is_some_and(|field| field.ends_with("].mac"));
     if !is_about_mac {

@@ -35,7 +35,8 @@ pub(crate) fn seal(
         .map_err(|error| error.at(FIELD))
 }
 
-/// Checks the text, and makes it declare UTF-8, in which the guest gets it.
+/// Checks that a Windows answer file is XML with the root element `unattend`. Returns it without a
+/// byte order mark, and with an XML declaration of UTF-8.
 fn normalize(text: &str) -> Result<String> {
     let invalid =
         |reason: &str| Error::invalid(FIELD, format!("the answer file is invalid: {reason}"));
@@ -43,7 +44,8 @@ fn normalize(text: &str) -> Result<String> {
     let text = text.trim_start_matches('\u{feff}');
     let root: Element =
         novacron_xml::parse(text.as_bytes(), LIMITS).map_err(|error| match error.problem {
-            // These would quote the file, perhaps from within a password.
+            // The parser's messages for these problems would quote the file, perhaps from within a
+            // password.
             Problem::Syntax(_) | Problem::UnknownEntity(_) => {
                 invalid(&format!("line {} is not well-formed XML", error.line))
                     .hint("in a value, write & as &amp; and < as &lt;")
@@ -54,6 +56,8 @@ fn normalize(text: &str) -> Result<String> {
         return Err(invalid("its root element is not <unattend>"));
     }
 
+    // The guest gets the file in UTF-8, so the original declaration is dropped: it may name another
+    // encoding.
     let declared = text.trim_start().strip_prefix("<?xml").and_then(|rest| rest.split_once("?>"));
     let body = match declared {
         Some((_declaration, body)) => body,

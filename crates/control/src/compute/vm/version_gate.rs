@@ -16,6 +16,9 @@ const OLD_NICS_MAX: usize = 8;
 const OLD_MEMORY_MAX: Bytes = Bytes::gib(896);
 
 /// Refuses the first setting that needs a newer cluster version than the active one.
+///
+/// Nodes of an older version would ignore such a setting. Each list belongs to one version, and
+/// pairs the field to name in the error with whether the spec uses the new setting.
 pub(super) fn check(state: &Snapshot, spec: &VmSpec) -> Result<()> {
     let settings = [
         ("spec.reserve_when_stopped", spec.reserve_when_stopped),
@@ -42,6 +45,7 @@ pub(super) fn check(state: &Snapshot, spec: &VmSpec) -> Result<()> {
     let nics = spec.nics.as_ref().map_or(0, Vec::len);
     let settings = [
         ("spec.nics", nics > OLD_NICS_MAX),
+        // The old limit applies only to growth by hot-plug. An unset `max_memory` compares as less.
         ("spec.max_memory", spec.max_memory > Some(spec.memory.max(OLD_MEMORY_MAX))),
     ];
     require(state, LARGE_GUESTS, &settings)?;
@@ -49,8 +53,8 @@ pub(super) fn check(state: &Snapshot, spec: &VmSpec) -> Result<()> {
     super::hardware_version::check(state, spec)?;
     require(state, WINDOWS_GUESTS, &[("spec.enroll_certificates", spec.enroll_certificates)])?;
 
-    let encrypts = spec.disks.iter().any(|disk| disk.encrypted.is_some());
-    require(state, ENCRYPTED_VOLUMES, &[("spec.disks", encrypts)])
+    let chooses_encryption = spec.disks.iter().any(|disk| disk.encrypted.is_some());
+    require(state, ENCRYPTED_VOLUMES, &[("spec.disks", chooses_encryption)])
 }
 
 /// Requires a cluster version if any of the fields is set. `settings` has each field's path and
