@@ -146,13 +146,17 @@ pub(crate) fn plan(
 ) -> Result<Plan> {
     let Some(vm) = object::by_key::<Vm>(state, vm_key)? else { return Ok(Plan::default()) };
     if vm.meta.deleting.is_some() {
+        // The plan is empty while the deletion waits for a node or a volume.
         return Ok(finalise::plan(state, vm_key, &vm, now)?.map(Plan::commit).unwrap_or_default());
     }
     if vm.spec.driver.is_remote() {
-        // The hypervisor's gateway does everything but schedule snapshots.
+        // For a VM on vSphere or Hyper-V, the node that connects to the hypervisor (its gateway)
+        // does everything but schedule snapshots.
         return schedule::plan(state, vm_key, &vm, now);
     }
 
+    // The reservation of CPUs and memory is left alone during a migration, so this step can precede
+    // the check for one.
     let reservation_plan = reservation::plan(state, &vm, now)?;
     if reservation_plan.txn.is_some() {
         return Ok(reservation_plan);
@@ -165,6 +169,7 @@ pub(crate) fn plan(
     if let Some(migration) = &vm.status.migration {
         return migration::plan(state, vm_key, &vm, migration, now);
     }
+    // The VM does not wait for a removed or fenced node to clean up after an earlier migration.
     if let Some(txn) = migration::drop_lost_cleanup(state, vm_key, &vm) {
         return Ok(Plan::commit(txn));
     }
@@ -186,6 +191,7 @@ pub(crate) fn plan(
     }
 
     let Some(node) = node(&vm) else {
+        // A disk may take its size from an image that has only now been imported.
         if let Some(txn) = pending_image::resolve_pending(state, &vm)? {
             return Ok(Plan::commit(txn));
         }

@@ -17,7 +17,8 @@ use crate::compute::scheduler;
 use crate::index::{self, Row, row};
 use crate::reference;
 
-/// Validates the requests and returns the index rows that block the deletion of their classes.
+/// Validates the spec's requests for host devices, and returns the index rows that block the
+/// deletion of their device classes.
 pub(super) fn rows(state: &Snapshot, txn: &mut Txn, spec: &VmSpec) -> Result<Vec<Row>> {
     let mut rows = Vec::new();
     let mut total = 0_u32;
@@ -61,14 +62,16 @@ pub(crate) fn needs(state: &Snapshot, spec: &VmSpec) -> Result<Vec<DeviceNeed>> 
     spec.devices.iter().map(need).collect()
 }
 
-/// The devices of a placed VM, plus those that its new spec adds.
+/// Chooses the host devices for a placed VM: those that it has, plus free ones of `node` for what
+/// its new spec adds. The caller commits them. Devices that the spec no longer requests stay until
+/// [`release_unused`] frees them.
 pub(super) fn reserve(
     state: &Snapshot,
     node: &Object<Node>,
     placement: &Placement,
     spec: &VmSpec,
 ) -> Result<Vec<AssignedDevice>> {
-    // Reports the errors of an invalid request.
+    // This call only validates the requests, so its index rows and its transaction are discarded.
     rows(state, &mut Txn::new(), spec)?;
 
     let needs = needs(state, spec)?;
@@ -82,6 +85,7 @@ pub(super) fn reserve(
         }
     }
 
+    // None of those cells has enough devices, so they may come from anywhere on the node.
     choose(None).map_err(|need| {
         let node = node.name();
         let class = &need.name;
@@ -92,25 +96,28 @@ pub(super) fn reserve(
     })
 }
 
-/// Releases the devices that the spec no longer requests. The guest must not have them.
+/// Releases the host devices that the spec no longer requests. The caller has checked that no guest
+/// has them. Returns `None` if there are none, or if the VM has no node or its node was removed.
 pub(super) fn release_unused(
     state: &Snapshot,
     vm_key: &str,
     vm: &Object<Vm>,
 ) -> Result<Option<Txn>> {
     let Some(placement) = &vm.status.placement else { return Ok(None) };
-    let devices = host_device::serving(&placement.devices, &vm.spec.devices);
-    if devices == placement.devices {
+    let still_requested = host_device::serving(&placement.devices, &vm.spec.devices);
+    if still_requested == placement.devices {
         return Ok(None);
     }
     let Some(name) = &placement.node else { return Ok(None) };
     let Some(node) = object::get::<Node>(state, None, name.as_str())? else { return Ok(None) };
 
-    let share = VmAllocation { devices, ..VmAllocation::of(placement) };
+    let share = VmAllocation { devices: still_requested, ..VmAllocation::of(placement) };
     let counters = capacity::resize(&node, placement, &share);
+    // With `frees`, the store accepts the transaction even when its disk is nearly full.
     let mut txn = Txn { frees: true, counters, ..Txn::new() };
     require_unchanged(&mut txn, Some(ProjectRef::of(state, vm)?.uid), vm);
     require_unchanged_record(&mut txn, state, &key::section(vm_key, PLACEMENT));
+    // The caller's check of the guest must still hold at commit.
     require_unchanged_record(&mut txn, state, &key::section(vm_key, "runtime"));
 
     let mut placement = placement.clone();

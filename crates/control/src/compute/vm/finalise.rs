@@ -142,6 +142,9 @@ fn delete_owned_volumes(
 
 /// Removes the VM with its snapshots and ports, detaches its remaining volumes, and releases its
 /// reservations.
+///
+/// This is the last step of a deletion, when no guest is left. `remaining_volumes` are those that
+/// outlive the VM, and those whose deletion waits for a lost node.
 fn remove_vm(
     state: &StateSnapshot,
     vm_key: &str,
@@ -150,8 +153,10 @@ fn remove_vm(
     remaining_volumes: &[&Object<Volume>],
     now: Time,
 ) -> Result<Txn> {
+    // With `frees`, the store accepts the transaction even when its disk is nearly full.
     let mut txn = Txn { frees: true, ..Txn::new() };
     object::remove(&mut txn, state, Some(project.uid), vm);
+    // The capacity that is released below is computed from this placement.
     require_unchanged_record(&mut txn, state, &key::section(vm_key, PLACEMENT));
 
     for volume in remaining_volumes {
@@ -162,6 +167,7 @@ fn remove_vm(
     }
 
     for snapshot in object::indexed::<Snapshot>(state, index::VM, &vm.meta.uid.to_string()) {
+        // A snapshot's saved memory is in a volume of its own.
         memory::delete_volume(state, &mut txn, project, &snapshot, now)?;
         object::remove(&mut txn, state, Some(project.uid), &snapshot);
     }

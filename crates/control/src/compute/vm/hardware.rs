@@ -79,6 +79,10 @@ fn check_boot_order(boot: &[String], drives: &BTreeSet<&str>) -> Result<()> {
 
 /// Resolves the objects that a VM's spec refers to, and returns all its index rows except label
 /// rows. `vm_key` is the VM's key, if it already exists.
+///
+/// The rows record which images, groups, device classes, networks, MAC addresses and host ports the
+/// VM uses. `txn` gets the preconditions for them, and each NIC without a network gets the default
+/// one.
 pub(super) fn rows(
     state: &Snapshot,
     txn: &mut Txn,
@@ -87,6 +91,8 @@ pub(super) fn rows(
     vm_key: Option<&str>,
 ) -> Result<Vec<Row>> {
     let mut rows = vec![project_row(project)];
+    // A missing image is no error here. A request that sets the image resolves it itself, and may
+    // create it in the same transaction.
     if let Some(name) = &spec.image
         && let Some(image) = object::get::<Image>(state, Some(project.uid), name.as_str())?
     {
@@ -118,8 +124,8 @@ pub(super) fn rows(
     Ok(rows)
 }
 
-/// The new index rows, if the image, NICs, CD-ROMs, groups or host devices have changed. A running
-/// guest holds its old ports and networks until it stops, so their rows are kept too.
+/// Returns the VM's new index rows if its image, NICs, CD-ROMs, groups or host devices have
+/// changed, or `None` to keep the stored rows.
 pub(super) fn changed_rows(
     request: &Request<'_>,
     txn: &mut Txn,
@@ -140,6 +146,8 @@ pub(super) fn changed_rows(
     let mut rows = rows(request.state, txn, project, &mut new.spec, Some(&vm_key))?;
     check_images_on_node(request.state, project, old, &new.spec)?;
 
+    // A running guest may still use its old networks and host ports, so their rows are kept.
+    // `release_unused` drops them once the guest has the new NICs or has stopped.
     if !is_stopped(old) {
         for (name, value) in stored_rows(request.state, &vm_key) {
             if name == index::NETWORK || name == index::PORT {
@@ -176,6 +184,9 @@ fn check_images_on_node(
 
 /// Releases the host devices, ports, networks and node capacity that only the guest's previous
 /// configuration used. Each stays reserved until the guest matches that part of the spec.
+///
+/// Returns the first release that is due, and leaves the others to the planner's next run. A VM
+/// without a running guest always counts as matching its spec.
 pub(super) fn release_unused(
     state: &Snapshot,
     vm_key: &str,
@@ -187,7 +198,8 @@ pub(super) fn release_unused(
         return Ok(Some(txn));
     }
 
-    // Ports and networks are held by the index rows of the spec.
+    // Ports and networks are held by the index rows of the spec. While the guest's NICs differ, the
+    // release of capacity below waits too.
     if !guest_matches(vm, |actual, wanted| actual.nics == wanted.nics) {
         return Ok(None);
     }
@@ -200,6 +212,7 @@ pub(super) fn release_unused(
     let stored: BTreeSet<Row> = stored_rows(state, vm_key).into_iter().collect();
     if stored != wanted {
         let rows = Some(wanted.into_iter().collect());
+        // The VM is written back unchanged, to replace only its index rows.
         crate::admission::rewrite(&mut txn, state, Some(project.uid), vm, vm, rows)?;
         return Ok(Some(txn));
     }

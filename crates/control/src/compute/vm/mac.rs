@@ -17,6 +17,8 @@ const ROUTER_PREFIX: [u8; 3] = [0x02, 0x6e, 0x63];
 
 /// Claims a MAC address on a network, and adds its index row to `rows`. `vm_key` is the VM's key,
 /// if it already exists.
+///
+/// The errors name no field; the caller adds the NIC's.
 pub(super) fn claim(
     state: &Snapshot,
     txn: &mut Txn,
@@ -28,7 +30,8 @@ pub(super) fn claim(
     version::require(state, MAC_ADDRESSES, "setting a MAC address")?;
     let name = network.name();
 
-    // The filter would let the guest use the address of any other machine on the bridge.
+    // The anti-spoofing filter lets a NIC's own address pass. A user who could choose that address
+    // could pose as any other machine on the bridge.
     if network.spec.filter {
         let message = format!("network \"{name}\" blocks spoofing, so NICs cannot set an address");
         return Err(Error::invalid("", message).hint("leave it out"));
@@ -37,13 +40,15 @@ pub(super) fn claim(
         return Err(Error::invalid("", format!("{address} is reserved for routers")));
     }
 
-    // Each NIC on such a network has a segment of its own.
+    // With user-mode networking each NIC has a segment of its own, so addresses cannot collide.
     if network.spec.kind == NetworkKind::User {
         return Ok(());
     }
 
+    // The index has the claims of stored VMs, and `rows` has those of this VM's earlier NICs.
     let claimed = row(MAC, &format!("{}/{address}", network.meta.uid));
-    let mut holders = state.indexed(&claimed.0, &claimed.1, "");
+    let from_first_key = "";
+    let mut holders = state.indexed(&claimed.0, &claimed.1, from_first_key);
     holders.retain(|holder| Some(holder.as_str()) != vm_key);
     if rows.contains(&claimed) || !holders.is_empty() {
         let holder = if holders.is_empty() { "another NIC".into() } else { display_keys(&holders) };

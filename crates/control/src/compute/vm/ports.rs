@@ -16,8 +16,11 @@ use crate::reference;
 const NICS_MAX: usize = 10;
 const PORTS_MAX: usize = 64;
 
-/// Fills in default networks, checks ports for conflicts within this VM and with all other VMs, and
-/// returns the NICs' index rows. `vm_key` is the VM's key, if it already exists.
+/// Validates a VM's NICs, gives each one without a network the project's default, and claims their
+/// MAC addresses and forwarded host ports. Returns the index rows that hold these claims and the
+/// networks.
+///
+/// `vm_key` is the VM's key if it already exists, so that its own stored claims are no conflicts.
 pub(super) fn resolve_ports(
     state: &Snapshot,
     txn: &mut Txn,
@@ -60,6 +63,7 @@ pub(super) fn resolve_ports(
         }
         for (position, port) in nic.ports.iter().enumerate() {
             claim_port(state, txn, project, port, &mut rows, vm_key).map_err(|error| {
+                // The error's field is empty or relative to the port, such as `.host`.
                 let field = error.field.clone().unwrap_or_default();
                 error.at(format!("spec.nics[{n}].ports[{position}]{field}"))
             })?;
@@ -83,6 +87,7 @@ pub(crate) fn claim_port(
         return Err(Error::invalid(field, "a port must be between 1 and 65535"));
     }
     let PortForward { host, address, .. } = *port;
+    // An address in an address pool is, or may become, some project's floating IP.
     check_outside_pools(state, address)?;
 
     // An owner keeps a port that it has, even if the nodes' policy would refuse it now.
@@ -90,6 +95,8 @@ pub(crate) fn claim_port(
         crate::network::host_ports::check(state, project, port)?;
     }
 
+    // Each `conflict` is an index row that nobody else may hold. A wildcard address conflicts with
+    // the same port on every address. `rows` has the earlier claims of this request.
     for conflict in port_conflicts(port) {
         if rows.contains(&conflict) {
             let message = format!("port {host} on {address} is forwarded twice");
@@ -97,10 +104,12 @@ pub(crate) fn claim_port(
         }
 
         let (name, value) = conflict.clone();
-        let mut holders = state.indexed(&name, &value, "");
+        let from_first_key = "";
+        let mut holders = state.indexed(&name, &value, from_first_key);
         holders.retain(|holder| Some(holder.as_str()) != vm_key);
         if !holders.is_empty() {
-            // Do not reveal VMs of other projects.
+            // Owners in other projects block the port too, but the error must not name them. An
+            // object's key contains its project's UID.
             holders.retain(|holder| holder.as_str().contains(&format!("/{}/", project.uid)));
             let by = if holders.is_empty() { String::new() } else { " by ".to_owned() };
             let message = format!("port {host} on {address} is used{by}{}", display_keys(&holders));

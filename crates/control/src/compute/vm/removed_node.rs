@@ -14,7 +14,8 @@ use crate::plan::Plan;
 
 const RUNTIME: &str = "runtime";
 
-/// Records a requested stop, or places the VM on another node, or records why it cannot be placed.
+/// Plans for a VM whose node was removed from the cluster by force. Records a requested stop, or
+/// places the VM on another node, or records why it cannot be placed.
 pub(super) fn plan(
     state: &Snapshot,
     vm_key: &str,
@@ -24,6 +25,8 @@ pub(super) fn plan(
     cache: &mut NodeCache,
 ) -> Result<Plan> {
     let project = ProjectRef::of(state, vm)?;
+    // The node can no longer report or be fenced. Stopping the VM is therefore the operator's
+    // statement that no guest runs there, and lets the next start move the VM.
     if vm.spec.run == Run::Stopped {
         return record_stop(state, vm_key, &project, vm, now).map(Plan::commit);
     }
@@ -46,7 +49,8 @@ pub(super) fn plan(
     Ok(Plan { wake: Some(scheduler::next_retry(now)), ..Plan::commit(txn) })
 }
 
-/// Reports the stop in place of the node's agent.
+/// Records that the VM is stopped, which the agent of its removed node can no longer report, and
+/// clears the reason why the VM could not be placed.
 fn record_stop(
     state: &Snapshot,
     vm_key: &str,
@@ -57,11 +61,14 @@ fn record_stop(
     let mut txn = Txn::new();
     put_placement_reason(&mut txn, state, vm_key, vm, None)?;
 
+    // If the node has never reported on the VM, there is no state to correct.
     let Some(last) = vm.status.runtime.clone() else { return Ok(txn) };
     if last.state == VmState::Stopped && last.observed_generation == vm.meta.generation {
         return Ok(txn);
     }
 
+    // Two fields outlive the guest. `epoch` shows that the VM has been started, and so may have
+    // firmware state. `done` keeps completed restarts, resets and restores from being repeated.
     let stopped = Runtime {
         state: VmState::Stopped,
         since: now,

@@ -20,6 +20,9 @@ use crate::storage::storage_placement::can_access;
 const RESERVATION: &str = "failover_reservation";
 
 /// Refuses replicated and SAN volumes for drivers that cannot open qcow2 on a block device.
+///
+/// `created` are the volumes that the same transaction creates, which `state` does not have yet. A
+/// volume that is in neither has no pool to check, and is skipped.
 pub(super) fn check_driver(
     state: &Snapshot,
     project: &ProjectRef,
@@ -32,8 +35,8 @@ pub(super) fn check_driver(
 
     for name in spec.disks.iter().filter_map(|disk| disk.volume.as_ref()) {
         let stored = object::get::<Volume>(state, Some(project.uid), name.as_str())?;
-        let mut new = created.iter().map(|(volume, _)| volume);
-        let volume = new.find(|volume| volume.name() == name.as_str()).or(stored.as_ref());
+        let mut new_volumes = created.iter().map(|(volume, _)| volume);
+        let volume = new_volumes.find(|volume| volume.name() == name.as_str()).or(stored.as_ref());
         let Some(pool) = volume.map(|volume| &volume.spec.pool) else { continue };
 
         let is_san = crate::storage::san::is_san(state, pool);
@@ -46,7 +49,9 @@ pub(super) fn check_driver(
     Ok(())
 }
 
-/// Moves a VM that cannot start on its node to the other copies, and keeps its reservation there.
+/// Plans for a VM with replicated volumes. If the VM should start but its node cannot provide a
+/// volume, moves it to a node with current copies. Otherwise updates its failover reservation: the
+/// CPUs and memory that are held for it on the node with the second copies.
 pub(super) fn plan(state: &Snapshot, vm_key: &str, vm: &Object<Vm>, now: Time) -> Result<Plan> {
     let volumes = ReplicatedVolume::of_vm(state, vm)?;
     let Some(host) = node(vm) else { return Ok(Plan::default()) };
@@ -56,6 +61,7 @@ pub(super) fn plan(state: &Snapshot, vm_key: &str, vm: &Object<Vm>, now: Time) -
     if waits_to_start && lacks_a_volume(state, &volumes, host)? {
         match migrate::place_on_other_node(state, &ProjectRef::of(state, vm)?, vm, now)? {
             Ok(txn) => return Ok(Plan::commit(txn)),
+            // The move is tried again later. Meanwhile the reservation is still kept up to date.
             Err(_no_node) => wake = Some(scheduler::next_retry(now)),
         }
     }
@@ -66,6 +72,8 @@ pub(super) fn plan(state: &Snapshot, vm_key: &str, vm: &Object<Vm>, now: Time) -
         return Ok(Plan { txn: None, wake });
     }
 
+    // There are two possible transactions: `release_only` drops the current reservation, and `txn`
+    // replaces it. Committing either makes the planner run again, so neither needs `wake`.
     let mut txn = Txn::new();
     require_unchanged(&mut txn, Some(ProjectRef::of(state, vm)?.uid), vm);
     require_unchanged_record(&mut txn, state, &key::section(vm_key, PLACEMENT));
@@ -73,14 +81,17 @@ pub(super) fn plan(state: &Snapshot, vm_key: &str, vm: &Object<Vm>, now: Time) -
     release_reservation(&mut release_only, state, vm_key, vm);
     let Some((peer, reservation)) = wanted else { return Ok(Plan::commit(release_only)) };
 
-    // A replacement takes only the counters of the release, because it overwrites the section.
+    // The replacement gives back the old CPUs and memory too. It need not delete the old
+    // reservation's record, which `reserve` overwrites.
     txn.counters.clone_from(&release_only.counters);
     reserve(&mut txn, state, vm_key, &peer, &reservation)?;
-    if state.after(&txn).is_ok() {
+    let fits_on_peer = state.after(&txn).is_ok();
+    if fits_on_peer {
         return Ok(Plan::commit(txn));
     }
 
-    // The new reservation does not fit. A smaller one on the right node is better than none.
+    // The new reservation does not fit. An old, smaller one on the right node is better than none,
+    // but one on another node is useless.
     let is_on_wrong_node = current.is_some_and(|old| old.node != reservation.node);
     if is_on_wrong_node {
         Ok(Plan::commit(release_only))

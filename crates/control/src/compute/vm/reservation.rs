@@ -68,8 +68,9 @@ pub(super) fn plan(state: &Snapshot, vm: &Object<Vm>, now: Time) -> Result<Plan>
     }
 }
 
-/// Takes the reservation for a VM whose new spec needs one: on its own node or, for a start, on any
-/// node that can reach its disks. `vm` has the new spec and the stored status.
+/// Reserves CPUs and memory again for a VM that released them when it stopped, if its new spec
+/// needs them: on its own node or, for a start, on any node that can reach its disks. `vm` has the
+/// new spec and the stored status.
 pub(super) fn acquire(
     state: &Snapshot,
     txn: &mut Txn,
@@ -81,7 +82,8 @@ pub(super) fn acquire(
         return Ok(());
     }
 
-    // The planner may be releasing it, or placing the VM without one.
+    // This precondition is needed even if there is nothing to reserve now: the planner may be
+    // releasing the reservation, or placing the VM without one.
     let vm_key = key::object::<Vm>(Some(project.uid), vm.name());
     require_unchanged_record(txn, state, &key::section(&vm_key, PLACEMENT));
     if !is_released(vm) {
@@ -89,6 +91,7 @@ pub(super) fn acquire(
     }
 
     match resize(state, txn, project, vm) {
+        // A failed `resize` has left `txn` unchanged, so another node can be tried.
         Err(error) if error.code == Code::Exhausted && vm.spec.run != Run::Stopped => {
             let moved = migrate::place_on_other_node(state, project, vm, now)?;
             txn.merge(moved.map_err(|obstacle| cannot_start(vm, &error, &obstacle))?);
@@ -116,7 +119,8 @@ pub(super) fn resize(
     resize_from(state, txn, project, vm, &vm.spec)
 }
 
-/// Like [`resize`], for the stored VM and its new spec.
+/// Sets a VM's allocation of CPUs, memory and host devices on its node to what `spec` needs. `old`
+/// is the stored VM. A failure leaves `txn` unchanged.
 pub(super) fn resize_from(
     state: &Snapshot,
     txn: &mut Txn,
@@ -124,6 +128,7 @@ pub(super) fn resize_from(
     old: &Object<Vm>,
     spec: &VmSpec,
 ) -> Result<()> {
+    // A VM without a node gets its allocation when the scheduler places it.
     let Some(placement) = &old.status.placement else { return Ok(()) };
     let Some(name) = &placement.node else { return Ok(()) };
     let node = object::expect::<Node>(state, None, name.as_str())?;
@@ -138,7 +143,9 @@ pub(super) fn resize_from(
         VmAllocation::released()
     };
 
-    // A release must succeed even if a device has vanished.
+    // A VM keeps its host devices when it releases its CPUs and memory. They are then not chosen
+    // again unless the spec changes them, because the release must succeed even if a device has
+    // vanished.
     share.devices = if is_reserved || old.spec.devices != spec.devices {
         devices::reserve(state, &node, placement, spec)?
     } else {
@@ -158,7 +165,8 @@ pub(super) fn resize_from(
     object::put_section(txn, state, &vm_key, PLACEMENT, &placement, rows)
 }
 
-/// The CPUs and memory for a VM with this spec on its current node.
+/// Computes the CPUs and memory that the VM needs with `spec` on its current node, in place of
+/// those in `placement`. Fails if they do not fit. It reserves nothing.
 fn allocation_on(
     state: &Snapshot,
     node: &Object<Node>,
@@ -172,7 +180,7 @@ fn allocation_on(
     };
     let no_memory = || capacity::exhausted(&format!("memory/{name}")).at("spec.memory");
 
-    // A running guest keeps its resources until it stops.
+    // A running guest may be larger than `spec`, and then its present size counts.
     let resources = hardware::required_resources(vm, spec);
     let size = capacity::charged_size(node, &resources);
 
@@ -187,6 +195,7 @@ fn allocation_on(
         return Err(capacity::exhausted(&format!("cpu/{name}")).at("spec.cpus"));
     }
 
+    // The node's totals suffice, but the VM must also fit into its NUMA cells.
     let share = capacity::reallocate(state, node, &resources, placement, is_live(vm));
     let share = share.map_err(|misfit| {
         let error = capacity::numa_misfit_error(name, misfit);
@@ -194,6 +203,7 @@ fn allocation_on(
         if is_live(vm) { error.hint(hint) } else { error }
     })?;
 
+    // The total includes the node's free huge pages, which a VM on ordinary pages cannot use.
     if capacity::fits_page_size(state, node, placement, &share) {
         Ok(share)
     } else {

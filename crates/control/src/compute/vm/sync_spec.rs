@@ -8,7 +8,9 @@ use novacron_store::{Snapshot, Txn};
 
 use crate::events::{self, CONTROL, EventDraft, display_ref};
 
-/// Plans a change of `spec.run` to the state that the guest is really in, if one is due.
+/// Sets `spec.run` to the guest's actual state if the guest has shut itself down, or if a stop,
+/// pause or resume has failed. Returns `None` in all other cases, in which the node brings the
+/// guest to the spec.
 pub(super) fn plan(state: &Snapshot, vm: &Object<Vm>, now: Time) -> Result<Option<Txn>> {
     let Some(runtime) = &vm.status.runtime else { return Ok(None) };
     // A report that predates the latest request must not undo that request.
@@ -30,7 +32,8 @@ pub(super) fn plan(state: &Snapshot, vm: &Object<Vm>, now: Time) -> Result<Optio
     let mut new = vm.clone();
     new.spec.run = run;
     let mut txn = Txn::new();
-    super::put_spec(&mut txn, state, vm, new, None)?;
+    let keep_index_rows = None;
+    super::put_spec(&mut txn, state, vm, new, keep_index_rows)?;
 
     let object = Some(vm.reference());
     events::note(&mut txn, now, EventDraft { actor: CONTROL, level, kind, object, text })?;

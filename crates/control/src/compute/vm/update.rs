@@ -50,6 +50,8 @@ pub(super) fn update_spec(
     }
 
     let mut txn = conflict::admit_vm(request.state, Operation::UpdateVm, old)?;
+    // These two guard imports: a VM that is still being imported must not start, and an imported VM
+    // must not run on the network while its source may run.
     lock::check_update(request.state, old, &new)?;
     exclusive::check_update(request.state, old, &new)?;
     check_immutable(old, &new)?;
@@ -69,10 +71,14 @@ pub(super) fn update_spec(
     check::node_selector(&new.spec)?;
 
     let project = request.project_ref()?;
+    // These are checked only when they change, so a pool that can no longer fail over does not
+    // block other updates.
     let ha_settings = |spec: &VmSpec| (spec.ha, spec.restart_order, spec.start_delay, spec.tpm);
     if ha_settings(&old.spec) != ha_settings(&new.spec) {
-        ha::check(request.state, &project, &new.spec, &[])?;
+        let no_new_volumes = &[];
+        ha::check(request.state, &project, &new.spec, no_new_volumes)?;
     }
+    // `check_immutable` lets only a container change its image.
     if old.spec.image != new.spec.image {
         super::container::check_new_image(request, &mut txn, old, &new.spec)?;
     }
@@ -81,6 +87,7 @@ pub(super) fn update_spec(
     }
 
     update_reservation(request, &mut txn, &project, old, &new.spec)?;
+    // A return to a guest's earlier hardware keeps `max_cpus` and `max_memory` exactly as given.
     if limits == HotplugLimits::Adjust {
         super::max_size::for_update(request.state, &old.spec, &mut new.spec)?;
     }
@@ -99,7 +106,9 @@ pub(super) fn update_spec(
     Ok(Admitted::done(txn))
 }
 
-/// Resizes the VM's reservation, or takes it again if the new spec needs it.
+/// Updates the CPUs, memory and host devices that are reserved for the VM on its node to match its
+/// new `spec`. A stopped VM may have released its CPUs and memory, and then reserves them again if
+/// `spec` needs them.
 fn update_reservation(
     request: &Request<'_>,
     txn: &mut Txn,
@@ -118,8 +127,8 @@ fn update_reservation(
     let starts = old.spec.run == Run::Stopped && spec.run != Run::Stopped;
     let begins_reserving = spec.reserve_when_stopped && !old.spec.reserve_when_stopped;
     let needs_reservation = starts || begins_reserving;
-    // `acquire` does not change a reservation that the VM still holds, so that case is resized
-    // below.
+    // `acquire` takes a released reservation at the new size. One that the VM still holds it only
+    // guards against a concurrent release, so if that one changes its size, it is resized below.
     if needs_reservation && (reservation::is_released(old) || !is_resized) {
         let new = Object { spec: spec.clone(), ..old.clone() };
         return reservation::acquire(request.state, txn, project, &new, request.now);
@@ -145,8 +154,11 @@ pub(super) fn check_quota_shrink(
         return Ok(());
     }
 
+    // The guest's actual size counts, so a growth that it has not received yet can be taken back. A
+    // VM that is about to start has no guest, and its stored spec counts.
     let (cpus, memory) = hardware::size_in_use(old).unwrap_or((old.spec.cpus, old.spec.memory));
-    // Per class: a guest that refuses an unplug keeps both the old and the new device reserved.
+    // Devices are compared per class, not in total: if one replaces another and the guest refuses
+    // the unplug, both stay reserved.
     let drops_device =
         old.spec.devices.iter().any(|device| requested(&new.devices, &device.class) < device.count);
     let resources = [
