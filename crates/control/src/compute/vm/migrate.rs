@@ -49,8 +49,11 @@ pub fn migrate(
         return super::remote::migrate(request, vm, body);
     }
 
+    // `no_conflict` makes the commit fail if a conflicting activity begins meanwhile.
     let subject = Subject::vm(request.state, vm)?;
     let mut no_conflict = subject.admit(migration_operation(vm))?;
+    // Only the node that has a SAN volume can copy it, so the VM cannot leave while a clone or
+    // template is made from it. `disks_to_move` checks the same for local volumes.
     if crate::storage::san::volume_of_vm(request.state, vm)?.is_some() {
         no_conflict.merge(subject.admit(Operation::MigrateDisks)?);
     }
@@ -75,7 +78,9 @@ pub fn migrate(
     resized.spec.cpus = needs.cpus;
     resized.spec.memory = needs.memory;
     let to = match choose_target(request.state, &resized, &constraints, body) {
-        // Prefer the node that has the copies, because moving them leaves one current for a while.
+        // The first attempt allows only nodes with current copies of the replicated volumes. Other
+        // nodes are the fallback, because a volume has only one current copy while its second one
+        // is moved. If they fail too, the second error is reported.
         Err(_) if !constraints.replicated.is_empty() => {
             constraints.allow_new_copies(request.state)?;
             choose_target(request.state, &resized, &constraints, body)?
@@ -153,6 +158,8 @@ fn check_can_move_offline(state: &StateSnapshot, vm: &Object<Vm>) -> Result<()> 
 }
 
 /// The nodes that cannot be the target regardless of capacity, each with the reason.
+///
+/// `from` is the VM's present node, and `live` says whether a guest is running or paused there.
 fn ineligible_nodes(
     state: &StateSnapshot,
     vm: &Object<Vm>,
@@ -161,6 +168,7 @@ fn ineligible_nodes(
     mode: Option<MigrationMode>,
 ) -> Result<Vec<(Name, String)>> {
     let source = object::get::<Node>(state, None, from.as_str())?;
+    // Only an explicit post-copy rules nodes out. The other modes fall back to pre-copy.
     let needs_post_copy = live && mode == Some(MigrationMode::PostCopy);
 
     let mut excluded_nodes = Vec::new();
@@ -175,8 +183,10 @@ fn ineligible_nodes(
         } else if needs_post_copy && !same_post_copy(state, from, &node) {
             Some("a post-copy needs QEMU 7.1 or newer on both nodes, or on neither".to_owned())
         } else if live {
+            // If the source node was removed, there is nothing to compare the target with.
             source.as_ref().and_then(|source| incompatibility(vm, source, &node))
         } else {
+            // A stopped VM boots anew on the target, so the two nodes need not be compatible.
             None
         };
         if let Some(reason) = reason {
@@ -197,8 +207,11 @@ fn same_post_copy(state: &StateSnapshot, from: &Name, to: &Object<Node>) -> bool
     preempts(from.as_str()) == preempts(to.name())
 }
 
-/// Why a guest running on `source` is incompatible with `node`, if it is.
+/// Explains why the guest that runs on `source` cannot migrate live to `node`, which the text calls
+/// "it". Returns `None` if no obstacle is known.
 fn incompatibility(vm: &Object<Vm>, source: &Object<Node>, node: &Object<Node>) -> Option<String> {
+    // Without both reports there is nothing to compare. The scheduler itself rejects a target that
+    // has not reported.
     let source_report = source.status.report.as_ref()?;
     let target_report = node.status.report.as_ref()?;
 
@@ -223,6 +236,7 @@ fn incompatibility(vm: &Object<Vm>, source: &Object<Node>, node: &Object<Node>) 
     if let Some(mismatch) = platform.and_then(|platform| platform.mismatch(to)) {
         return Some(mismatch);
     }
+    // If the guest's CPU is recorded, the target only has to provide that CPU.
     if let Some(cpu) = hardware.and_then(|hardware| hardware.cpu.as_ref()) {
         return cpu_mismatch(cpu, to.cpu.as_ref());
     }
@@ -231,7 +245,7 @@ fn incompatibility(vm: &Object<Vm>, source: &Object<Node>, node: &Object<Node>) 
     // emulated, and the host's CPU model does not matter.
     let same_model =
         from.accelerator != "kvm" || source_report.cpu_model == target_report.cpu_model;
-    // Not every version reports the KVM part.
+    // Not every version of NovaCron reports `Cpu::kvm`, so the comparison leaves that field out.
     let features = |cpu: Option<&Cpu>| cpu.map(|cpu| Cpu { kvm: None, ..cpu.clone() });
     if same_model && features(from.cpu.as_ref()) == features(to.cpu.as_ref()) {
         return None;
@@ -255,7 +269,8 @@ fn cpu_mismatch(cpu: &Cpu, target_cpu: Option<&Cpu>) -> Option<String> {
     Some(format!("its CPUs lack {}", missing_features.join(", ")))
 }
 
-/// The requested target node, or else the best one.
+/// Returns the node that the request names, or else the best one, with the VM's allocation there.
+/// Fails if the VM does not fit.
 fn choose_target(
     state: &StateSnapshot,
     vm: &Object<Vm>,
@@ -263,7 +278,8 @@ fn choose_target(
     body: &MigrateRequest,
 ) -> Result<Assignment> {
     let Some(name) = &body.to else {
-        return scheduler::choose(state, vm, constraints, None)
+        let any_node = None;
+        return scheduler::choose(state, vm, constraints, any_node)
             .map_err(|no_fit| refused(vm, &format!("cannot migrate: {}", no_fit.message)));
     };
 
@@ -277,6 +293,8 @@ fn choose_target(
 
     scheduler::choose(state, vm, constraints, Some(name)).map_err(|no_fit| {
         let error = refused(vm, &format!("cannot migrate to node \"{name}\": {}", no_fit.message));
+        // `--pool` can help only if there are local disks to copy and the node was rejected because
+        // of a pool.
         if constraints.local.is_empty() || !no_fit.is_due_to_pool {
             return error.at("to");
         }
@@ -340,6 +358,9 @@ impl MigrationParameters<'_> {
 }
 
 /// Starts a migration and reserves the VM's resources on the target.
+///
+/// It only records the migration and its task; the VM's planner carries it out. The VM keeps its
+/// allocation on the source until it is placed on the target.
 fn start_migration(
     request: &mut Request<'_>,
     project: &ProjectRef,
@@ -358,7 +379,8 @@ fn start_migration(
     if live {
         check_cells(vm, &placement, to)?;
     } else {
-        // The guest may be about to restart.
+        // An offline migration relies on there being no guest, but the node may be about to restart
+        // one.
         require_unchanged_record(&mut txn, state, &key::section(&vm_key, "runtime"));
     }
 
@@ -373,11 +395,17 @@ fn start_migration(
     txn.counters.extend(capacity::allocate(to, share));
 
     let disks = storage_migration::disks_to_move(state, &mut txn, project, vm, constraints, live)?;
+    // A node may have written a report after an earlier migration ended.
     migration::clear(&mut txn, state, &vm_key);
-    let task = task::start(request, &mut txn, Action::Migrate, &new, placement.epoch + 1)?;
+    // Each placement raises the epoch, so the task waits for the next epoch.
+    let epoch_on_target = placement.epoch + 1;
+    let task = task::start(request, &mut txn, Action::Migrate, &new, epoch_on_target)?;
 
+    // The two nodes, and then the VM itself, may each restrict the requested mode to pre-copy.
     let mode = parameters.mode(state, &from, to);
     let mode = possible_mode(state, vm, mode, placement.huge_pages || share.huge_pages)?;
+    // `still` marks an offline migration. The planner later sets `split` (post-copy has begun) and
+    // `calm` (the copy converges without throttling).
     let migration = Migration {
         task,
         method: initial_method(state, &from, to)?,
@@ -388,6 +416,7 @@ fn start_migration(
         max_downtime_ms: body.max_downtime_ms.unwrap_or(MAX_DOWNTIME_MS),
         deadline: parameters.deadline(state, to, share.memory)?,
         mode,
+        // The limit applies to the transfer of memory, which an offline migration does not have.
         bandwidth: if live { body.bandwidth } else { None },
         split: false,
         cpu: share.cpu,
@@ -486,15 +515,20 @@ pub(super) fn place_on_other_node(
         Err(error) => return Ok(Err(error.message)),
     };
 
+    // Unlike those of a migration, these constraints allow only nodes that can use the volumes
+    // where they are.
     let mut constraints = scheduler::placement_constraints(state, project, vm)?;
     let live = false;
-    constraints.excluded_nodes.extend(ineligible_nodes(state, vm, from, live, None)?);
-    let assignment = match scheduler::choose(state, vm, &constraints, None) {
+    let mode = None;
+    constraints.excluded_nodes.extend(ineligible_nodes(state, vm, from, live, mode)?);
+    let any_node = None;
+    let assignment = match scheduler::choose(state, vm, &constraints, any_node) {
         Ok(assignment) => assignment,
         Err(no_fit) => return Ok(Err(no_fit.message)),
     };
 
-    let (mut txn, _) = reassign(state, project, vm, &assignment, &constraints, now)?;
+    // This move has no task that the migration report could be stored with.
+    let (mut txn, _report) = reassign(state, project, vm, &assignment, &constraints, now)?;
     txn.merge(no_conflict);
     Ok(Ok(txn))
 }

@@ -15,7 +15,8 @@ use crate::conflict::{self, Operation};
 use crate::index::{self, row};
 use crate::storage::storage_placement;
 
-/// Validates the destination pool.
+/// Validates the pool that a migration request names for the VM's local disks. Without one there is
+/// nothing to check: the disks go to pools of the same names on the target.
 pub(super) fn check_pool(
     state: &StateSnapshot,
     vm: &Object<Vm>,
@@ -34,6 +35,7 @@ pub(super) fn check_pool(
         return refuse(format!("pool \"{name}\" is {kind}; disks migrate only into local pools"));
     }
 
+    // A migration keeps a volume's format, whereas a volume move can convert it.
     let qcow2 =
         constraints.local.iter().find(|local| local.volume.spec.format == DiskFormat::Qcow2);
     if pool.spec.kind.is_block()
@@ -100,8 +102,8 @@ fn have_snapshots(
     snapshots.iter().any(covers)
 }
 
-/// Lists the disks to copy and requires that they are unchanged at commit. For a live migration
-/// without snapshots, also requires that none is created, because it would not be copied.
+/// Lists the node-local disks that a migration copies, and adds preconditions to `txn` that they
+/// are unchanged at commit.
 pub(super) fn disks_to_move(
     state: &StateSnapshot,
     txn: &mut Txn,
@@ -114,9 +116,13 @@ pub(super) fn disks_to_move(
         txn.merge(conflict::admit_vm(state, Operation::MigrateDisks, vm)?);
     }
 
+    // A live migration mirrors only what the guest sees, so qcow2 snapshots need an extra copy of
+    // the file. An offline migration copies whole files anyway.
     let is_mirrored = live && !constraints.local.is_empty();
     let copies_snapshots = is_mirrored && have_snapshots(state, project, vm, constraints);
     if is_mirrored && !copies_snapshots {
+        // A snapshot that is created before the commit would not be copied. `index::VM` lists the
+        // VM's snapshots, so it must stay empty.
         let (name, value) = row(index::VM, &vm.meta.uid);
         txn.preconditions.push(Precondition::NoIndex(name, value));
     }
@@ -124,6 +130,7 @@ pub(super) fn disks_to_move(
     let mut disks = Vec::with_capacity(constraints.local.len());
     for volume in constraints.local.iter().map(|local| &local.volume) {
         require_unchanged(txn, Some(project.uid), volume);
+        // The snapshots of an LVM volume cannot be copied at all.
         if storage_placement::is_block(state, &volume.spec.pool)? {
             require_no_snapshots(state, txn, vm, volume.name())?;
         }
