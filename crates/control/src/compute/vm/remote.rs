@@ -40,7 +40,8 @@ pub fn hypervisor_of(vm: &Object<Vm>) -> Option<&Name> {
     vm.spec.remote.as_ref()?.hypervisor.as_ref()
 }
 
-/// Admits a change of a remote VM. Its gateway applies the new spec.
+/// Admits a change of a VM on a remote hypervisor. The node that connects to that hypervisor (its
+/// gateway) applies the new spec.
 pub(super) fn update(
     request: &Request<'_>,
     old: &Object<Vm>,
@@ -49,10 +50,13 @@ pub(super) fn update(
     check_not_deleting(old)?;
 
     let mut txn = Txn::new();
+    // Labels and annotations do not concern the hypervisor, so they can change even during a
+    // migration or an outage.
     if old.spec != new.spec {
         txn = conflict::admit_vm(request.state, conflict::Operation::UpdateVm, old)?;
         check_immutable(old, &new)?;
         check_settings(&mut new.spec, &old.spec)?;
+        // The source of an import must not start while its imported copy runs.
         crate::compute::import::exclusive::check_update(request.state, old, &new)?;
         super::update::check_quota_shrink(request, old, &new.spec)?;
         if new.spec.run == Run::Paused && !super::is_live(old) {
@@ -63,11 +67,15 @@ pub(super) fn update(
     if old.spec.run != new.spec.run {
         super::update::handle_run_change(request, &mut txn, &request.project_ref()?, old, &new)?;
     }
-    request.put_changed(&mut txn, old, &new, None)?;
+    let keep_index_rows = None;
+    request.put_changed(&mut txn, old, &new, keep_index_rows)?;
     Ok(Admitted::done(txn))
 }
 
 /// Validates the settings that a remote driver supports, and requires all others to equal `base`.
+///
+/// `base` is the stored spec for an update, and the defaults for a new VM. The memory in `spec` is
+/// rounded up to whole MiB.
 fn check_settings(spec: &mut VmSpec, base: &VmSpec) -> Result<()> {
     check::round_memory(spec);
     if spec.snapshots.is_some() {
@@ -75,6 +83,7 @@ fn check_settings(spec: &mut VmSpec, base: &VmSpec) -> Result<()> {
         base.driver.require(capability).map_err(|error| error.at("spec.snapshots"))?;
     }
 
+    // This takes only the supported fields from `spec`, so any remaining difference is unsupported.
     let supported = VmSpec {
         run: spec.run,
         cpus: spec.cpus,
@@ -133,6 +142,8 @@ fn choose_host(
         fits && node.status.state == NodeState::Ready && is_allowed(node)
     });
 
+    // This is negative for an overcommitted host. Such a host stays eligible, because the
+    // hypervisor enforces its own capacity.
     let free_memory = |(node, remote): &(Object<Node>, RemoteHost)| {
         let allocated = capacity::allocated(state, node.name()).memory;
         i128::from(remote.host.memory.0) - i128::from(allocated.0)
@@ -149,6 +160,8 @@ fn choose_host(
 }
 
 /// Asks the hypervisor to move the VM to another of its hosts.
+///
+/// This only records the request. The node that connects to the hypervisor carries it out.
 pub(super) fn migrate(
     request: &mut Request<'_>,
     vm: &Object<Vm>,
@@ -156,6 +169,8 @@ pub(super) fn migrate(
 ) -> Result<Admitted> {
     let mut txn = conflict::admit_vm(request.state, conflict::Operation::MigrateLive, vm)?;
 
+    // `supported` is the request without the options that a remote hypervisor cannot apply, so any
+    // difference means that such an option was given.
     let mode =
         body.mode.filter(|mode| matches!(mode, MigrationMode::Auto | MigrationMode::PreCopy));
     let supported = MigrateRequest { to: body.to.clone(), mode, ..MigrateRequest::default() };
@@ -181,10 +196,13 @@ pub(super) fn migrate(
     let (target, remote) = choose_host(request.state, hypervisor, &vm.spec, is_allowed)?;
 
     let relocation = Relocation { to: Name::new(target.name())?, host: remote.host.id };
+    // Rewriting the unchanged spec raises its generation. The task is done when that generation has
+    // been carried out, so it needs no placement epoch to wait for.
     let new = put_spec(&mut txn, request.state, vm, vm.clone(), None)?;
     let vm_key = key::object::<Vm>(Some(request.project_ref()?.uid), vm.name());
     object::put_section(&mut txn, request.state, &vm_key, RELOCATION, &relocation, Vec::new())?;
-    let task = task::start(request, &mut txn, Action::Migrate, &new, 0)?;
+    let no_epoch = 0;
+    let task = task::start(request, &mut txn, Action::Migrate, &new, no_epoch)?;
     Ok(Admitted::task(txn, task))
 }
 
@@ -209,10 +227,13 @@ fn not_created(vm: &Object<Vm>) -> Error {
     Error::conflict(format!("VM \"{}\" has not been created yet", vm.name()))
 }
 
-/// A task is done once the gateway has carried out all of the task's generation.
+/// Decides whether a task for a VM on a remote hypervisor has ended. It is done once the gateway,
+/// the node that connects to the hypervisor, has carried out the task's generation of the spec.
 pub(crate) fn evaluate_task(task: &Object<Task>, vm: &Object<Vm>) -> Verdict {
     let Some(runtime) = &vm.status.runtime else { return Verdict::Wait };
     let generation = task.spec.generation;
+    // A failure ends all requests up to its generation. It also advances `observed_generation`, so
+    // it must be checked first.
     if let Some(failure) = &runtime.failure
         && failure.generation >= generation
     {
@@ -222,6 +243,8 @@ pub(crate) fn evaluate_task(task: &Object<Task>, vm: &Object<Vm>) -> Verdict {
         return Verdict::Wait;
     }
 
+    // The gateway acts only on the newest spec, so a later request may have replaced this task's
+    // run state. Other actions ask for no run state, and are always done here.
     let wanted = match task.spec.action {
         Action::Start | Action::Resume => Run::Running,
         Action::Stop => Run::Stopped,

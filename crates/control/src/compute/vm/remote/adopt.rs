@@ -19,7 +19,9 @@ use crate::compute::capacity;
 use crate::compute::hypervisor::{self, COUNTERPART_INDEX, REMOTE, VMS_INDEX, inventory};
 use crate::index::{self, row};
 
-/// Creates a VM for a discovered one in the request's project. It is protected against deletion.
+/// Starts to manage a VM that was discovered on the hypervisor `name`, by creating a VM object for
+/// it in the request's project. Nothing changes on the hypervisor. The new object is protected
+/// against deletion.
 pub fn adopt(request: &mut Request<'_>, name: &str, body: &AdoptRequest) -> Result<Admitted> {
     let state = request.state;
     let hypervisor = object::expect::<Hypervisor>(state, None, name)?;
@@ -42,6 +44,7 @@ pub fn adopt(request: &mut Request<'_>, name: &str, body: &AdoptRequest) -> Resu
         run,
         cpus: candidate.cpus,
         memory: candidate.memory,
+        // The NICs of a remote VM are in `spec.remote`, which `copy_devices` fills.
         nics: Some(Vec::new()),
         protected: true,
         ..VmSpec::default()
@@ -50,7 +53,8 @@ pub fn adopt(request: &mut Request<'_>, name: &str, body: &AdoptRequest) -> Resu
     copy_devices(candidate, &mut spec, &mut remote);
     spec.remote = Some(remote);
 
-    // Of two concurrent adoptions of this VM, only one may commit.
+    // Of two concurrent adoptions of this VM, only one may commit. The index row ensures that for
+    // this hypervisor, and `serialize_adoptions` for a VM that another hypervisor lists too.
     let counterpart = row(COUNTERPART_INDEX, &object_name(name, &candidate.id));
     let (index, value) = counterpart.clone();
     let mut txn = Txn::new().require(Precondition::NoIndex(index, value));
@@ -87,7 +91,8 @@ fn check_adoptable(request: &Request<'_>, hypervisor: &str, candidate: &VmInfo) 
         let Some(remote) = &vm.status.remote else { continue };
         let is_linked = match &remote.vm {
             Some(info) => info.id == candidate.id,
-            // The gateway may have created the VM but not yet recorded it.
+            // NovaCron may have created the VM on the hypervisor without having recorded its ID
+            // yet. Until then, only the generated name identifies it.
             None => remote.name == candidate.name,
         };
         if is_linked {
@@ -121,16 +126,20 @@ fn serialize_adoptions(
     rewrite(txn, request.state, None, own, own, None)
 }
 
-/// The names of another hypervisor and of its VM that manages `candidate`. A VM is discovered twice
-/// if a server is registered twice, or both a vCenter server and its host. A replica of a VM may
-/// have the same UUID, but has other disks.
+/// Finds a VM object that manages `candidate` through a hypervisor other than `own`. Returns the
+/// names of that hypervisor and of the VM.
+///
+/// A VM is discovered twice if a server is registered twice, or if both a vCenter server and its
+/// host are.
 fn managed_elsewhere(
     request: &Request<'_>,
     own: &str,
     candidate: &VmInfo,
 ) -> Option<(String, String)> {
+    // The UUID alone is not enough: a replica of a VM may have the same one, but has other disks.
     let is_same = |info: &VmInfo| {
-        // One inventory may not yet show a disk that was added or removed.
+        // One common disk suffices, because one inventory may not yet show a disk that was added or
+        // removed.
         let shares_disk = info
             .disks
             .iter()
@@ -140,6 +149,7 @@ fn managed_elsewhere(
     };
     let manages = |vm: &&Object<Vm>| {
         let info = vm.status.remote.as_ref().and_then(|remote| remote.vm.as_ref());
+        // A failed VM is one that its hypervisor no longer has, so its recorded state is stale.
         vm.status.state != VmState::Failed && info.is_some_and(is_same)
     };
 

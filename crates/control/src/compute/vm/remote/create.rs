@@ -32,6 +32,9 @@ pub fn create(request: &mut Request<'_>, draft: Draft<Vm>) -> Result<Admitted> {
     let mut spec = draft.spec;
     let mut remote = spec.remote.take().unwrap_or_default();
 
+    // `check_settings` compares the settings that cannot be updated with `base`. The firmware can
+    // be chosen at creation, so `base` repeats it. `spec.remote` was taken out, and is checked
+    // below.
     let base = VmSpec {
         driver: spec.driver,
         firmware: spec.firmware,
@@ -39,7 +42,8 @@ pub fn create(request: &mut Request<'_>, draft: Draft<Vm>) -> Result<Admitted> {
         ..VmSpec::default()
     };
     spec.nics.get_or_insert_default();
-    // Every remote driver has UEFI, but the firmware cannot be changed later.
+    // The capability check is told that the firmware is BIOS, so that it does not refuse UEFI:
+    // every remote driver can create a VM with UEFI, but cannot change the firmware later.
     super::super::driver::check_spec(&VmSpec { firmware: Firmware::Bios, ..spec.clone() })?;
     check_settings(&mut spec, &base)?;
 
@@ -51,7 +55,8 @@ pub fn create(request: &mut Request<'_>, draft: Draft<Vm>) -> Result<Admitted> {
         None => fill_devices(&hypervisor, &mut remote)?,
     }
 
-    // A template's disks may be on storage that only its own host can read.
+    // The template's own host is preferred, because the template's disks may be on storage that
+    // only this host can read. If that host is too small or not ready, any other is tried.
     let holds_template = |node: &Object<Node>| {
         let host = node.status.remote.as_ref().map(|remote| &remote.host.id);
         template.as_ref().is_none_or(|template| host == Some(&template.host))
@@ -64,7 +69,8 @@ pub fn create(request: &mut Request<'_>, draft: Draft<Vm>) -> Result<Admitted> {
     admit(request, &hypervisor, &host, Draft { meta: draft.meta, spec }, source)
 }
 
-/// Clones a VM on its own host.
+/// Admits a clone of a VM on a remote hypervisor. The clone is placed on the original's host, and
+/// is not protected against deletion.
 pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) -> Result<Admitted> {
     let no_conflict = conflict::admit_vm(request.state, Operation::CloneVm, vm)?;
     if body.snapshot.is_some() {
@@ -77,7 +83,8 @@ pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) ->
     let mut remote = vm.spec.remote.clone().ok_or_else(|| not_created(vm))?;
     let host = node(vm).ok_or_else(|| not_created(vm))?;
 
-    // Its ID may now be that of a VM which NovaCron does not manage.
+    // A failed VM has vanished from its hypervisor. Its recorded ID may now belong to a VM that
+    // NovaCron does not manage, which the user must not be able to copy.
     if vm.status.state == VmState::Failed {
         let message = format!("VM \"{}\" no longer exists on its hypervisor", vm.name());
         return Err(Error::conflict(message));
@@ -152,6 +159,7 @@ pub(super) fn place(
 ) -> Result<()> {
     let old = vm.status.placement.as_ref();
     let node = Some(Name::new(host.name())?);
+    // The epoch counts the VM's changes of host, so a resize keeps it.
     let epoch = match old {
         Some(old) if old.node == node => old.epoch,
         Some(old) => old.epoch + 1,
@@ -168,18 +176,21 @@ pub(super) fn place(
         return Ok(());
     }
 
+    // The host must not be removed before the commit.
     let host_key = key::object::<Node>(None, host.name());
     txn.preconditions.push(Precondition::Present(Key::from(host_key)));
     if let Some(old) = old {
         txn.counters.extend(capacity::release(old));
     }
+    // A remote host has no agent that reports a capacity, so these counters have no limit.
     txn.counters.extend(capacity::allocate(host, &VmAllocation::of(&placement)));
 
     let rows = vec![row(index::NODE, host.name())];
     object::put_section(txn, state, vm_key, PLACEMENT, &placement, rows)
 }
 
-/// The named hypervisor, or the only one, among those that the request's project may use.
+/// Finds the hypervisor for a new VM among those of the spec's driver that the request's project
+/// may use: the named one, or else the only one. Fails if it is not connected.
 fn usable_hypervisor(
     request: &Request<'_>,
     spec: &VmSpec,
@@ -237,10 +248,12 @@ fn find_template(
     let mut templates = inventory::stored_vms(state, hypervisor.as_str());
     templates.retain(|vm| vm.template);
     let template = discovered::find(&templates, hypervisor.as_str(), name).map_err(|error| {
+        // The search words its errors for VMs, but the user has asked for a template.
         Error::invalid(field, error.message.replacen(" VM", " template", 1))
             .hint("give the name or ID of a VM that is marked as a template there")
     })?;
 
+    // The request may omit the disks and networks, or repeat those of the template.
     let (disks, networks) = devices(template);
     let has_other_disks = !remote.disks.is_empty() && remote.disks != disks;
     let has_other_networks = !remote.networks.is_empty() && remote.networks != networks;
@@ -263,7 +276,8 @@ pub(super) fn copy_devices(source: &VmInfo, spec: &mut VmSpec, remote: &mut Remo
     (remote.disks, remote.networks) = devices(source);
 }
 
-/// Applies the defaults and limits for a VM without a template.
+/// Fills in and validates the disk sizes and networks of a remote VM without a template. By default
+/// it gets one disk, and one NIC on the first network that the hypervisor offers, if there is one.
 fn fill_devices(hypervisor: &Object<Hypervisor>, remote: &mut RemoteSpec) -> Result<()> {
     let allowed = &hypervisor.spec.networks;
     if remote.disks.is_empty() {

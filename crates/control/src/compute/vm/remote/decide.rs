@@ -88,7 +88,8 @@ impl<'a> ManagedVm<'a> {
         Ok(Some(Self { vm, remote, snapshots, runtime, state, key, project, now }))
     }
 
-    /// Decides what the gateway does next, given the VM's state on the hypervisor.
+    /// Decides what the gateway, the node that connects to the remote hypervisor, does next for
+    /// this VM. `observation` is the VM's current state on the hypervisor.
     pub fn next_step(&self, observation: &Observation) -> Result<Step> {
         let hypervisor = self.hypervisor();
         let info: &VmInfo = match observation {
@@ -96,19 +97,23 @@ impl<'a> ManagedVm<'a> {
                 return self.report_unknown(format!("hypervisor \"{hypervisor}\" is unreachable"));
             }
             Observation::Present(info) if self.is_same_vm(info) => info,
+            // Another VM that now has the recorded ID must not be touched, so it counts as absent.
             _ => return self.step_for_absent(),
         };
         let Some(run) = run_state(info) else {
             return self.report_unknown(format!("hypervisor \"{hypervisor}\" reports no state"));
         };
 
+        // `known` is the state that was last recorded. A VM without one has just been created, and
+        // is recorded before anything else is done with it.
         let Some(known) = &self.remote.vm else { return self.report_created(info) };
         if self.vm.meta.deleting.is_some() {
             let is_off = run == Run::Stopped;
             return Ok(Step::Run(if is_off { Operation::Delete } else { Operation::PowerOff }));
         }
 
-        // Outside changes come first. They would otherwise look like requests, and be undone.
+        // Changes that were made outside NovaCron go into the spec first. Otherwise the spec's old
+        // values would look like a request, and the changes would be undone.
         if let Some(step) = self.follow_outside_changes(known, info, run)? {
             return Ok(step);
         }
@@ -116,7 +121,7 @@ impl<'a> ManagedVm<'a> {
             return Ok(step);
         }
 
-        // Snapshots wait until the VM's state is recorded.
+        // Snapshots wait until the VM's state is recorded, which is when the report is `Idle`.
         let report = self.report_settled(info)?;
         if matches!(report, Step::Idle)
             && let Some(operation) = self.snapshot_operation()
@@ -139,15 +144,16 @@ impl<'a> ManagedVm<'a> {
             return self.report_cleaned();
         }
 
-        // A VM that has existed is never created again, which would hide the loss of its disks.
-        let is_request = self.runtime.observed_generation < self.vm.meta.generation;
-        if self.remote.vm.is_none() && is_request {
+        // A VM that has existed is never created again, which would hide the loss of its disks. A
+        // creation that has failed is tried again only after a new request.
+        let was_never_created = self.remote.vm.is_none();
+        let has_open_request = self.runtime.observed_generation < self.vm.meta.generation;
+        if was_never_created && has_open_request {
             return Ok(Step::Run(Operation::Create));
         }
 
-        let error = if self.remote.vm.is_none()
-            && let Some(failure) = &self.runtime.failure
-        {
+        // A VM whose creation has failed keeps the error of that attempt.
+        let error = if was_never_created && let Some(failure) = &self.runtime.failure {
             failure.error.clone()
         } else {
             let name = self.vm.name();
@@ -156,6 +162,8 @@ impl<'a> ManagedVm<'a> {
             Error::conflict(message).hint("it was removed outside NovaCron; delete it here too")
         };
 
+        // Pending snapshot work is settled first, one snapshot per step, so that it does not wait
+        // for ever: a deletion has nothing left to delete, and a creation fails.
         match self.snapshot_operation() {
             Some(Operation::DeleteSnapshot(uid)) => self.snapshot_deleted(uid).map(Step::Commit),
             Some(Operation::CreateSnapshot(uid)) => {
@@ -165,13 +173,17 @@ impl<'a> ManagedVm<'a> {
         }
     }
 
-    /// The next step towards the spec and the open orders, if any. `run` is the VM's actual state.
+    /// Returns the next step that brings the VM to its spec or carries out a restore, restart or
+    /// reset, or `None` if nothing is left to do. `info` and `run` are the VM's actual state.
     fn step_for_request(&self, info: &VmInfo, run: Run) -> Result<Option<Step>> {
         let spec = &self.vm.spec;
+        // `orders` counts the requests of each kind and `done` the completed ones, so a request is
+        // open while its counter is ahead.
         let orders = &self.vm.status.orders;
         let done = self.runtime.done;
         let live = run != Run::Stopped;
 
+        // A restore or a restart stops the VM first, so the two cases below see only a stopped VM.
         if live && (spec.run == Run::Stopped || self.must_stop()) {
             return self.step_to_stop(run).map(Some);
         }
@@ -187,6 +199,8 @@ impl<'a> ManagedVm<'a> {
             return Ok(Some(Step::Run(operation)));
         }
         if orders.restart > done.restart {
+            // Once the stop is recorded, a later step powers the VM on, because the spec says that
+            // it runs.
             return self.report_stopped_for_restart(info).map(Some);
         }
 
@@ -205,6 +219,7 @@ impl<'a> ManagedVm<'a> {
         } else if spec.run == Run::Paused && run == Run::Running {
             Operation::Pause
         } else if spec.run != run {
+            // This also resumes a paused VM. A stopped VM that should be paused is started first.
             Operation::PowerOn
         } else if orders.reset > done.reset && run == Run::Running {
             Operation::Reset(orders.reset)
@@ -214,9 +229,12 @@ impl<'a> ManagedVm<'a> {
         Ok(Some(Step::Run(operation)))
     }
 
-    /// The next step of a shutdown. Only a forced stop ever cuts the power.
+    /// Returns the next step that stops a VM whose actual state `run` is running or paused. Only a
+    /// forced stop ever cuts the power.
     fn step_to_stop(&self, run: Run) -> Result<Step> {
         let stop = self.vm.status.orders.stop;
+        // The state becomes `Stopping` when the guest has been asked to shut down, so `since` is
+        // then the time of that request.
         let is_stopping = self.runtime.state == VmState::Stopping;
         let deadline = self.runtime.since.plus(stop.timeout);
         let is_late = is_stopping && self.now >= deadline;
@@ -230,11 +248,12 @@ impl<'a> ManagedVm<'a> {
             let seconds = stop.timeout.0;
             let message = format!("VM \"{name}\" did not shut down within {seconds} s");
             let error = Error::new(Code::Timeout, message).hint("use --force to cut its power");
+            // The spec returns to the VM's last known run state, so the stop is not tried again.
             return self.fail(error, Revert::RunState).map(Step::Commit);
         }
 
         Ok(match run {
-            // Only a running guest can shut down.
+            // Only a running guest can shut down, so a paused one is resumed first.
             Run::Paused => Step::Run(Operation::PowerOn),
             _ if is_stopping => Step::WaitUntil(deadline),
             _ => Step::Run(Operation::Shutdown),

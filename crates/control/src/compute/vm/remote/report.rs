@@ -43,8 +43,9 @@ pub(super) enum Revert {
 }
 
 impl ManagedVm<'_> {
-    /// Records the result of an operation that was decided at `generation`. The transaction is
-    /// empty if the VM's next observation shows the result.
+    /// Records the result of an operation on the hypervisor. `generation` is that of the spec from
+    /// which the operation was decided. The transaction is empty if the VM's next observation shows
+    /// the result.
     pub fn finish(
         &self,
         operation: &Operation,
@@ -58,19 +59,24 @@ impl ManagedVm<'_> {
             }
             (Operation::DeleteSnapshot(uid), Ok(())) => return self.snapshot_deleted(*uid),
             (Operation::Shutdown, Ok(())) => update.runtime.state = VmState::Stopping,
-            (Operation::Reset(order), Ok(())) => update.runtime.done.reset = *order,
-            (Operation::RestoreSnapshot(_, order), Ok(())) => {
-                update.runtime.done.restore = *order;
+            (Operation::Reset(request_number), Ok(())) => {
+                update.runtime.done.reset = *request_number;
+            }
+            (Operation::RestoreSnapshot(_, request_number), Ok(())) => {
+                update.runtime.done.restore = *request_number;
                 // The VM was stopped for the restore, which must not count as an outside change.
                 if let Some(known) = &mut update.remote.vm {
                     known.power = PowerState::Stopped;
                 }
             }
-            // A failed deletion of a snapshot is retried.
+            // The next observation shows any other success. A snapshot whose deletion has failed
+            // stays marked for deletion, so that is retried.
             (_, Ok(())) | (Operation::DeleteSnapshot(_), _) => {}
 
-            // A later request gets its own attempt.
+            // The spec has changed since, so the error is dropped. Recording it would also fail the
+            // newer request, which gets its own attempt.
             (_, Err(_)) if generation != self.vm.meta.generation => return Ok(Txn::new()),
+            // A deletion cannot be reverted. Its error is shown, and the deletion is tried again.
             (_, Err(error)) if self.vm.meta.deleting.is_some() => {
                 let error = error.clone();
                 update.runtime.failure =
@@ -82,6 +88,8 @@ impl ManagedVm<'_> {
                 let error = error.clone();
                 update.runtime.refused = vec![RefusedChange { device, generation, error }];
             }
+            // Any other failure ends the open requests, and sets the spec back to the VM's last
+            // known size or run state.
             (Operation::Resize { .. }, Err(error)) => {
                 return self.fail(error.clone(), Revert::Size);
             }
@@ -118,6 +126,9 @@ impl ManagedVm<'_> {
 
     /// Changes the spec wherever the hypervisor differs from the last known state and no request
     /// explains the difference.
+    ///
+    /// `known` is the VM's state as last recorded, and `info` and `run` are its state now. Returns
+    /// `None` if nothing was changed outside NovaCron.
     pub(super) fn follow_outside_changes(
         &self,
         known: &VmInfo,
@@ -128,17 +139,20 @@ impl ManagedVm<'_> {
         let mut changes = Vec::new();
         let spec = &mut update.spec;
 
-        // An open request keeps its run state, except for a pause of a VM that has stopped since. A
-        // restart or a restore stops the VM without a change of the spec.
-        let before = run_state(known);
-        let was_settled = before == Some(spec.run);
+        // If the spec matched the last known run state, no start, stop or pause is pending, so a
+        // new state comes from outside. A pending request keeps its run state, except for a pause
+        // of a VM that has stopped since, which would start the VM again. `must_stop` excludes a
+        // restart or a restore, which stops the VM without a change of the spec.
+        let known_run = run_state(known);
+        let was_settled = known_run == Some(spec.run);
         let stopped_before_pause =
-            spec.run == Run::Paused && run == Run::Stopped && before != Some(Run::Stopped);
+            spec.run == Run::Paused && run == Run::Stopped && known_run != Some(Run::Stopped);
         if spec.run != run && (was_settled || stopped_before_pause) && !self.must_stop() {
             spec.run = run;
             changes.push(format!("it is now {}", vm_state(run)));
         }
 
+        // A new size that equals the spec is the result of a requested resize.
         if info.cpus != known.cpus && info.cpus != spec.cpus {
             spec.cpus = info.cpus;
             changes.push(format!("CPUs {} → {}", known.cpus, info.cpus));
@@ -148,12 +162,15 @@ impl ManagedVm<'_> {
             changes.push(format!("memory {} → {}", known.memory, info.memory));
         }
 
+        // No request can change the disks, NICs or firmware, so they always follow the hypervisor.
         let mut remote = spec.remote.take().unwrap_or_default();
         copy_devices(info, spec, &mut remote);
         spec.remote = Some(remote);
         if spec.remote != self.vm.spec.remote || spec.firmware != self.vm.spec.firmware {
             changes.push("its disks, NICs or firmware differ".to_owned());
         }
+        // `relocation` is a requested migration. The host is not in the spec; `commit_step` updates
+        // the placement.
         if info.host != known.host && self.vm.status.relocation.is_none() {
             changes.push("it is on another host".to_owned());
         }
@@ -314,7 +331,8 @@ impl ManagedVm<'_> {
         let mut new = Object { spec, ..old.clone() };
         if new_generation || new.spec != old.spec {
             new = put_spec(&mut txn, state, old, new, None)?;
-            // The gateway's own change of the spec must not look like a new request.
+            // This change of the spec must not look like a user's new request. If a request is open
+            // already, `observed_generation` stays behind, so that it is still carried out.
             if runtime.observed_generation == old.meta.generation {
                 runtime.observed_generation = new.meta.generation;
             }
@@ -329,11 +347,14 @@ impl ManagedVm<'_> {
             object::put_section(&mut txn, state, self.key, RUNTIME, &runtime, Vec::new())?;
         }
 
+        // `remote.vm` is absent until the VM has been created on the hypervisor.
         if let Some(info) = &remote.vm {
             if remote != self.remote {
                 let rows = vec![row(COUNTERPART_INDEX, &object_name(self.hypervisor(), &info.id))];
                 object::put_section(&mut txn, state, self.key, REMOTE, &remote, rows)?;
             }
+            // The placement follows the VM's host and size. It stays as it is while that host is
+            // not in the stored inventory.
             let hosts = hypervisor::hosts(state, self.hypervisor());
             if let Some((host, _)) = hosts.iter().find(|(_, remote)| remote.host.id == info.host) {
                 place(&mut txn, state, self.key, &new, host)?;
