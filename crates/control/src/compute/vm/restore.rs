@@ -29,8 +29,8 @@ use crate::storage::volume_copy;
 /// A guest whose memory and disks are all replaced has nothing to save.
 const POWER_OFF: StopOptions = StopOptions { timeout: Seconds(0), force: true };
 
-/// Admits the restore of a snapshot. The VM must be stopped, or its node stops it, restores it and
-/// starts it again.
+/// Admits the restore of a snapshot's disks, and optionally its hardware and memory. The VM must be
+/// stopped, unless `body.stop` lets its node stop it, restore it and start it again.
 pub fn restore(
     request: &mut Request<'_>,
     vm: &Object<Vm>,
@@ -45,8 +45,10 @@ pub fn restore(
     let with_memory = body.memory.unwrap_or(data.memory.is_some());
 
     let mut new = vm.clone();
-    // The snapshot may be from before BitLocker was suspended.
+    // Enrolling Secure Boot certificates makes BitLocker ask for its recovery key unless it is
+    // suspended, and the snapshot may be from before it was.
     new.spec.enroll_certificates = false;
+    // Saved memory can be loaded only into the hardware that it was saved from.
     if body.hardware || with_memory {
         let hardware =
             data.hardware.as_mut().ok_or_else(|| missing_part_error(&snapshot, "hardware"))?;
@@ -55,6 +57,8 @@ pub fn restore(
         new.spec.revert_to(hardware);
     }
 
+    // The node restores the snapshot when it sees that `restore` is ahead of its completed
+    // restores.
     let mut orders = RequestCounters {
         restore: vm.status.orders.restore + 1,
         restore_from: Some(snapshot.meta.name.clone()),
@@ -69,8 +73,9 @@ pub fn restore(
         orders.restore_guest = Some(Box::new(saved_guest(&snapshot, &data, vm)?));
         new.spec.run = Run::Running;
 
-        // Only older nodes need this. A stop or a restart that follows a refused restore would
-        // inherit it.
+        // A guest whose memory and disks are replaced needs no clean shutdown, but only older nodes
+        // must be told so. Otherwise the option stays unset, because a stop or a restart that
+        // follows a refused restore would inherit it and cut the power.
         if !supports_undo {
             orders.stop = POWER_OFF;
         }
@@ -79,12 +84,14 @@ pub fn restore(
     // If the node refuses the restore and the guest keeps running, `plan` returns to this spec.
     if supports_undo && is_live(vm) && new.spec != vm.spec {
         let before = SpecBeforeRestore { hardware: vm.spec.hardware(), desired_state: vm.spec.run };
+        // If an earlier restore is still open, the spec from before that one is kept.
         orders.before_restore.get_or_insert(Box::new(before));
     }
 
     let mut admitted = admit(request, vm, new, &orders)?;
     if with_memory {
-        // A VM that has released its reservation may now be on another node.
+        // The saved memory must be readable where the VM starts. A stopped VM may have no CPUs and
+        // memory reserved, so `admit` may have moved it to another node.
         let placed = vm_after(request, &admitted.txn, vm)?;
         memory::require_readable(request.state, &mut admitted.txn, &project, &snapshot, &placed)?;
     }
@@ -119,7 +126,11 @@ pub(super) fn check_update(
     Ok(())
 }
 
-/// Ends a restore that has changed the spec. If the old guest still runs, the change is undone.
+/// Ends a snapshot restore that has changed the spec of a running VM, by clearing the earlier spec
+/// that was saved in `before_restore`. If the restore has failed and the old guest still runs, the
+/// VM first returns to that spec.
+///
+/// Returns `None` if there is no such restore, or its node has not finished it.
 pub(super) fn plan(state: &StateSnapshot, vm: &Object<Vm>, now: Time) -> Result<Option<Txn>> {
     let orders = &vm.status.orders;
     let Some(before) = &orders.before_restore else { return Ok(None) };
@@ -134,11 +145,15 @@ pub(super) fn plan(state: &StateSnapshot, vm: &Object<Vm>, now: Time) -> Result<
         let mut undone = vm.clone();
         undone.spec.cdroms.clone_from(&before.hardware.cdroms);
         undone.spec.revert_to(&before.hardware);
+        // A restore only ever sets `Running`. Any other state is the user's own request, and stays.
         if vm.spec.run == Run::Running {
             undone.spec.run = before.desired_state;
         }
 
-        // If the old spec no longer fits, the new one stays, like any other change of a live VM.
+        // The old spec must pass admission, and dry runs of the quotas and of the commit. If it
+        // does not, the error is dropped and the snapshot's spec stays, like any other pending
+        // change of a live VM. `finalize` gets a copy, because the plan is finalized later and must
+        // be charged only once.
         let owner = object::expect::<Project>(state, None, project.name.as_str())?;
         let mut no_uid = Uuid::nil;
         let mut request = Request::for_controller(CONTROL, state, now, &owner, &mut no_uid);
@@ -169,8 +184,11 @@ fn replace_orders(
     object::put_section(txn, state, vm_key, ORDERS, orders, Vec::new())
 }
 
-/// Gives the snapshot's hardware today's names and network rules. Refuses an object that has only
-/// the name of a deleted one, unless the VM uses it already.
+/// Updates the hardware in a snapshot to the current names of the objects that it refers to, and
+/// gives its NICs the VM's current security groups, forwarded ports and limits.
+///
+/// Fails if one of those objects was deleted and another one, its replacement, now has its name. A
+/// replacement is accepted only if the VM uses it already.
 fn update_references(
     request: &Request<'_>,
     snapshot: &Object<Snapshot>,
@@ -184,19 +202,22 @@ fn update_references(
     saved.update_devices(&mut hardware.nics, &mut hardware.cdroms)?;
     keep_network_rules(&mut hardware.nics, vm.spec.nics.as_deref().unwrap_or_default());
 
-    // Today's rules may have taken the place of a replaced security group.
+    // Only replacements that the restored spec refers to matter. The current rules may have taken
+    // the place of a replaced security group.
     let mut restored = vm.spec.clone();
     restored.cdroms.clone_from(&hardware.cdroms);
     restored.revert_to(hardware);
     let needed = RecordedTargets::of_spec(request.state, project, &restored)?.targets;
-    saved.replacements.retain(|other| needed.contains(other));
+    saved.replacements.retain(|replacement| needed.contains(replacement));
 
     let in_use = RecordedTargets::of_vm(request.state, project, vm)?.targets;
-    let Some(other) = saved.replacements.iter().find(|other| !in_use.contains(other)) else {
+    let Some(replacement) =
+        saved.replacements.iter().find(|replacement| !in_use.contains(replacement))
+    else {
         return Ok(());
     };
     let message =
-        format!("{} was replaced after snapshot \"{}\"", display_ref(other), snapshot.name());
+        format!("{} was replaced after snapshot \"{}\"", display_ref(replacement), snapshot.name());
     Err(Error::conflict(message).hint("add the new one to the VM first, or restore only the disks"))
 }
 
@@ -234,7 +255,8 @@ fn copy_rules(from: &Nic, to: &mut Nic) {
     to.link_down |= from.link_down;
 }
 
-/// The snapshot, if it and the VM allow a restore now.
+/// Finds the snapshot that a restore request names. Fails if it is not ready, or if the VM is not
+/// stopped and the request does not allow stopping it.
 fn find_snapshot(
     request: &Request<'_>,
     vm: &Object<Vm>,
@@ -266,8 +288,10 @@ fn missing_part_error(snapshot: &Object<Snapshot>, part: &str) -> Error {
     Error::conflict(message).at(part)
 }
 
-/// The hardware for the saved memory. The guest remembers what its disks hold, so it must get the
-/// same ones, all of them restored.
+/// Returns the hardware with which a guest resumes from the snapshot's saved memory.
+///
+/// That memory caches what the disks held. So this fails unless the VM has the same disks in the
+/// same order, and the snapshot restores all of them.
 fn saved_guest(
     snapshot: &Object<Snapshot>,
     data: &SnapshotData,
@@ -278,7 +302,8 @@ fn saved_guest(
         _ => return Err(missing_part_error(snapshot, "memory")),
     };
 
-    // The snapshot's list of volumes follows renames; its hardware does not.
+    // Volume names are looked up in `data.volumes`, which follows renames. Those in `saved.disks`
+    // do not, which is also why the result has the VM's current disks.
     let is_same = |(index, disk): (usize, &Disk)| {
         let saved_disk = &saved.disks[index];
         disk.name == saved_disk.name
@@ -286,6 +311,7 @@ fn saved_guest(
             && disk.volume.as_ref().is_some_and(|volume| data.volumes.contains(volume))
     };
     let disks = &vm.spec.disks;
+    // The lengths are compared first, because `is_same` indexes `saved.disks`.
     if disks.len() == saved.disks.len() && disks.iter().enumerate().all(is_same) {
         return Ok(Hardware { disks: disks.clone(), ..saved.clone() });
     }

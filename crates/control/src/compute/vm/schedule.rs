@@ -66,7 +66,8 @@ enum RunAction {
     Remove(Box<Object<Snapshot>>),
 }
 
-/// Advances the VM's scheduled runs, or prunes one snapshot, or waits until a run is due.
+/// Plans a VM's scheduled snapshots: takes one that is due, or prunes an expired one, or waits
+/// until the next is due. Each cadence, such as hourly or daily, tracks its progress in a run.
 pub(super) fn plan(
     state: &StateSnapshot,
     vm_key: &str,
@@ -75,10 +76,12 @@ pub(super) fn plan(
 ) -> Result<Plan> {
     let section = Key::from(key::section(vm_key, SECTION));
     let Some(schedule) = vm.spec.snapshots else {
+        // A schedule that was removed loses its status, but its snapshots stay.
         let has_status = state.get(section.as_str()).is_some();
         let txn = if has_status { Txn::new().delete(section) } else { Txn::new() };
         return Ok(Plan::commit(txn));
     };
+    // No snapshot can be taken until the VM has a node that has reported on it.
     if node(vm).is_none() || vm.status.runtime.is_none() {
         return Ok(Plan::default());
     }
@@ -96,20 +99,24 @@ pub(super) fn plan(
     let runs = vm.status.schedule.iter().flat_map(|status| &status.runs);
     let due_times = runs.clone().map(|run| run.next);
     let retry_times = runs.filter_map(|run| run.retry_at);
+    // A time that has passed is ignored, because it would make the planner run without pause.
     let wake = due_times.chain(retry_times).filter(|time| *time > now).min();
     Ok(wake.map(Plan::wake).unwrap_or_default())
 }
 
 impl ScheduleContext<'_> {
-    /// Updates all runs, with at most one action per transaction.
+    /// Advances the run of each enabled cadence, such as hourly or daily, and drops the runs of
+    /// disabled ones. A transaction takes or removes at most one snapshot. Returns `None` if
+    /// nothing changes.
     fn update_runs(&self) -> Result<Option<Txn>> {
         let before = self.vm.status.schedule.clone().unwrap_or_default();
         let mut runs = Vec::new();
-        let mut txn = None;
+        let mut action_txn = None;
         for cadence in Cadence::ALL.into_iter().filter(|cadence| self.schedule.keep(*cadence) > 0) {
             let old = before.runs.iter().find(|run| run.cadence == cadence).cloned();
-            if txn.is_some() {
-                // This transaction has its action, so the remaining runs stay as they are.
+            if action_txn.is_some() {
+                // An earlier cadence has the one action. This run is kept as it is, if it exists,
+                // and is advanced in the planner's next pass.
                 runs.extend(old);
                 continue;
             }
@@ -117,18 +124,18 @@ impl ScheduleContext<'_> {
             let mut run = old.unwrap_or_else(|| self.first_run(cadence));
             match self.advance_run(&mut run) {
                 RunAction::Wait => {}
-                RunAction::Take(name) => txn = Some(self.take_snapshot(&mut run, &name)?),
-                RunAction::Remove(snapshot) => txn = Some(self.remove_snapshot(&snapshot)?),
+                RunAction::Take(name) => action_txn = Some(self.take_snapshot(&mut run, &name)?),
+                RunAction::Remove(snapshot) => action_txn = Some(self.remove_snapshot(&snapshot)?),
             }
             runs.push(run);
         }
 
         let status = ScheduleStatus { runs };
-        if self.vm.status.schedule.as_ref() == Some(&status) && txn.is_none() {
+        if self.vm.status.schedule.as_ref() == Some(&status) && action_txn.is_none() {
             return Ok(None);
         }
 
-        let mut txn = txn.unwrap_or_default();
+        let mut txn = action_txn.unwrap_or_default();
         // The action and the run's new state commit together, so a crash cannot repeat the action.
         require_unchanged(&mut txn, Some(self.project.uid), self.vm);
         require_unchanged_record(&mut txn, self.state, &key::section(self.vm_key, SECTION));
@@ -180,16 +187,18 @@ impl ScheduleContext<'_> {
         run.next = cadence.after(time_of_day, run.due);
     }
 
-    /// Advances one run and returns the action to take, without taking it.
+    /// Advances the run of one cadence and returns the action to take, without taking it. A run is
+    /// open from the time that its snapshot is due until the snapshot is ready or is given up.
     fn advance_run(&self, run: &mut ScheduledRun) -> RunAction {
         self.update_due_time(run);
         if !run.open {
             return RunAction::Wait;
         }
 
+        // `taking` names the snapshot of the current attempt, once that has been requested.
         let Some(name) = run.taking.clone() else { return self.start_run(run) };
         let Some(snapshot) = self.find_snapshot(&name) else {
-            // A user deleted the snapshot.
+            // A user has deleted the snapshot, so this period gets no other.
             Self::close_run(run);
             return RunAction::Wait;
         };
@@ -205,12 +214,13 @@ impl ScheduleContext<'_> {
                 let error = snapshot.status.data.as_ref().and_then(|data| data.error.clone());
                 let error = error.unwrap_or_else(|| Error::unavailable("it failed"));
                 self.record_failure(run, error);
+                // A retry needs the failed snapshot's name.
                 RunAction::Remove(Box::new(snapshot.clone()))
             }
         }
     }
 
-    /// Decides how an open run gets its snapshot, once any retry delay has passed.
+    /// Decides how a run whose snapshot is due gets that snapshot, once any retry delay has passed.
     fn start_run(&self, run: &mut ScheduledRun) -> RunAction {
         // Ignore a retry time beyond the longest delay; it was set while the clock was ahead.
         let latest = self.now.plus(RETRY_DELAYS[RETRY_DELAYS.len() - 1]);
@@ -227,15 +237,19 @@ impl ScheduleContext<'_> {
             return RunAction::Wait;
         }
 
+        // A snapshot is named after its period, so no period gets two.
         let name = run.cadence.snapshot_name(run.due);
         match self.find_snapshot(&format!("{}.{name}", self.vm.name())) {
             None => RunAction::Take(name),
+            // The name is free again once the deletion is complete.
             Some(existing) if existing.meta.deleting.is_some() => RunAction::Wait,
-            // It failed unobserved while the schedule was different.
+            // The snapshot has failed while no run tracked it, because the schedule was different
+            // then. Removing it frees the name.
             Some(existing) if is_scheduled(existing, run.cadence) && has_failed(existing) => {
                 RunAction::Remove(Box::new(existing.clone()))
             }
-            // This period already has a snapshot.
+            // This period already has a snapshot. One that a user has created or taken over also
+            // ends the run, but is not recorded as the schedule's success.
             Some(existing) => {
                 if is_scheduled(existing, run.cadence) {
                     self.record_success(run, existing);
@@ -276,21 +290,25 @@ impl ScheduleContext<'_> {
         self.snapshots.iter().find(|snapshot| snapshot.meta.name == name)
     }
 
-    /// Creates the snapshot and its task. If admission rejects it, marks the run as failed instead.
+    /// Returns the transaction that creates the snapshot `VM.NAME` and its task. If admission
+    /// rejects the snapshot, records the failure in `run` and returns an empty transaction. The
+    /// caller stores `run` in either case.
     fn take_snapshot(&self, run: &mut ScheduledRun, name: &str) -> Result<Txn> {
         let project = object::expect::<Project>(self.state, None, self.project.name.as_str())?;
         run.attempts = run.attempts.saturating_add(1);
 
-        let mut count = 0;
+        // Planners may not use randomness, so the UIDs of the snapshot and its task are derived.
+        let mut uids_issued = 0;
         let mut fresh_uid = || {
-            count += 1;
-            self.derive_uid(run, count)
+            uids_issued += 1;
+            self.derive_uid(run, uids_issued)
         };
         let mut request =
             Request::for_controller(SCHEDULE, self.state, self.now, &project, &mut fresh_uid);
 
         let meta = DraftMeta {
             name: format!("{}.{name}", self.vm.name()),
+            // Only snapshots with this label are pruned later.
             labels: [(LABEL.to_owned(), run.cadence.to_string())].into(),
             ..DraftMeta::default()
         };
@@ -339,6 +357,9 @@ impl ScheduleContext<'_> {
     }
 
     /// Deletes the oldest ready scheduled snapshot beyond the retention count.
+    ///
+    /// Each call deletes at most one snapshot, and skips those that are being copied or restored.
+    /// Returns `None` if there is none to delete.
     fn prune(&self) -> Result<Option<Txn>> {
         for cadence in Cadence::ALL {
             let keep = usize::try_from(self.schedule.keep(cadence)).unwrap_or(usize::MAX);
@@ -349,6 +370,8 @@ impl ScheduleContext<'_> {
             let Some(expired) = self.oldest_expired(cadence, keep) else { continue };
 
             let mut txn = self.remove_snapshot(expired)?;
+            // The commit must fail if a clone of the snapshot begins meanwhile, or the schedule
+            // changes.
             volume_copy::require_no_copies(self.state, &mut txn, expired)?;
             require_unchanged(&mut txn, Some(self.project.uid), self.vm);
             // A concurrent restore request must keep the snapshot.
@@ -394,7 +417,8 @@ impl ScheduleContext<'_> {
         orders.restore > done && orders.restore_from.as_deref() == Some(snapshot.name())
     }
 
-    /// Records an event for each run whose first attempt failed.
+    /// Records a warning event for each scheduled snapshot whose first attempt has just failed.
+    /// `before` and `after` are the schedule's status without and with this transaction.
     fn note_failures(
         &self,
         txn: &mut Txn,
@@ -404,6 +428,8 @@ impl ScheduleContext<'_> {
         for run in &after.runs {
             let Some(error) = &run.error else { continue };
             let old = before.runs.iter().find(|old| old.cadence == run.cadence);
+            // Retries cause no further events. A run keeps its error while it waits, so an error
+            // that `before` has too is not reported again.
             let is_first_failure =
                 run.attempts == 1 && old.is_none_or(|old| old.error != run.error);
             if !is_first_failure {
