@@ -34,6 +34,9 @@ pub fn for_vm(
     vm: &Object<Vm>,
     authorize: Authorize<'_>,
 ) -> Result<AvailableActions> {
+    // Each entry has the action's name, its permission, and its row in the conflict table. An
+    // action with `admitted_by` is tried through its real admission, and the transaction is
+    // discarded. For the others, only the table and the driver capability in `needs` are checked.
     let checks = [
         action("start", "vm:start", Operation::Start).admitted_by(vm::start),
         action("stop", "vm:stop", Operation::ChangePower),
@@ -59,12 +62,16 @@ pub fn for_vm(
     Ok(AvailableActions { items: items.into() })
 }
 
-/// Lists the actions on a volume, as [`for_vm`] does for a VM.
+/// Lists the actions on a volume, each with the error that would refuse it or the work it would
+/// await.
 pub fn for_volume(
     request: &mut Request<'_>,
     volume: &Object<Volume>,
     authorize: Authorize<'_>,
 ) -> Result<AvailableActions> {
+    // Each entry has the action's name, its permission, and its row in the conflict table. An
+    // action with `admitted_by` is tried through its real admission, and the transaction is
+    // discarded. For the others, only the table and the driver capability in `needs` are checked.
     let checks = [
         action("attach", "vm:attach", Operation::Attach),
         action("detach", "vm:detach", Operation::Detach).admitted_by(detach),

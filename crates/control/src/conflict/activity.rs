@@ -77,7 +77,11 @@ pub(super) enum Marker {
 }
 
 impl Activity {
-    /// The check that recognizes the activity, and the marker that is written when it begins.
+    /// Returns how the activity is recognized on a VM or a volume: a check that fails while it is
+    /// in progress, and its marker.
+    ///
+    /// The marker is the record or index row that is written when the activity begins. A
+    /// precondition on it catches an activity that begins between the check and the commit.
     pub(super) fn detection(self) -> Detection {
         use Detection::{Vm, Volume};
         use Marker::{Index, Section, SnapshotSpec, Spec};
@@ -85,8 +89,10 @@ impl Activity {
         match self {
             Self::Import => Vm(check_no_import, Section(ImportLock::SECTION)),
             Self::VmDeletion => Vm(|_, vm| check_not_deleting(vm), Spec),
+            // No request begins an outage, so it may begin at any time during an operation anyway.
             Self::HypervisorOutage => Vm(check_state_is_known, Marker::None),
             Self::Migration => Vm(check_no_migration, Section(MIGRATION)),
+            // A running guest begins with a change of `spec.run`.
             Self::Guest => Vm(check_stopped, Spec),
             Self::Backup => Vm(check_no_backup, Index(index::BACKING_UP)),
             Self::TemplateCopy => Vm(check_no_copies, Index(index::COPIES)),
@@ -95,6 +101,7 @@ impl Activity {
             Self::SnapshotDeletion => Vm(check_no_snapshot_deletion, SnapshotSpec),
 
             Self::VolumeDeletion => Volume(|_, volume| check_not_deleting(volume), Spec),
+            // After a restore of the cluster's state, the nodes search for each volume's data.
             Self::Search => Volume(check_found, Section(REQUESTED_AT)),
             Self::VolumeMove => Volume(check_no_move, Section(MOVING)),
             Self::Archive => Volume(check_no_archive, Section(ARCHIVE)),

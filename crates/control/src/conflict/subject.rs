@@ -98,6 +98,9 @@ impl<'a> Subject<'a> {
     }
 
     /// Makes the commit fail if the marker is written for one of these objects in the meantime.
+    ///
+    /// A marker is the record or index row that is written when an activity, such as a backup,
+    /// begins. This does not check whether the activity is in progress already.
     fn require_no_marker<K: Kind>(
         &self,
         txn: &mut Txn,
@@ -117,11 +120,13 @@ impl<'a> Subject<'a> {
                 Marker::Index(name) => {
                     txn.preconditions.push(Precondition::NoIndex(name.to_owned(), uid));
                 }
+                // The deletion of a snapshot writes the snapshot's record, not the VM's.
                 Marker::SnapshotSpec => {
                     for snapshot in object::indexed::<VmSnapshot>(self.state, index::VM, &uid) {
                         require_unchanged(txn, scope, &snapshot);
                     }
                 }
+                // No request begins such an activity, so there is no write to conflict with.
                 Marker::None => {}
             }
         }

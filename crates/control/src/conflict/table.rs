@@ -45,7 +45,14 @@ impl Operation {
         Activity::ALL.iter().copied().filter(move |activity| self.during(*activity) == decision)
     }
 
-    /// The operation's row of the table: the activities that refuse it, and those that it awaits.
+    /// Returns the operation's row of the conflict table: the activities during which it is
+    /// refused, and those during which it is accepted but may have to wait. It starts during any
+    /// other.
+    ///
+    /// Each list consists of groups of activities. `WRITING` is a move or backup restore of a
+    /// volume, `NOT_IN_POOL` means that its pool may lack its content, and `COPYING` that a clone
+    /// or template is made from it. `Guest` is a VM that is not stopped, and `Search` the search
+    /// for a volume's data after a restore of the cluster's state.
     fn rule(self) -> Rule {
         match self {
             Self::Start => refused_during(&[VM_BUSY]).waits_for(&[
@@ -61,7 +68,8 @@ impl Operation {
             Self::MigrateOffline => {
                 refused_during(&[VM_BUSY, WRITING, NOT_IN_POOL, SNAPSHOT_WORK, &[Backup]])
             }
-            // Only the node that has such a volume can copy it.
+            // Only the node that has a local or SAN volume can copy it, so the volume must stay
+            // there.
             Self::MigrateDisks => refused_during(&[COPYING]),
 
             // A migration deletes the files that a copy reads.
@@ -91,10 +99,12 @@ impl Operation {
                     .waits_for(&[&[Search, Archive, KeyRotation]])
             }
 
-            // A backup leaves out the view of another backup.
+            // `BackupView` is no conflict, because a backup skips a disk that is a view of another
+            // backup.
             Self::BackUp => refused_during(&[VM_BUSY, WRITING, &[Backup, Search, Archive]])
                 .waits_for(&[COPYING, SNAPSHOT_WORK, &[KeyRotation]]),
-            // Another backup may replace a restore that keeps failing.
+            // `FailingRestore` is no conflict, so that another backup can replace a restore that
+            // keeps failing.
             Self::RestoreBackup => refused_during(&[
                 VM_BUSY,
                 NOT_IN_POOL,
@@ -140,7 +150,7 @@ impl Operation {
             ]),
             Self::Recall => refused_during(&[&[VolumeDeletion, Search]]),
 
-            // The target of a migration or a move would lack the new key.
+            // A rotation waits for a migration or a move, whose target would lack the new key.
             Self::RotateKey => refused_during(&[&[
                 VolumeDeletion,
                 BackupRestore,
