@@ -118,7 +118,8 @@ fn note_sign_in(request: &Request<'_>, txn: &mut Txn, provider: &Object<Provider
     Ok(())
 }
 
-/// Validates a spec, encrypts its secrets and returns its index rows.
+/// Validates an identity provider's spec, encrypts its secrets and returns its index rows. For an
+/// update, `old` is the stored spec, whose secrets the new one may keep.
 fn admit(
     request: &Request<'_>,
     txn: &mut Txn,
@@ -142,7 +143,8 @@ fn admit(
         check_line("spec.groups_claim", claim)?;
     }
 
-    // The rows block the deletion of what the spec names, so no other tenant can reuse a name.
+    // The spec refers to organizations, projects and roles by name. The rows block their deletion,
+    // so that the provider never grants access to another tenant's object that has reused a name.
     let mut rows = organization::rows(request.state, txn, spec.organization.as_ref())?;
     for (number, role) in spec.roles.iter().enumerate() {
         let field = format!("spec.roles[{number}]");

@@ -70,6 +70,10 @@ pub fn exchange_code(
 }
 
 /// Adds a session and returns its name. The user may be created by the same transaction.
+///
+/// `user` is `None` for a session from a local sign-in link that names no user. `address` is the
+/// client's. A session is a token without a stored secret; the API issues its access and refresh
+/// tokens.
 pub(crate) fn open(
     request: &mut Request<'_>,
     txn: &mut Txn,
@@ -88,10 +92,13 @@ pub(crate) fn open(
         let last = LastSignIn { at: request.now, address };
         object::put_section(txn, request.state, &user_key, SIGN_IN, &last, Vec::new())?;
 
+        // This ends sessions only if the user has reached the limit of `SESSIONS_MAX`.
         evict_oldest(txn, request.state, user);
         rows.push(index::row(index::USER, &user.meta.uid));
     }
 
+    // Only the user of an identity provider has an `identity`. Their sessions are short, because
+    // the provider may revoke their access at any time.
     let is_local_user = user.is_some_and(|user| user.status.identity.is_none());
     let lifetime = if is_local_user { LIFETIME } else { SHORT_LIFETIME };
     let spec = TokenSpec {
@@ -138,7 +145,11 @@ pub(crate) fn reference(user: &Object<User>) -> Result<UserRef> {
     Ok(UserRef { name: Name::new(user.name())?, uid: user.meta.uid })
 }
 
-/// Renews a session, given the sequence number of its refresh token.
+/// Renews the session `name`. `number` is the sequence number in its refresh token, which the
+/// caller has authenticated. Returns the number for the next refresh token.
+///
+/// A reused token is not an `Err` but [`Renewal::Stolen`], because the transaction that ends the
+/// session must be committed.
 pub fn renew(request: &mut Request<'_>, name: &str, number: u64) -> Result<(Admitted, Renewal)> {
     let session = object::get::<Token>(request.state, None, name)?;
     let session = session.filter(|session| {
@@ -148,7 +159,8 @@ pub fn renew(request: &mut Request<'_>, name: &str, number: u64) -> Result<(Admi
     let ended = || Error::new(Code::Unauthenticated, "the session has ended").hint("sign in again");
     let session = session.ok_or_else(ended)?;
 
-    // A response may be lost, or two tabs may refresh at once. Both get the same answer again.
+    // A response may be lost, or two tabs may refresh at once. So for a short time, the previous
+    // token gets the same answer again.
     let newest =
         session.status.renewed.clone().unwrap_or(Renewed { number: 0, at: session.meta.created });
     let is_previous = number.checked_add(1) == Some(newest.number);
@@ -156,6 +168,8 @@ pub fn renew(request: &mut Request<'_>, name: &str, number: u64) -> Result<(Admi
         return Ok((Admitted::done(Txn::new()), Renewal::Next(newest.number)));
     }
 
+    // Of two concurrent renewals only one commits. The other is retried, and then has the previous
+    // token.
     let mut txn = Txn::new();
     let token_key = key::object::<Token>(None, name);
     require_unchanged_record(&mut txn, request.state, &key::section(&token_key, RENEWED));

@@ -94,9 +94,12 @@ pub(crate) fn add(
         return Err(Error::invalid("spec.expires", "sign-in codes and sessions must expire"));
     }
 
+    // The secret's hash is stored only in this index row, and must identify a single token.
     let mut rows = vec![row(HASH_INDEX, secret_hash)];
     txn.preconditions.push(Precondition::NoIndex(HASH_INDEX.to_owned(), secret_hash.to_owned()));
     if let Some(user) = &mut draft.spec.user {
+        // This fills in the user's UID, so the token is not valid for a later user of the same
+        // name.
         *user = user::resolve_user(request.state, txn, user)?;
         rows.push(row(index::USER, &user.uid));
     }

@@ -15,7 +15,8 @@ use crate::tls_trust;
 const URLS: RangeInclusive<usize> = 1..=8;
 const SYNC_INTERVAL: RangeInclusive<Seconds> = Seconds(1)..=Seconds(3600);
 
-/// Validates the settings and encrypts the password.
+/// Validates the settings of an LDAP provider without contacting its servers, and encrypts the bind
+/// password. For an update, `old` is the stored spec, whose password the new one may keep.
 pub(super) fn admit(
     request: &Request<'_>,
     spec: &mut ProviderSpec,
@@ -63,7 +64,8 @@ fn check_servers(ldap: &mut LdapSpec) -> Result<()> {
     })
 }
 
-/// Checks the syntax of the search bases, the user attribute and the user filter.
+/// Catches obvious mistakes in the search bases, the user attribute and the user filter. It parses
+/// neither distinguished names nor filters.
 fn check_searches(ldap: &LdapSpec) -> Result<()> {
     let bases =
         [("spec.ldap.base", Some(&ldap.base)), ("spec.ldap.group_base", ldap.group_base.as_ref())];
@@ -102,7 +104,8 @@ fn seal_password(request: &Request<'_>, ldap: &mut LdapSpec, old: Option<&LdapSp
     let field = "spec.ldap.bind_password";
     let hint = "give it with --password-stdin, also when a URL is added or the certificates change";
 
-    // The stored password is kept only for the same servers, so that it cannot be sent to another.
+    // The stored password is kept only if no URL is added and the same certificates are trusted.
+    // Otherwise whoever may edit the provider could have it sent to a server of their own.
     let has_same_servers = |old: &&LdapSpec| {
         ldap.urls.iter().all(|url| old.urls.contains(url))
             && old.ca == ldap.ca
@@ -113,6 +116,7 @@ fn seal_password(request: &Request<'_>, ldap: &mut LdapSpec, old: Option<&LdapSp
     let missing = || Error::invalid(field, "the bind user's password is required").hint(hint);
     let is_new = matches!(ldap.bind_password, Some(Secret::Plain(_)));
     let password = request.secret(field, ldap.bind_password.take(), existing);
+    // Without a new password, an error means that there is no stored one that may be kept.
     ldap.bind_password = password.map_err(|error| if is_new { error } else { missing() })?;
 
     match (&ldap.bind_user, &ldap.bind_password) {
@@ -121,6 +125,7 @@ fn seal_password(request: &Request<'_>, ldap: &mut LdapSpec, old: Option<&LdapSp
         (None, Some(_)) => {
             Err(Error::invalid("spec.ldap.bind_user", "a password needs a bind user"))
         }
+        // The directory is then searched anonymously.
         (None, None) => Ok(()),
     }
 }

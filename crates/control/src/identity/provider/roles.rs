@@ -27,8 +27,9 @@ pub(crate) fn is_owner(owner: &str) -> bool {
     owner.starts_with(OWNER)
 }
 
-/// The index rows that block deletion of the mapped role and scope; otherwise another tenant could
-/// reuse their names. An organization's provider cannot grant roles outside that organization.
+/// Validates one mapping from a provider's group to a role. Returns the index rows that block the
+/// deletion of the role and of the project or organization in which it is granted; otherwise
+/// another tenant could reuse their names.
 pub(super) fn rows(
     state: &Snapshot,
     txn: &mut Txn,
@@ -36,9 +37,13 @@ pub(super) fn rows(
     mapping: &GroupRole,
 ) -> Result<[Row; 2]> {
     let role = grant::role_row(state, txn, &mapping.role)?;
+    // `scope` is the UID of the project or organization, or a constant for the whole system. The
+    // row's index is the one for grants, so another is chosen below.
     let (_, scope) =
         grant::scope_row(state, txn, mapping.organization.as_ref(), mapping.project.as_ref())?;
 
+    // An organization's provider cannot grant roles outside that organization. This also refuses a
+    // system-wide role, which has no organization.
     let mapped_organization = match &mapping.project {
         Some(project) => Some(organization_of(project.as_str())),
         None => mapping.organization.as_ref().map(Name::as_str),

@@ -114,7 +114,9 @@ pub fn complete_sign_in(
     Ok((Admitted::done(txn), session))
 }
 
-/// Records a denied sign-in. An existing user loses the roles that the provider granted.
+/// Records the denied sign-in of someone whom the provider has authenticated, but none of whose
+/// groups has a role. An existing user loses their sessions and the roles that the provider
+/// granted. No user is created.
 pub fn deny_sign_in(
     request: &mut Request<'_>,
     provider: &Object<Provider>,
@@ -128,6 +130,8 @@ pub fn deny_sign_in(
             // search account has lost access.
             super::sync::block_without_role(request, &mut txn, provider, user)?;
         } else {
+            // This leaves the user without a role from the provider, which also deletes their API
+            // tokens.
             sync_groups(request, &mut txn, provider, profile, user)?;
         }
     }
@@ -143,6 +147,7 @@ pub fn deny_sign_in(
         level: Level::Warning,
         kind: "user.refused",
         object: user.as_ref().map(Object::reference),
+        // The login and the groups come from the provider, and may have any length.
         text: text.chars().take(EVENT_CHARS_MAX).collect(),
     };
     events::note(&mut txn, request.now, event)?;
@@ -226,7 +231,8 @@ pub(super) fn write_identity(
     roles::revoke_unmapped(request, txn, provider, user)
 }
 
-/// Creates the user for a subject's first sign-in.
+/// Creates the user for the first sign-in of a subject, which is the provider's stable ID of a
+/// person. The caller links the user to the subject in the same transaction.
 fn create_user(
     request: &mut Request<'_>,
     txn: &mut Txn,
@@ -235,7 +241,8 @@ fn create_user(
 ) -> Result<Object<User>> {
     check_line("sub", &profile.subject)?;
 
-    // Two concurrent first sign-ins must not create two users.
+    // Two concurrent first sign-ins must not create two users. The caller's link adds this index
+    // row.
     let indexed_subject = subject(provider, &profile.subject);
     txn.preconditions.push(Precondition::NoIndex(index::SUBJECT.to_owned(), indexed_subject));
 
@@ -249,6 +256,8 @@ fn create_user(
     };
     let spec = if user::check(&full).is_ok() { full } else { minimal };
 
+    // A login can be chosen freely, so it never selects an existing user. A name that is taken gets
+    // a suffix.
     let draft = DraftMeta {
         name: free_name(request.state, provider, &profile.login),
         ..DraftMeta::default()

@@ -36,8 +36,11 @@ pub enum DirectoryAccount {
     NotFound,
 }
 
-/// The changes for one user; empty if there are none. `state` must be older than the lookup, so that
-/// the transaction conflicts with a sign-in that has seen a newer entry.
+/// Updates a user's groups and roles, or blocks the user, according to `account`, the result of
+/// looking them up in an LDAP directory. The transaction is empty if nothing changes.
+///
+/// `state` must be older than the lookup, so that the transaction conflicts with a sign-in that has
+/// seen a newer entry.
 pub fn plan_user(
     state: &Snapshot,
     provider: &Object<Provider>,
@@ -57,16 +60,20 @@ pub fn plan_user(
     events::note(&mut txn, now, identity_event(actor, user, &new))?;
 
     if new.blocked_reason.is_some() {
-        // Only a disabled account loses its API tokens. The other results also occur when the
-        // directory's search account has lost access.
+        // Sessions always end, but only a disabled account loses its API tokens. An account that is
+        // missing, filtered out or without groups may only mean that the directory's search account
+        // has lost access.
         let is_disabled = matches!(account, DirectoryAccount::Disabled { .. });
         session::end_all(&mut txn, state, user, |token| {
             is_disabled || token.spec.purpose != TokenPurpose::Api
         });
-        // A full disk must not keep a user signed in.
+        // A full disk must not keep a user signed in. With `frees`, the store may use its disk
+        // reserve.
         txn.frees = true;
     }
 
+    // The provider is the author of these changes. They store no secret, so `seal` need not
+    // encrypt.
     let request = &mut Request {
         state,
         now,
@@ -79,6 +86,8 @@ pub fn plan_user(
     };
     require_unchanged(&mut txn, None, user);
     let mut user = user.clone();
+    // `put_identity` revokes the roles that the user has lost. It also updates `user`, from which
+    // `grant_mapped` then takes the new groups; a blocked user gets no roles.
     put_identity(request, &mut txn, provider, new, &mut user)?;
     roles::grant_mapped(request, &mut txn, provider, &user)?;
     finalize(state, &mut txn, now)?;
@@ -148,7 +157,10 @@ fn identity_for(
     }
 }
 
-/// Records why the provider's users could not be checked, or that they were.
+/// Records the result of a periodic check of a provider's users against its directory. `error` says
+/// why the check has failed, and `None` clears an earlier error.
+///
+/// The transaction is empty if the result is the same as before, so only a change causes an event.
 pub fn plan_result(
     state: &Snapshot,
     provider: &Object<Provider>,

@@ -32,8 +32,12 @@ pub fn invite(
     let account = Account::find(request.state, name)?;
     let Account { user, mut credentials } =
         account.ok_or_else(|| Error::not_found("user", name))?;
+    // This refuses service accounts and the users of identity providers. A user who has not chosen
+    // a password yet passes.
     check_has_password(&user)?;
 
+    // The secrets are in `credentials`. The status sections only show when each was set. The second
+    // factor stays unless the request resets it too.
     let mut txn = Txn::new();
     credentials.password = None;
     txn.deletes.push(section(name, PASSWORD));
@@ -44,7 +48,8 @@ pub fn invite(
     credentials.put(&mut txn, request.state, &user)?;
     clear_failures(&mut txn, request.state, &user);
 
-    // Revoke tokens too: anyone who was signed in as this user could have created them.
+    // API tokens and earlier invitations end too: anyone who was signed in as this user could have
+    // created tokens.
     session::end_all(&mut txn, request.state, &user, |_| true);
 
     let meta = DraftMeta {
@@ -163,7 +168,8 @@ fn set_password(
     request.record_event(txn, "user.password_chosen", &user.reference(), text)
 }
 
-/// Enables or disables the second factor. The user must present the current one, if any.
+/// Sets the user's second factor, or removes it if `second_factor` is `None`. The user must present
+/// the current one, if any.
 pub fn set_second_factor(
     request: &mut Request<'_>,
     account: &Account,
@@ -171,6 +177,8 @@ pub fn set_second_factor(
     second_factor: Option<SecondFactor>,
 ) -> Result<Admitted> {
     let mut txn = Txn::new();
+    // The caller has verified `presented` against `account`. `reload` fails if the account has
+    // changed or been locked since, so what is left to check is that the code is not replayed.
     let Account { user, mut credentials } = account.reload(request, &mut txn)?;
     if !credentials.consume(presented) {
         return Err(code_already_used());

@@ -91,6 +91,8 @@ impl Account {
 
 /// Records a failed sign-in. `account` is `None` for an unknown user; the typed name is then not
 /// logged, because it may have been a password.
+///
+/// `Ok` carries the transaction that records the failure; the caller still denies the sign-in.
 pub fn refuse(
     request: &mut Request<'_>,
     account: Option<&Account>,
@@ -104,8 +106,9 @@ pub fn refuse(
         return Ok(Admitted::done(txn));
     };
 
-    // If concurrent failures have locked the account, respond as for a correct password, so that
-    // the answer reveals nothing about the guess.
+    // The user is read again, because concurrent failures may have locked the account while the
+    // password was verified. A correct password then gets this same error, so the answer reveals
+    // nothing about the guess, and the attempt is not counted.
     let name = account.user.name();
     let user = object::expect::<User>(request.state, None, name)?;
     let old_lock = user.status.lock.as_ref();
@@ -113,7 +116,8 @@ pub fn refuse(
         return Err(backoff::too_early(until, request.now));
     }
 
-    // The precondition makes each of several concurrent failures count.
+    // `lock` counts the failures, of which the first `FREE_FOR_USER` cause no delay. The
+    // precondition makes each of several concurrent failures count.
     let lock = backoff::next(old_lock, backoff::FREE_FOR_USER, request.now);
     let user_key = key::object::<User>(None, name);
     require_unchanged_record(&mut txn, request.state, &key::section(&user_key, LOCK));
