@@ -342,11 +342,24 @@ pub(crate) fn cancel(state: &Snapshot, txn: &mut Txn, volume: &Object<Volume>) -
 }
 
 /// Lets the deletion of a volume end although its repository is lost. The data stays there.
-pub(crate) fn abandon(state: &Snapshot, txn: &mut Txn, volume: &Object<Volume>) -> Result<()> {
-    if volume.status.archive.is_some() {
-        let subject = ArchivedVolume::new(state, volume)?;
-        txn.deletes.push(Key::from(key::section(&subject.key, ARCHIVE)));
+pub(crate) fn abandon(
+    state: &Snapshot,
+    txn: &mut Txn,
+    volume: &Object<Volume>,
+    now: Time,
+) -> Result<()> {
+    if volume.status.archive.is_none() {
+        return Ok(());
     }
+    let subject = ArchivedVolume::new(state, volume)?;
+
+    // The archive is the only complete copy of the data. Marking its backup key keeps that key from
+    // being deleted before it has been exported.
+    if let Some(archive) = volume.status.needed_archive() {
+        mark_data_kept(state, txn, Some(subject.project.uid), &archive.key, now)?;
+    }
+
+    txn.deletes.push(Key::from(key::section(&subject.key, ARCHIVE)));
     Ok(())
 }
 

@@ -14,7 +14,6 @@ use crate::admission::{
     Admitted, DeleteOptions, ProjectRef, Request, Resource, check_immutable, check_not_deleting,
     project_row, require_unchanged_record,
 };
-use crate::backup::key::mark_data_kept;
 use crate::conflict::{self, Operation};
 use crate::index::{self, Row, row};
 use crate::plan::Plan;
@@ -110,14 +109,7 @@ impl Resource for Volume {
         if old.meta.deleting.is_some() {
             let mut admitted = task::find_or_start(request, old, Action::Delete)?;
             if options.force {
-                // The archive is the only complete copy of the data. Marking its backup key keeps
-                // that key from being deleted before it has been exported.
-                if let Some(archive) = old.status.needed_archive() {
-                    let txn = &mut admitted.txn;
-                    let scope = request.scope::<Self>();
-                    mark_data_kept(request.state, txn, scope, &archive.key, request.now)?;
-                }
-                super::archive::abandon(request.state, &mut admitted.txn, old)?;
+                super::archive::abandon(request.state, &mut admitted.txn, old, request.now)?;
             }
             return Ok(admitted);
         }

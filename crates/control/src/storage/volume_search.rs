@@ -88,7 +88,7 @@ pub(super) fn plan(
     let project = ProjectRef::of(state, volume)?;
     let mut updated = volume.clone();
     if volume.meta.deleting.is_some() {
-        archive::abandon(state, &mut txn, volume)?;
+        archive::abandon(state, &mut txn, volume, now)?;
     } else if let Some(found) = found(volume) {
         // The restored state lacks the data's pool, repository or backup key, which a user must
         // add.

@@ -291,3 +291,19 @@ fn a_copy_in_a_restored_state_releases_its_source_when_it_is_found_in_an_archive
 
     assert_eq!(restored.get::<Volume>("copy").status.copying, None);
 }
+
+#[test]
+fn deleting_a_volume_during_its_search_protects_the_key_of_its_archive() {
+    let mut world = Site::new(&[]).world;
+    world.create::<Volume>(VOLUME, json!({"size": 1 << 30})).unwrap();
+    world.run_event_driven();
+    let task = start(&mut world).unwrap();
+    report(&mut world, task, "stored", None);
+    report(&mut world, task, "released", None);
+
+    world.report(&world.key::<Volume>(VOLUME), REQUESTED_AT, &json!(world.now));
+    world.delete::<Volume>(VOLUME, false).unwrap();
+    world.run_control_loop();
+
+    assert!(world.get::<BackupKey>("default").status.data_kept_at.is_some());
+}

@@ -56,7 +56,7 @@ fn stop(txn: &mut Txn, state: &Snapshot, activity: Activity, now: Time) -> Resul
         // A later deletion with `force` may have chosen to keep the archive.
         Activity::VolumeDeletion => object::iter::<Volume>(state, None)
             .filter(|volume| volume.meta.deleting.is_some())
-            .try_for_each(|volume| archive::abandon(state, txn, &volume)),
+            .try_for_each(|volume| archive::abandon(state, txn, &volume, now)),
         // Volumes may have moved since, so the nodes are asked to search for them.
         Activity::Search => volume_search::request_all(txn, state, now),
 
