@@ -35,6 +35,8 @@ impl Resource for AddressPool {
         check_node_addresses(request.state, &new.spec, &old.spec)?;
         check_forwards(request.state, &new.spec, &old.spec)?;
 
+        // This misses a floating IP that is created before the commit, which then keeps an address
+        // outside the ranges. Excluding that would take one precondition for each removed address.
         let used = used_addresses(request.state, old);
         if let Some(address) = used.into_iter().find(|address| !new.spec.contains(*address)) {
             let message = format!("{address} is a floating IP and must stay in its pool");
