@@ -540,7 +540,12 @@ fn reassign(
 
     match storage_placement::shared(state, &volume.spec.pool)? {
         Some(pool) if volume.status.attachment.is_none() => {
-            storage_placement::reassign(state, volume, volume_key, &pool, location)
+            let mut txn = storage_placement::reassign(state, volume, volume_key, &pool, location)?;
+            // A VM on the present node may attach the volume before this commits.
+            if let Some(txn) = &mut txn {
+                require_unchanged_record(txn, state, &key::section(volume_key, ATTACHMENT));
+            }
+            Ok(txn)
         }
         None if volume.status.attachment.is_none() && volume.status.is_released() => {
             super::archive::reassign(state, volume, volume_key, location)

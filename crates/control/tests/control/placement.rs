@@ -279,3 +279,22 @@ fn shared_volume_outlives_its_node_and_can_be_deleted_without_it() {
     assert!(world.find::<Volume>("doomed").is_none());
     assert_eq!(volume_on(&world, "data"), "n2");
 }
+
+#[test]
+fn a_shared_volume_that_was_attached_meanwhile_is_not_reassigned() {
+    let mut world = World::new(&[("n1", 8, 64), ("n2", 8, 64)]);
+    world.create::<Pool>("nfs", json!({"path": "/srv/nfs", "shared": true})).unwrap();
+    report_pool(&mut world, "n1", None);
+    world.create::<Volume>("data", json!({"size": 1 << 30, "pool": "nfs"})).unwrap();
+    world.run_event_driven();
+
+    report_pool(&mut world, "n1", Some("not mounted"));
+    report_pool(&mut world, "n2", None);
+    let volume_key = Key::from(world.key::<Volume>("data"));
+    let plan = novacron_control::plan_object(&world.snapshot(), &volume_key, world.now);
+    let reassignment = plan.txn.unwrap();
+    world.fork().commit(&reassignment).unwrap();
+
+    world.create::<Vm>("web", json!({"disks": [{"name": "data", "volume": "data"}]})).unwrap();
+    assert!(world.commit(&reassignment).is_err());
+}
