@@ -5,7 +5,7 @@ use novacron_control::plan_object;
 use novacron_model::autoscaling::group::{MemberPhase, ScalingGroupState, ScalingGroupStatus};
 use novacron_model::compute::vm::{Run, Runtime, VmState};
 use novacron_model::{Group, Quota, ScalingGroup, Template, Vm, Volume};
-use novacron_store::Key;
+use novacron_store::{Key, Txn, object};
 use serde_json::{Value, json};
 
 use super::agent;
@@ -309,4 +309,27 @@ fn invalid_groups_are_refused() {
     }
     let pinned = world.set::<ScalingGroup>("web", &json!({"template_version": 9}));
     assert!(error_text(pinned).contains("version 9 does not exist"));
+}
+
+#[test]
+fn a_member_that_cannot_be_resized_still_gets_its_labels() {
+    let policy = json!({"min": 1, "max": 1, "vertical": {"max_cpus": 2}});
+    let mut world = with_group(World::single(), &json!({"policy": policy}));
+    pass(&mut world, 60);
+
+    // Admission would fill in the hot-plug limits, so the VM is written directly.
+    let old = world.list::<Vm>().remove(0);
+    let mut new = old.clone();
+    new.spec.max_cpus = None;
+    new.spec.max_memory = None;
+    new.meta.labels.clear();
+    let project = Some(world.project().meta.uid);
+    let mut txn = Txn::new();
+    object::update(&mut txn, &world.snapshot(), project, &old, &new, Vec::new()).unwrap();
+    world.commit(&txn).unwrap();
+
+    let decision = json!({"desired": 1, "cpus": 2});
+    world.report(&world.key::<ScalingGroup>("web"), "autoscaler", &decision);
+    pass(&mut world, 15);
+    assert!(world.get::<Vm>(old.name()).meta.labels.contains_key("scaling-group"));
 }

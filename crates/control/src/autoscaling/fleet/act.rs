@@ -210,8 +210,8 @@ impl Context<'_> {
     /// Returns a member's VM with the labels and size that it should have, or `None` if it has them
     /// already or cannot be updated now.
     ///
-    /// If vertical scaling applies to a member whose template version is unreadable, or that has no
-    /// hot-plug limits, the result is `None` even if its labels differ.
+    /// A member whose template version is unreadable, or that has no hot-plug limits, keeps its
+    /// size but still gets its labels.
     pub(super) fn wanted_vm(&self, position: usize) -> Option<Object<Vm>> {
         let member = &self.fleet.members[position];
         let is_leaving = matches!(member.phase, MemberPhase::Draining | MemberPhase::Deleting);
@@ -224,25 +224,24 @@ impl Context<'_> {
         let mut labels = old.meta.labels.clone();
         self.apply_selector(&mut labels, !member.reserve);
 
+        let project = self.project.meta.uid;
         let mut cpus = old.spec.cpus;
         let mut memory = old.spec.memory;
         if let Some(decided) = &self.group.status.autoscaler
             && (decided.cpus.is_some() || decided.memory.is_some())
             && member.phase == MemberPhase::Serving
             && self.group.spec.policy.vertical.is_some()
+            && let Some(max_cpus) = old.spec.max_cpus
+            && let Some(max_memory) = old.spec.max_memory
+            && let Ok(base) = template::definition(self.state, project, &member.template)
         {
-            let project = self.project.meta.uid;
-            let base = template::definition(self.state, project, &member.template).ok()?.vm;
-
             // The template's size is the lower bound. The hot-plug limits are the upper bound,
             // because a member would need a restart to exceed them.
-            let max_cpus = old.spec.max_cpus?;
-            let max_memory = old.spec.max_memory?;
             if let Some(wanted) = decided.cpus {
-                cpus = wanted.max(base.cpus).min(max_cpus);
+                cpus = wanted.max(base.vm.cpus).min(max_cpus);
             }
             if let Some(wanted) = decided.memory {
-                memory = wanted.max(base.memory).min(max_memory);
+                memory = wanted.max(base.vm.memory).min(max_memory);
             }
         }
 
