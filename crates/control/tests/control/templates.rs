@@ -173,3 +173,15 @@ fn a_template_for_a_remote_hypervisor_is_refused_with_the_name_of_its_driver() {
     let error = error_text(World::single().create::<Template>("app", spec));
     assert!(error.contains("driver vsphere does not support"), "{error}");
 }
+
+#[test]
+fn a_template_without_copied_disks_keeps_their_encryption() {
+    let mut world = World::single();
+    let mut spec = member_vm(1);
+    spec["disks"][0]["encrypted"] = json!(true);
+    world.create::<Vm>("web", spec).unwrap();
+    world.run();
+
+    world.create::<Template>("app", json!({"from": {"vm": "web", "no_disks": true}})).unwrap();
+    assert_eq!(world.get::<Template>("app").spec.vm.disks[0].encrypted, Some(true));
+}

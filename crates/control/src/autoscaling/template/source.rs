@@ -71,6 +71,10 @@ pub(super) fn copy_vm(
             txn.merge(conflict::admit_volume(request.state, Operation::CloneVolume, &volume)?);
         }
 
+        // An encrypted disk stays encrypted. Any other follows the default of the pool or project.
+        if volume.spec.is_encrypted() {
+            disk.encrypted = Some(true);
+        }
         disk.size = Some(volume.spec.size);
         disk.pool = Some(volume.spec.pool);
 
