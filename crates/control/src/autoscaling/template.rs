@@ -386,7 +386,9 @@ fn prune_versions(
             let fleet = &group.status.fleet;
             let mut references =
                 fleet.members.iter().map(|member| &member.template).chain(&fleet.stable);
-            let is_pinned = group.spec.template_version == Some(version);
+            // A group that is changing to another template pins a version of that one.
+            let is_pinned = group.spec.template.as_str() == old.name()
+                && group.spec.template_version == Some(version);
             is_pinned
                 || references
                     .any(|used| used.name.as_str() == old.name() && used.version == version)

@@ -7,7 +7,7 @@ use novacron_model::{
 use serde_json::json;
 
 use super::fixture::{World, error_text};
-use super::scaling_groups::member_vm;
+use super::scaling_groups::{member_vm, with_group};
 
 #[test]
 fn a_template_copies_a_running_vm_without_its_identity() {
@@ -184,4 +184,22 @@ fn a_template_without_copied_disks_keeps_their_encryption() {
 
     world.create::<Template>("app", json!({"from": {"vm": "web", "no_disks": true}})).unwrap();
     assert_eq!(world.get::<Template>("app").spec.vm.disks[0].encrypted, Some(true));
+}
+
+#[test]
+fn a_pinned_version_of_another_template_does_not_prevent_pruning() {
+    let fields = json!({"policy": {"min": 1, "max": 1}});
+    let mut world = with_group(World::new(&[("n1", 64, 512)]), &fields);
+    world.create::<Template>("other", json!({"vm": member_vm(1)})).unwrap();
+    world.set::<Template>("other", &json!({"vm": member_vm(2)})).unwrap();
+    world.set::<ScalingGroup>("web", &json!({"template": "other", "template_version": 2})).unwrap();
+
+    for cpus in 2..=22 {
+        world.set::<Template>("app", &json!({"vm": member_vm(cpus)})).unwrap();
+    }
+
+    // The group's member still uses version 1.
+    let versions = world.get::<Template>("app").status.versions;
+    let oldest: Vec<u64> = versions.iter().take(2).map(|summary| summary.version).collect();
+    assert_eq!(oldest, [1, 3]);
 }
