@@ -204,13 +204,16 @@ fn check_options(body: &BackupRestoreRequest, data: &BackupData) -> Result<()> {
         ("instant", body.instant && !creates_vm),
         ("keep_identity", body.keep_identity && !creates_vm),
         ("no_labels", body.no_labels && !creates_vm),
-        ("pool", body.pool.is_some() && body.in_place),
     ];
     if let Some((field, _)) = options.iter().find(|(_, is_misplaced)| *is_misplaced) {
         let message = format!("\"{field}\" applies only to a restore as a new VM");
         return Err(Error::invalid(*field, message));
     }
 
+    if body.pool.is_some() && body.in_place {
+        let message = "\"pool\" applies only to a restore as a new VM or volume";
+        return Err(Error::invalid("pool", message));
+    }
     if body.run == Run::Paused {
         return Err(Error::invalid("run", "a new VM must be running or stopped"));
     }

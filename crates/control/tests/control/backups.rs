@@ -93,6 +93,7 @@ fn options_that_contradict_each_other_are_rejected() {
     for (body, message) in [
         (json!({"instant": true, "in_place": true}), "applies only"),
         (json!({"instant": true, "disk": "root"}), "applies only"),
+        (json!({"pool": "default", "in_place": true}), "a new VM or volume"),
         (json!({"name": "copy", "bandwidth": 1}), "at least"),
         (json!({"disk": "swap"}), "has no disk"),
     ] {
