@@ -94,7 +94,7 @@ impl Resource for Backup {
         // While it lasts, the assignment marks the VM as being backed up, and lets the node decrypt
         // the backup key.
         assign(&mut txn, state, &backup_key, &node, running_rows(&project, &vm))?;
-        let task = task::start(request, &mut txn, Action::Backup, &backup, 0)?;
+        let task = task::start(request, &mut txn, Action::Backup, &backup, task::NO_ORDER)?;
         Ok(Admitted::task(txn, task))
     }
 

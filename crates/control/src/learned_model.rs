@@ -96,7 +96,7 @@ pub fn train(request: &mut Request<'_>, model: &Object<Model>) -> Result<Admitte
         txn.preconditions.push(Precondition::NoIndex(index::WAITS_ON.to_owned(), model_key));
     }
 
-    let created = task::start(request, &mut txn, Action::Train, model, 0)?;
+    let created = task::start(request, &mut txn, Action::Train, model, task::NO_ORDER)?;
     Ok(Admitted::task(txn, created))
 }
 

@@ -30,6 +30,9 @@ pub(crate) use prune::{forget_all, oldest};
 
 pub(crate) use goal::Verdict;
 
+/// The [`TaskSpec::order`] of a task that waits for no request number, VM generation or epoch.
+pub(crate) const NO_ORDER: u64 = 0;
+
 /// The uid of the open task for this object and action.
 pub fn open_for<K: Kind>(
     state: &Snapshot,
@@ -133,7 +136,7 @@ pub(crate) fn find_or_start<K: Kind>(
     }
 
     let mut txn = Txn { frees: true, ..Txn::new() };
-    let task = start(request, &mut txn, action, target, 0)?;
+    let task = start(request, &mut txn, action, target, NO_ORDER)?;
     Ok(Admitted::task(txn, task))
 }
 

@@ -180,7 +180,7 @@ pub(super) fn start(
     let rows = vec![row(index::WAITS_ON, &vm_key), row(index::WAITS_ON, &task_key)];
     object::put_section(&mut txn, state, &test_key, GUEST, &guest, rows)?;
 
-    let task = task::start(request, &mut txn, Action::Run, &test, 0)?;
+    let task = task::start(request, &mut txn, Action::Run, &test, task::NO_ORDER)?;
     Ok((txn, StartedTest { task, guest }))
 }
 

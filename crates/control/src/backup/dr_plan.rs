@@ -182,7 +182,7 @@ pub fn start(
         DrMode::Test => (Action::Test, "test"),
         DrMode::Failover => (Action::Failover, "failover"),
     };
-    let task = task::start(request, &mut txn, action, plan, 0)?;
+    let task = task::start(request, &mut txn, action, plan, task::NO_ORDER)?;
 
     let run = DrRun {
         mode,

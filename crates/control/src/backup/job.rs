@@ -67,7 +67,7 @@ impl Resource for BackupJob {
             BackupOperation::Sync => Action::Sync,
             BackupOperation::Repair => Action::Repair,
         };
-        let task = task::start(request, &mut txn, action, &job, 0)?;
+        let task = task::start(request, &mut txn, action, &job, task::NO_ORDER)?;
         Ok(Admitted::task(txn, task))
     }
 }

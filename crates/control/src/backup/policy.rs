@@ -180,7 +180,7 @@ fn start_run(
     require_unchanged(&mut txn, scope, policy);
     require_unchanged_record(&mut txn, state, &key::section(&policy_key, RUN));
 
-    let task = task::start(request, &mut txn, Action::Run, policy, 0)?;
+    let task = task::start(request, &mut txn, Action::Run, policy, task::NO_ORDER)?;
     let run = PolicyRun { task: Some(task), ..run };
     let rows = vec![row(index::WAITS_ON, &key::object::<Task>(scope, &task.to_string()))];
     object::put_section(&mut txn, state, &policy_key, RUN, &run, rows)?;

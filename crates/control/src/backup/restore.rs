@@ -362,7 +362,7 @@ fn restore_disk(
     let (volume, rows) = source.new_volume(request, txn, disk, name)?;
     request.put_new(txn, &volume, rows)?;
 
-    let task = task::start(request, txn, Action::Create, &volume, 0)?;
+    let task = task::start(request, txn, Action::Create, &volume, task::NO_ORDER)?;
     source.start_restore(request, txn, task, &[(disk.name.clone(), Name::new(volume.name())?)])?;
     Ok(task)
 }

@@ -64,7 +64,7 @@ pub fn drain(
     let current_drain = node.status.maintenance.as_ref().filter(|stored| !stored.returning);
     let task = match current_drain.filter(|drain| is_task_open(request, drain.task)) {
         Some(drain) => drain.task,
-        None => task::start(request, &mut txn, Action::Drain, node, 0)?,
+        None => task::start(request, &mut txn, Action::Drain, node, task::NO_ORDER)?,
     };
 
     // The likely target nodes fetch the images while the VMs wait for their turn. A VM that fits
@@ -90,7 +90,7 @@ pub fn restore(request: &mut Request<'_>, node: &Object<Node>) -> Result<Admitte
     }
 
     let mut txn = Txn::new();
-    let task = task::start(request, &mut txn, Action::Restore, node, 0)?;
+    let task = task::start(request, &mut txn, Action::Restore, node, task::NO_ORDER)?;
     let at_once = before.map_or(DEFAULT_CONCURRENCY, |before| before.at_once);
     let desired = Maintenance { task, since: request.now, at_once, stop: None, returning: true };
     let description = "leaves maintenance; its VMs move back";

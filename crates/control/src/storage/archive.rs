@@ -265,7 +265,7 @@ pub fn start(
     }
 
     let archive = VolumeArchive {
-        id: task::start(request, &mut txn, Action::Archive, volume, 0)?,
+        id: task::start(request, &mut txn, Action::Archive, volume, task::NO_ORDER)?,
         repository: wanted.repository.clone(),
         key: wanted.key.clone(),
         phase: ArchivePhase::Uploading,
@@ -298,7 +298,7 @@ pub fn recall(
     let archive =
         archive.ok_or_else(|| Error::conflict(format!("volume \"{name}\" is not archived")))?;
 
-    let task = task::start(request, &mut txn, Action::Recall, volume, 0)?;
+    let task = task::start(request, &mut txn, Action::Recall, volume, task::NO_ORDER)?;
     let salvage_task = if body.skip_damaged { Some(task) } else { None };
     // The phase is what the control plane has decided, and the step what the node has done.
     let step = volume.status.archive_report().map(|progress| progress.step);

@@ -103,7 +103,7 @@ pub fn rotate_key(request: &mut Request<'_>, volume: &Object<Volume>) -> Result<
     super::volume::check_ready(volume)?;
 
     let volume_key = key::object::<Volume>(Some(request.project_ref()?.uid), name);
-    let task = task::start(request, &mut txn, Action::RotateKey, volume, 0)?;
+    let task = task::start(request, &mut txn, Action::RotateKey, volume, task::NO_ORDER)?;
     object::put_section(&mut txn, state, &volume_key, ROTATION, &task, Vec::new())?;
     Ok(Admitted::task(txn, task))
 }

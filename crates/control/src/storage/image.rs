@@ -92,7 +92,7 @@ pub(crate) fn import(
         image
     };
 
-    let task = task::start(request, txn, Action::Import, &image, 0)?;
+    let task = task::start(request, txn, Action::Import, &image, task::NO_ORDER)?;
     Ok((image, task))
 }
 

@@ -47,7 +47,7 @@ impl Resource for Snapshot {
 
         let mut txn = Txn::new();
         let snapshot = take(request, &mut txn, &vm, draft)?;
-        let task = task::start(request, &mut txn, Action::Snapshot, &snapshot, 0)?;
+        let task = task::start(request, &mut txn, Action::Snapshot, &snapshot, task::NO_ORDER)?;
         Ok(Admitted::task(txn, task))
     }
 

@@ -209,7 +209,13 @@ pub(crate) fn start_deletion<K: Kind>(
     let reference = old.reference();
     let text = format!("deletion of {} was requested", crate::events::display_ref(&reference));
     request.record_event(txn, &format!("{}.deleting", K::KIND), &reference, text)?;
-    crate::task::start(request, txn, novacron_model::task::Action::Delete, &marked, 0)
+    crate::task::start(
+        request,
+        txn,
+        novacron_model::task::Action::Delete,
+        &marked,
+        crate::task::NO_ORDER,
+    )
 }
 
 /// Marks an object for deletion.

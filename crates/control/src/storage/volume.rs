@@ -50,7 +50,7 @@ impl Resource for Volume {
             volume_copy::start(&mut txn, request.state, &project, &volume, copying)?;
         }
 
-        let task = task::start(request, &mut txn, Action::Create, &volume, 0)?;
+        let task = task::start(request, &mut txn, Action::Create, &volume, task::NO_ORDER)?;
         Ok(Admitted::task(txn, task))
     }
 
@@ -95,7 +95,7 @@ impl Resource for Volume {
         // The task refers to the generation that this change creates.
         let mut resized = new;
         resized.meta.generation = old.meta.generation + 1;
-        let task = task::start(request, &mut txn, Action::Resize, &resized, 0)?;
+        let task = task::start(request, &mut txn, Action::Resize, &resized, task::NO_ORDER)?;
         Ok(Admitted::task(txn, task))
     }
 

@@ -49,7 +49,7 @@ pub fn start(
     // during a move.
     txn = txn.delete(key::section(&volume_key, unused_volume::UNUSED));
 
-    let task = task::start(request, &mut txn, Action::Move, volume, 0)?;
+    let task = task::start(request, &mut txn, Action::Move, volume, task::NO_ORDER)?;
     let moving = VolumeMove { task, ..planned };
     // The index rows keep the target pool from being deleted.
     object::put_section(&mut txn, state, &volume_key, MOVING, &moving, rows(&moving, &moving.to))?;

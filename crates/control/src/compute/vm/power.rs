@@ -12,11 +12,9 @@ use super::{ORDERS, is_live, put_spec, reservation};
 use crate::admission::{Admitted, Request};
 use crate::conflict::{self, Operation};
 use crate::events::display_ref;
-use crate::task;
+use crate::task::{self, NO_ORDER};
 
 const TIMEOUT_MAX: Seconds = Seconds(24 * 3600);
-/// The sequence number in the task of an action that has none, because it sets `spec.run`.
-const NO_ORDER: u64 = 0;
 
 /// Starts a stopped VM, or a failed one again. A VM that runs already is left alone.
 pub fn start(request: &mut Request<'_>, vm: &Object<Vm>) -> Result<Admitted> {
