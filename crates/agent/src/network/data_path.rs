@@ -146,7 +146,7 @@ pub(crate) async fn prepare(node: &Node, vm: &Object<Vm>, machine: &Machine) -> 
         && (desired::has_vxlan_peers(&state)
             || (node.config.network.guests_are_root() && desired::has_managed_networks(&state)));
     // A confined guest is a tenant's, which rules must keep from the node's loopback addresses.
-    if needed.is_empty() && !could_intrude && !desired::is_confined(vm) {
+    if needed.is_empty() && !could_intrude && !desired::is_confined(&vm.meta) {
         return Ok(());
     }
 

@@ -9,13 +9,14 @@ use novacron_model::network::security_group::SecurityRule;
 use novacron_model::network::{self, ATTACHED_INDEX, NetworkKind, PORT_VM_INDEX, addressing};
 use novacron_model::tenancy::{organization, project};
 use novacron_model::{
-    FloatingIp, Kind, Name, Network, Object, Port, Result, SecurityGroup, Vm, key,
+    FloatingIp, Kind, Meta, Name, Network, Object, Port, Result, SecurityGroup, Vm, key,
 };
 use novacron_network::driver::{
     HostAddresses, NetworkConfig, NodeNetworks, Overlay, PortConfig, RoutedNetwork, Translation,
     Transport,
 };
 use novacron_store::{Key, Snapshot, object};
+use serde::Deserialize;
 
 use crate::node::project_of;
 
@@ -107,21 +108,34 @@ pub(super) fn node_networks(state: &Snapshot, node: &Name, resolved: &Resolved) 
     // A tenant's guest is confined: it cannot connect to the node's loopback addresses. One that is
     // told to stop stays confined until its process has ended.
     for vm_key in assigned_vms(state, node) {
-        let Ok(Some(spec_only)) = object::get_spec::<Vm>(state, vm_key.as_str()) else { continue };
-        let is_still_running = || {
-            let vm = object::by_key::<Vm>(state, vm_key.as_str()).ok().flatten();
-            vm.is_some_and(|vm| has_process(&vm))
-        };
-        if is_confined(&spec_only) && (spec_only.spec.run != Run::Stopped || is_still_running()) {
-            desired.confined.insert(spec_only.meta.uid);
+        let Ok(Some(MetaOnly { meta })) = state.read::<MetaOnly>(vm_key.as_str()) else { continue };
+        if is_confined(&meta) && may_run(state, &vm_key) {
+            desired.confined.insert(meta.uid);
         }
     }
     desired
 }
 
+/// An object's record without its spec, which this version may be unable to decode.
+#[derive(Deserialize)]
+struct MetaOnly {
+    meta: Meta,
+}
+
+/// Whether a VM is to run or still has a process. A VM that cannot be read may have one.
+fn may_run(state: &Snapshot, vm_key: &Key) -> bool {
+    let Ok(Some(spec_only)) = object::get_spec::<Vm>(state, vm_key.as_str()) else { return true };
+    if spec_only.spec.run != Run::Stopped {
+        return true;
+    }
+
+    let Ok(Some(vm)) = object::by_key::<Vm>(state, vm_key.as_str()) else { return true };
+    has_process(&vm)
+}
+
 /// Whether the guest must be kept from the node's loopback addresses: it belongs to a tenant.
-pub(super) fn is_confined(vm: &Object<Vm>) -> bool {
-    let name = vm.meta.project.as_ref();
+pub(super) fn is_confined(vm: &Meta) -> bool {
+    let name = vm.project.as_ref();
     name.is_some_and(|name| project::organization_of(name.as_str()) != organization::DEFAULT)
 }
 
@@ -344,4 +358,33 @@ pub(super) fn forwards(port: &Object<Port>) -> Vec<Translation> {
         Some(Translation { address, port: ports, target: port.spec.host_address? })
     });
     translations.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use novacron_store::{MemStore, Put, Store, Txn};
+    use serde_json::json;
+    use uuid::Uuid;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_tenant_vm_with_an_undecodable_spec_stays_confined() {
+        let uid = Uuid::from_u128(1);
+        let meta = json!({
+            "name": "web", "project": "acme:shop", "uid": uid, "generation": 1,
+            "created": "2026-01-31T12:00:00Z",
+        });
+        let vm_key = Key::from(key::object::<Vm>(Some(Uuid::from_u128(2)), "web"));
+        let mut put = Put::json(vm_key, &json!({"meta": meta, "spec": "unknown"})).unwrap();
+        put.index.push((key::NODE_INDEX.to_owned(), "n1".to_owned()));
+
+        let store = MemStore::new();
+        let mut txn = Txn::new();
+        txn.puts.push(put);
+        store.commit(txn).await.unwrap();
+
+        let desired = node_networks(&store.snapshot(), &Name::new("n1").unwrap(), &Resolved::new());
+        assert_eq!(desired.confined, BTreeSet::from([uid]));
+    }
 }
