@@ -40,10 +40,11 @@ impl JobRun<'_> {
 
             // The source has nothing under this key. A repair still reports the target's damage.
             let Some(source) = source else {
-                if let Ok(target) = target.namespace(&secret).await
-                    && is_repair
-                {
-                    self.verify(&target).await?;
+                if is_repair {
+                    match target.namespace(&secret).await {
+                        Err(novacron_backup::Error::WrongKey(_)) => {}
+                        other => self.verify(&other.map_err(engine_error)?).await?,
+                    }
                 }
                 continue;
             };
