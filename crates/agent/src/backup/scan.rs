@@ -63,7 +63,7 @@ impl JobRun<'_> {
     }
 
     /// Describes one backup or archive; `None` for what the cluster cannot list. One unreadable
-    /// backup must not hide the others, so damage is added to the job's result and is no error.
+    /// backup must not hide the others, so it is noted in the job's result and the scan continues.
     async fn read_entry(&mut self, id: Uuid, entry: &Entry<'_>) -> Result<Option<FoundBackup>> {
         // Before this version, the cluster can list neither pins, archives nor unreadable backups.
         let has_integrity_version = self.node.has_version(BACKUP_INTEGRITY);
@@ -103,13 +103,20 @@ impl JobRun<'_> {
             Err(error) if error.code == Code::Unavailable => Err(error),
             // The backup was deleted during the scan.
             Err(_) if is_gone(entry.namespace, id).await => Ok(None),
+            // A backup of a newer version may be intact. It stops no prune, so it needs no
+            // placeholder.
+            Err(error) if error.code == Code::Unsupported => {
+                warn!(backup = %id, %error, "the scan skips an unsupported backup");
+                self.result.error.get_or_insert(error);
+                Ok(None)
+            }
             Err(error) => {
                 warn!(backup = %id, %error, "the scan cannot read a backup");
                 self.result.damaged_backups.push(id);
 
                 // A damaged backup stops a prune, so the placeholder lets the user repair or delete
-                // it. A backup of a newer version stops no prune, and needs none.
-                if !has_integrity_version || error.code == Code::Unsupported {
+                // it.
+                if !has_integrity_version {
                     return Ok(None);
                 }
                 Ok(Some(placeholder))
