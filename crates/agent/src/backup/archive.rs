@@ -39,7 +39,7 @@ pub(super) fn is_archive(manifest: &Manifest) -> bool {
 }
 
 /// Completes `found` with the description of an archived volume, as a backup with one disk. Returns
-/// `None` if the manifest lacks a valid ID, name, time or disk; the scan then omits the archive.
+/// `None` if the manifest lacks a valid ID, name, time or disk.
 pub(super) fn describe(manifest: &Manifest, mut found: FoundBackup) -> Option<FoundBackup> {
     let id = found.id()?;
     let volume_uid = manifest.source_id.parse().ok()?;

@@ -81,7 +81,7 @@ impl JobRun<'_> {
                 if !has_integrity_version {
                     return Ok(None);
                 }
-                return read_archive(entry.namespace, manifest, placeholder).await;
+                read_archive(entry.namespace, manifest, placeholder.clone()).await
             }
             Some(manifest) => {
                 self.result.backups += 1;
@@ -188,12 +188,16 @@ async fn read_archive(
     namespace: &Namespace,
     manifest: &Manifest,
     placeholder: FoundBackup,
-) -> Result<Option<FoundBackup>> {
-    let Some(mut found) = archive::describe(manifest, placeholder) else { return Ok(None) };
+) -> Result<FoundBackup> {
+    let Some(mut found) = archive::describe(manifest, placeholder) else {
+        let message = format!("archive {} cannot be read by this version", manifest.id);
+        return Err(Error::unsupported(message));
+    };
+
     if let Some(data) = &mut found.data {
         data.locked_until = metadata::locked_until(namespace, &manifest.id).await?;
     }
-    Ok(Some(found))
+    Ok(found)
 }
 
 /// Describes a VM's backup. Without `has_integrity_version`, it leaves out the fields that the
