@@ -324,8 +324,16 @@ async fn upload(
     // for that of a VM. No guest has the volume open, and no dirty bitmap is created.
     let capture =
         Capture { vm: uid, handle: None, disks, new_bitmap: String::new(), scratch_limit: None };
-    let export = driver(node)?.export(&capture).await?.pop();
-    let export = export.ok_or_else(|| Error::internal("the driver exported no disk"))?;
+    let exported = driver(node)?.export(&capture).await.and_then(|mut exports| {
+        exports.pop().ok_or_else(|| Error::internal("the driver exported no disk"))
+    });
+    // A failed export may have created its directory.
+    if exported.is_err()
+        && let Err(error) = node.config.hypervisor.forget(uid).await
+    {
+        warn!(%error, "cannot remove the files of a failed export");
+    }
+    let export = exported?;
     let streams = disks::Exports { view: export.view, bitmap: None, current: export.current };
 
     let store = async {
