@@ -54,11 +54,14 @@ struct HostState {
 
 impl HostState {
     /// Reads the host's links, addresses and operating system state. If the NICs cannot be read,
-    /// the result lists none.
-    async fn read(node: &Node) -> Self {
+    /// the result keeps those of `last_report`.
+    async fn read(node: &Node, last_report: Option<&NodeReport>) -> Self {
         let network = &node.config.network;
         let nics = match network.uplinks() {
-            Some(uplinks) => uplinks.nics().await.unwrap_or_default(),
+            Some(uplinks) => uplinks.nics().await.unwrap_or_else(|error| {
+                tracing::debug!(%error, "cannot read the host's NICs");
+                last_report.map(|report| report.nics.clone()).unwrap_or_default()
+            }),
             None => Vec::new(),
         };
 
@@ -194,7 +197,7 @@ async fn report_node(node: &Node, started: Time, cache: &mut Option<HostState>) 
 
     let host = match cache.take() {
         Some(cached) if cached.read_at.elapsed() < ADDRESSES_MAX_AGE => cached,
-        _ => HostState::read(node).await,
+        _ => HostState::read(node, own.status.report.as_ref()).await,
     };
     host.add_to_report(node, &mut report);
     *cache = Some(host);
