@@ -35,8 +35,7 @@ pub(crate) async fn run(node: Arc<Node>) {
 async fn serve_requests(node: &Node, commands: &HostCommands) {
     let node_key = Key::from(key::object::<NodeKind>(None, node.name()));
     loop {
-        let state = node.store.snapshot();
-        let request = read_request(&state, &node_key);
+        let request = read_request(&node.store.snapshot(), &node_key);
         let work = async {
             let Some(request) = &request else { return std::future::pending().await };
             while let Err(error) = run_command(node, commands, &node_key, request).await {
@@ -67,7 +66,10 @@ async fn request_changed(node: &Node, node_key: &Key, known: Option<&HostCommand
         }
 
         let selection = Selection::Prefix(node_key.to_string());
-        if node.store.watch(selection, state.revision()).next().await.is_none() {
+        let mut watch = node.store.watch(selection, state.revision());
+        // The wait has no limit, and a snapshot keeps replaced records in memory.
+        drop(state);
+        if watch.next().await.is_none() {
             return false;
         }
     }

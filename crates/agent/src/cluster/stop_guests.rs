@@ -49,6 +49,8 @@ pub(crate) async fn watch_hold(node: Arc<Node>) {
         // The hold may have changed while no watch was running, so each new watch wakes all VMs.
         let mut known = active_hold(&node, &state);
         wake_all_vms(&node, &state);
+        // The wait has no limit, and a snapshot keeps replaced records in memory.
+        drop(state);
 
         loop {
             let changes = tokio::select! {
