@@ -9,7 +9,9 @@ use novacron_model::monitoring::event::Level;
 use novacron_model::storage::replication::{
     PLACEMENT, REPORTS, ReplicaDisk, ReplicaReport, ReplicaSet, SET,
 };
-use novacron_model::{Bytes, Member, Name, Object, Pool as PoolKind, Result, Vm, Volume, key};
+use novacron_model::{
+    Bytes, Member, Name, Object, Pool as PoolKind, Result, Time, Vm, Volume, key,
+};
 use novacron_storage::replica::{Action, Activity, DiskState, Endpoint, LocalCopy, Peer, Resource};
 use novacron_store::{CommitError, Key, Snapshot, Txn, object, version};
 use tokio::sync::{OwnedSemaphorePermit, watch};
@@ -50,6 +52,8 @@ struct Actor {
     resync_total: Bytes,
     /// Held from the start of a verification until its result is stored.
     verification: Option<Verification>,
+    /// See [`View::served_verify_request`].
+    served_verify_request: Option<Time>,
     image_end: Bytes,
     /// Reads the next `image_end`. It is a task, because a read waits for as long as I/O is held.
     measurement: Option<AbortOnDropHandle<Result<Bytes>>>,
@@ -165,6 +169,7 @@ impl Actor {
                 .alone_since
                 .is_some_and(|since| since.elapsed() >= PEER_TIMEOUT),
             is_verifying: self.verification.is_some(),
+            served_verify_request: self.served_verify_request,
             now: node.now(),
         };
 
@@ -276,6 +281,7 @@ impl Actor {
             Step::Commit(set) if set.verification != view.set.verification => {
                 let mismatched_bytes = set.verification.map(|result| result.mismatched_bytes.0);
                 info!(mismatched_bytes, "the verification of the copies has finished");
+                self.served_verify_request = view.placement.verify_requested_at;
                 // This releases the node's permit for the next verification.
                 self.verification = None;
             }

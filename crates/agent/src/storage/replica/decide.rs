@@ -60,6 +60,8 @@ pub(super) struct View<'a> {
     pub has_waited_for_peer: bool,
     /// This node has started a verification on the present connection.
     pub is_verifying: bool,
+    /// The placement's `verify_requested_at` when this daemon last finished a verification.
+    pub served_verify_request: Option<Time>,
     pub now: Time,
 }
 
@@ -692,7 +694,9 @@ fn verify(view: &View<'_>, resource: &Resource) -> Option<Step> {
     let is_scheduled = interval != Seconds(0)
         && view.now >= verified_at.unwrap_or(view.placement.created_at).plus(interval);
     // `None` is less than any time, so a request also counts if there was no verification before.
-    let is_requested = view.placement.verify_requested_at > verified_at;
+    // The two times may come from different clocks, so a served request can still look newer.
+    let requested_at = view.placement.verify_requested_at;
+    let is_requested = requested_at > verified_at && requested_at != view.served_verify_request;
 
     // A migration goes first, and so does a resize, which needs an idle connection.
     let is_busy = view.wants_two_primaries() || resource.size < view.set.device_size;
