@@ -362,3 +362,24 @@ fn a_node_that_returns_with_an_empty_disk_gets_its_copy_back() {
         });
     }
 }
+
+#[test]
+fn a_primary_whose_clock_is_behind_verifies_once_per_request() {
+    run_simulated(async {
+        let site = Site::start(3, Ha::Restart).await;
+        let result =
+            |cluster: &TestCluster| volume(cluster).status.replica_set.unwrap().verification;
+        let is_healthy = |cluster: &TestCluster| volume(cluster).status.degradation().is_none();
+        site.cluster.wait_until("healthy copies", is_healthy).await;
+        site.cluster.machines[&site.primary].clock.set(-600_000);
+
+        let before = result(&site.cluster);
+        site.cluster.user.act::<Volume>(VOLUME, verbs::verify).await.unwrap();
+        site.cluster.wait_until("a verification", |cluster| result(cluster) != before).await;
+
+        // This is shorter than the pool's interval of scheduled verifications.
+        let first = result(&site.cluster);
+        sleep(Duration::from_secs(30)).await;
+        assert_eq!(result(&site.cluster), first);
+    });
+}
