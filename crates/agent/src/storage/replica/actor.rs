@@ -339,6 +339,15 @@ impl Actor {
         store: &dyn ReplicaStore,
         action: &Action,
     ) {
+        let permit = if *action == Action::Verify {
+            // Another volume may have taken the node's permit since this step was chosen.
+            let semaphore = context.node.replicas.verification.clone();
+            let Ok(permit) = semaphore.try_acquire_owned() else { return };
+            Some(permit)
+        } else {
+            None
+        };
+
         self.log.action(view, action);
         let result = context.apply(store, action).await;
 
@@ -348,10 +357,7 @@ impl Actor {
 
         match result {
             Ok(()) if *action == Action::Verify => {
-                // DRBD is already verifying, so that is tracked even if another volume has taken
-                // the node's permit meanwhile.
-                let permit = context.node.replicas.verification.clone().try_acquire_owned();
-                self.verification = Some(Verification { _permit: permit.ok() });
+                self.verification = Some(Verification { _permit: permit });
             }
             Ok(()) => {}
             // The guest or a tool has not closed the device yet.
