@@ -84,7 +84,10 @@ impl<'a> SnapshotDisks<'a> {
         tracing::info!("pausing the guest to snapshot its disks at one instant");
         effect::control(context)?.pause(handle).await?;
         let taken = self.take_each(tag).await;
-        effect::resume(context).await?;
+        if let Err(error) = effect::resume(context).await {
+            // This does not invalidate the snapshot, and the VM's actor tries the resume again.
+            tracing::warn!(vm = %context.key, %error, "cannot resume the guest after a snapshot");
+        }
         taken
     }
 
