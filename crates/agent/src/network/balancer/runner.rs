@@ -318,11 +318,15 @@ fn can_migrate_undrained(target: &Target, targets: &[Target], status: &Status) -
 
 /// Whether a target is about to be drained or to pass its first check.
 fn is_waiting(targets: &[Target], report: &ProxyReport) -> bool {
-    let is_open = |(target, report): (&Target, &TargetReport)| match target.mode {
+    let is_open = |target: &Target, report: &TargetReport| match target.mode {
         TargetMode::Active => report.health == TargetState::Pending && report.address.is_some(),
         _ => !report.drained,
     };
-    targets.iter().zip(&report.targets).any(is_open)
+
+    // The report omits the targets that the proxy does not know.
+    targets.iter().any(|target| {
+        report.targets.iter().any(|entry| entry.id == target.id && is_open(target, entry))
+    })
 }
 
 /// Stores the proxy's report if it has changed or there are events.
