@@ -302,7 +302,8 @@ impl Mover<'_> {
 
         // The source may have changed since an earlier attempt, so its target is of no use.
         if self.last_report().attempt > 1 && !self.discard_target(guest).await? {
-            return Err(self.not_moved("the guest uses the copy in the target pool"));
+            let reason = "the source is missing, or the guest uses the copy in the target pool";
+            return Err(self.not_moved(reason));
         }
 
         let from = self.pool(&moving.from).await?;
