@@ -72,17 +72,21 @@ fn plan_for_lost_node(
 
     let mut reasons = Vec::new();
     for vm in vms {
-        let reason = if let Some(volume) = volume_that_needs_fencing(state, &vm, is_fenced)? {
-            format!("{loss_text}; volume \"{volume}\" is in a SAN pool, so the node must be fenced")
-        } else if may_fail_over(&vm, is_fenced) {
-            match fail_over(state, node, &vm, now, cache) {
-                Ok(txn) => return Ok(Plan::commit(txn)),
-                // A VM that cannot move must not hold up those after it.
-                Err(cause) => format!("{loss_text}; {}", cause.message),
+        // A VM that cannot move must not hold up those after it, so its error becomes its reason.
+        let reason = match volume_that_needs_fencing(state, &vm, is_fenced) {
+            Ok(Some(volume)) => format!(
+                "{loss_text}; volume \"{volume}\" is in a SAN pool, so the node must be fenced"
+            ),
+            // A volume that cannot be read may be in a SAN pool.
+            Err(cause) => format!("{loss_text}; {}", cause.message),
+            Ok(None) if may_fail_over(&vm, is_fenced) => {
+                match fail_over(state, node, &vm, now, cache) {
+                    Ok(txn) => return Ok(Plan::commit(txn)),
+                    Err(cause) => format!("{loss_text}; {}", cause.message),
+                }
             }
-        } else {
             // The VM has no HA, should not run, is migrating, or may still be running.
-            loss_text.clone()
+            Ok(None) => loss_text.clone(),
         };
         reasons.push((vm, Some(reason)));
     }

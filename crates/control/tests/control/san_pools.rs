@@ -202,3 +202,17 @@ fn a_portal_names_its_own_target_from_version_6() {
     }
     world.create::<Pool>("ports", with_second("iqn.2026-01.x:b")).unwrap();
 }
+
+#[test]
+fn an_unreadable_volume_does_not_block_the_failover_of_other_vms() {
+    let mut world = site();
+    launch(&mut world, "late", &json!({"ha": "restart", "restart_order": 9, "initial_node": "a"}));
+    let damage = Put::json(Key::from(world.key::<Volume>("web-root")), &json!({})).unwrap();
+    world.commit(&Txn { puts: vec![damage], ..Txn::new() }).unwrap();
+
+    set_health(&mut world, "a", Lost);
+    world.run_control_loop();
+
+    assert_eq!(node_and_epoch(&world, "web"), ("a".into(), 1));
+    assert_eq!(node_and_epoch(&world, "late"), ("b".into(), 2));
+}
