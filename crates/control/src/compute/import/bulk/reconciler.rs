@@ -7,9 +7,11 @@ use novacron_model::compute::bulk_import::{ImportBoot, ImportLock};
 use novacron_model::compute::vm::{Run, Runtime};
 use novacron_model::request::StopRequest;
 use novacron_model::{
-    BulkImport, Error, Level, Member, Name, Node, Object, Result, Seconds, Time, Vm, Volume, key,
+    BulkImport, Error, Level, Member, Name, Node, Object, Result, Seconds, Task, Time, Vm, Volume,
+    key,
 };
 use novacron_store::{Key, Snapshot, Txn, object};
+use uuid::Uuid;
 
 use super::{check_no_unreadable_copy, find_copy};
 use crate::admission::{ProjectRef, require_unchanged_record};
@@ -33,6 +35,8 @@ fn is_worker(state: &Snapshot, node: &Name) -> bool {
 
 /// Ends the VM's request of this action, if it has one.
 pub(super) fn finish_request(
+    state: &Snapshot,
+    project: &ProjectRef,
     entry: &mut ImportedVm,
     action: BulkImportAction,
     error: Option<String>,
@@ -43,8 +47,19 @@ pub(super) fn finish_request(
     let mut request = entry.requests.remove(position);
     request.error = error;
 
-    entry.finished.retain(|finished| finished.action != action);
+    // An earlier failure stays while its task runs. It decides that task's outcome, and keeps the
+    // task's later VMs from being cut over.
+    entry.finished.retain(|finished| {
+        finished.action != action
+            || (finished.error.is_some() && !has_task_ended(state, project, finished.task))
+    });
     entry.finished.push(request);
+}
+
+/// Whether the task has an outcome or is gone. One that cannot be read may still be running.
+fn has_task_ended(state: &Snapshot, project: &ProjectRef, uid: Uuid) -> bool {
+    object::get::<Task>(state, Some(project.uid), &uid.to_string())
+        .is_ok_and(|task| task.is_none_or(|task| task.status.outcome.is_some()))
 }
 
 pub(super) struct VmReconciler<'a, 'b> {
@@ -166,7 +181,7 @@ impl<'b> VmReconciler<'_, 'b> {
     }
 
     pub fn finish(&mut self, action: BulkImportAction, error: Option<String>) {
-        finish_request(&mut self.entry, action, error);
+        finish_request(self.controller.state, self.project, &mut self.entry, action, error);
     }
 
     /// Records an event about this VM.

@@ -247,7 +247,13 @@ fn add_requests(
     for mut entry in entries {
         let added = new_request(task);
         let replaced = Some("a later request has replaced this one".to_owned());
-        super::reconciler::finish_request(&mut entry, added.action, replaced);
+        super::reconciler::finish_request(
+            request.state,
+            &project,
+            &mut entry,
+            added.action,
+            replaced,
+        );
         entry.requests.push(added);
         store_entry(&mut txn, request.state, &project, plan, &entry)?;
     }
