@@ -21,9 +21,9 @@ use novacron_model::{
 };
 use novacron_store::{Snapshot, object};
 
-use super::find_copy;
 use super::reconciler::job_nodes;
 use super::select::{Folders, Selected, select};
+use super::{check_no_unreadable_copy, find_copy};
 use crate::admission::ProjectRef;
 use crate::compute::import::preview::Preview;
 use crate::compute::import::translate;
@@ -198,7 +198,10 @@ impl Checker<'_> {
 
         let error = match known {
             None => self.check_copy(selected, source, &mut checked).err(),
-            Some(entry) => self.check_remaining_space(entry, source, &mut checked),
+            Some(entry) => {
+                let space = self.check_remaining_space(entry, source, &mut checked);
+                if self.ignore_capacity { None } else { space.err() }
+            }
         };
         checked.errors.extend(error);
         checked
@@ -255,19 +258,23 @@ impl Checker<'_> {
     }
 
     /// Counts what is still to be copied of a VM that the plan has already. Returns an error if a
-    /// pool has too little space for that. The check is skipped, without an error, if the copy's
-    /// project, spec, node or one of its volumes is missing or unreadable.
+    /// pool has too little space for that, or if the copy or one of its volumes cannot be read.
+    /// Nothing is counted for a copy that has been deleted or has no node.
     fn check_remaining_space(
         &mut self,
         entry: &ImportedVm,
         source: &SourceVm,
         checked: &mut CheckedVm,
-    ) -> Option<Error> {
+    ) -> Result<()> {
+        let project = ProjectRef::of(self.state, self.plan)?;
+        check_no_unreadable_copy(self.state, &project, entry)?;
+
         // Until the copy has been created and placed, its draft and its initial node stand in.
-        let project = ProjectRef::of(self.state, self.plan).ok()?;
         let copy = find_copy(self.state, &project, entry);
-        let spec = copy.as_ref().map(|copy| &copy.spec).or(entry.draft.as_deref())?;
-        let node = copy.as_ref().and_then(vm::node).or(spec.initial_node.as_ref())?;
+        let spec = copy.as_ref().map(|copy| &copy.spec).or(entry.draft.as_deref());
+        let Some(spec) = spec else { return Ok(()) };
+        let node = copy.as_ref().and_then(vm::node).or(spec.initial_node.as_ref());
+        let Some(node) = node else { return Ok(()) };
         checked.node = Some(node.clone());
 
         // `take_space` reads sizes and pools from a spec, so it gets one in which each disk's size
@@ -283,12 +290,15 @@ impl Checker<'_> {
             disk.size = imported.map(|imported| Bytes(imported.size.0.saturating_sub(copied)));
 
             if let Some(volume) = &disk.volume {
-                let volume = object::get::<Volume>(self.state, scope, volume.as_str()).ok()??;
-                disk.pool = Some(volume.spec.pool);
+                match object::get::<Volume>(self.state, scope, volume.as_str())? {
+                    Some(volume) => disk.pool = Some(volume.spec.pool),
+                    // Nothing is copied to a volume that has been deleted.
+                    None => disk.size = None,
+                }
             }
         }
 
-        self.take_space(source, &remaining, node)
+        self.take_space(source, &remaining, node).map_or(Ok(()), Err)
     }
 
     /// Dry-runs the creation of the local VM that the source is copied to, and adds its status
