@@ -1,6 +1,7 @@
 //! Failover from lost and fenced nodes.
 
 use expect_test::{Expect, expect};
+use novacron_control::compute::scheduler::dry_run_node_failure;
 use novacron_model::cluster::node::{Health, NodeState};
 use novacron_model::compute::vm::VmState;
 use novacron_model::request::StopRequest;
@@ -164,6 +165,10 @@ fn vm_that_already_migrated_away_does_not_fail_over() {
     let rows = vec![("node".to_owned(), "a".to_owned())];
     object::put_section(&mut txn, &world.snapshot(), &vm_key, "left/a", &left, rows).unwrap();
     world.commit(&txn).unwrap();
+
+    let dry_run = dry_run_node_failure(&world.snapshot(), &world.get::<Node>("a")).unwrap();
+    assert_eq!(dry_run.summary, "no VM is on node \"a\"");
+
     set_health(&mut world, "a", NodeState::Lost);
     world.run_planners();
     assert_eq!(node_and_epoch(&world, "web"), ("b".into(), 2));

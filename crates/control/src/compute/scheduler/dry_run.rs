@@ -9,6 +9,7 @@ use super::node_cache::NodeCache;
 use super::rejection::Rejection;
 use super::request::PlacementRequest;
 use crate::admission::ProjectRef;
+use crate::compute::vm::node as node_of;
 use crate::index;
 
 /// Where each VM of a node would be placed, in order, if the node failed.
@@ -39,7 +40,9 @@ fn dry_run_without(
 
     let mut vms = Vec::new();
     for vm in object::indexed::<Vm>(state, index::NODE, node.name()) {
-        if vm.meta.deleting.is_none() {
+        // The index also lists VMs that have left the node or are migrating to it.
+        let is_on_node = node_of(&vm).is_some_and(|name| name.as_str() == node.name());
+        if is_on_node && vm.meta.deleting.is_none() {
             vms.push(dry_run_placement(&mut cache, &vm, constraints_of(&vm)?));
         }
     }
