@@ -60,6 +60,7 @@ pub fn propose_for(
     }
 
     let limit = body.max_moves.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(MOVES_MAX);
+    let limit = limit.min(MOVES_MAX);
     let gain_thousandths = body.gain.map(|percent| percent * 10);
     let mut context = BalanceContext::of(state, usage);
     let before = context.imbalance();
@@ -68,7 +69,7 @@ pub fn propose_for(
 
     let mut moves = Vec::new();
     let mut predicted = before;
-    while moves.len() < limit.min(MOVES_MAX) && !gains_enough(predicted) {
+    while moves.len() < limit && !gains_enough(predicted) {
         let Some(next) = context.take_best_move(now)? else { break };
         predicted = next.predicted;
         moves.push(next);

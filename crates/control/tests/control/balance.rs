@@ -121,3 +121,20 @@ fn a_balance_fails_only_if_all_its_migrations_fail() {
         assert_eq!(world.outcome(task), outcome);
     }
 }
+
+#[test]
+fn a_proposal_at_the_cap_does_not_rule_out_further_improvement() {
+    let mut world = World::new(&[("n1", 64, 80)]);
+    let spec = json!({"run": "running", "cpus": 1, "memory": Bytes::gib(1), "nics": []});
+    for number in 0..68 {
+        world.create::<Vm>(&format!("m{number}"), spec.clone()).unwrap();
+        world.run_event_driven();
+    }
+    world.add_node("n2", 64, Bytes::gib(80));
+
+    let body = BalanceRequest { gain: Some(90), max_moves: Some(100), ..Default::default() };
+    let proposed = balance::propose(&world.snapshot(), &body, world.now).unwrap();
+
+    assert_eq!(proposed.moves.len(), 32);
+    assert!(!proposed.summary.contains("no further improvement"), "{}", proposed.summary);
+}
