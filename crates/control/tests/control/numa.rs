@@ -222,3 +222,20 @@ fn node_where_the_vm_fits_in_one_cell_scores_higher() {
         n1 250"#]]
     .assert_eq(&lines.join("\n"));
 }
+
+#[test]
+fn a_vm_that_may_be_split_unevenly_reports_the_total_that_it_needs() {
+    let mut world = world(&["n1"]);
+    // The node as a whole has room, but half of its memory is in cells without CPUs.
+    world.set_numa_cells("n1", 4);
+    let mut report = world.get::<Node>("n1").status.report.unwrap();
+    for cell in &mut report.cells[2..] {
+        cell.cpus = novacron_model::CpuSet::new();
+    }
+    world.report(&world.key::<Node>("n1"), "report", &report);
+    create(&mut world, "b", 10, &json!({}));
+
+    let explanation = explain(&world.snapshot(), &world.get::<Vm>("b")).unwrap();
+    let reasons = explanation.nodes[0].reasons.join("; ");
+    assert!(reasons.contains("its NUMA cells have less than 10 GiB left in total"), "{reasons}");
+}

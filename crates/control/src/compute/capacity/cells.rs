@@ -41,6 +41,10 @@ pub(crate) enum NumaMisfit {
     /// (number of cells, memory needed in each)
     Memory(usize, Bytes),
     Cpus(usize, u32),
+    /// The memory needed in all cells together.
+    TotalMemory(Bytes),
+    /// The number of CPUs needed in all cells together.
+    TotalCpus(u32),
     /// The number of CPUs needed for exclusive use.
     Pinned(u32),
 }
@@ -49,8 +53,8 @@ impl NumaMisfit {
     /// The field of the VM spec that requests too much.
     pub fn field(self) -> &'static str {
         match self {
-            Self::Memory(..) => "spec.memory",
-            Self::Cpus(..) => "spec.cpus",
+            Self::Memory(..) | Self::TotalMemory(_) => "spec.memory",
+            Self::Cpus(..) | Self::TotalCpus(_) => "spec.cpus",
             Self::Pinned(_) => "spec.pinned",
         }
     }
@@ -68,6 +72,12 @@ impl fmt::Display for NumaMisfit {
             }
             Self::Cpus(parts, per_cell) => {
                 write!(f, "no {parts} NUMA cells have {} left each", count(*per_cell, "CPU"))
+            }
+            Self::TotalMemory(total) => {
+                write!(f, "its NUMA cells have less than {total} left in total")
+            }
+            Self::TotalCpus(total) => {
+                write!(f, "its NUMA cells have fewer than {} left in total", count(*total, "CPU"))
             }
             Self::Pinned(1) => f.write_str("it has no CPU available for pinning"),
             Self::Pinned(cpus) => write!(f, "it has fewer than {cpus} CPUs available for pinning"),
@@ -405,10 +415,10 @@ fn fill_in_order(
         return Err(NumaMisfit::Pinned(request.cpus));
     }
     if missing_cpus > 0 {
-        return Err(NumaMisfit::Cpus(capacities.len(), request.cpus));
+        return Err(NumaMisfit::TotalCpus(request.cpus));
     }
     if missing_memory > 0 {
-        return Err(NumaMisfit::Memory(capacities.len(), request.memory));
+        return Err(NumaMisfit::TotalMemory(request.memory));
     }
 
     shares.sort_by_key(|share| share.cell);
