@@ -223,3 +223,20 @@ fn hotplug_limits_have_defaults_and_grow_with_the_vm() {
         assert_eq!(error.field, Some(format!("spec.{field}")));
     }
 }
+
+#[test]
+fn the_image_is_not_ignored_if_an_existing_volume_precedes_a_new_disk() {
+    let mut world = world();
+    world.create::<novacron_model::Volume>("data", json!({"size": GIB})).unwrap();
+    world.run();
+    let spec = |new_disk: &str| {
+        let disks = json!([{"name": "data", "volume": "data"}, {"name": new_disk, "size": GIB}]);
+        json!({"image": "debian", "disks": disks})
+    };
+
+    assert!(error_text(world.create::<Vm>("db", spec("root"))).contains("would be empty"));
+
+    world.create::<Vm>("db", spec("scratch")).unwrap();
+    assert_eq!(world.get::<Vm>("db").spec.disks[0].name.as_str(), "root");
+    assert!(world.get::<novacron_model::Volume>("db-root").spec.image.is_some());
+}

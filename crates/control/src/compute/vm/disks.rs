@@ -75,7 +75,8 @@ pub(super) fn resolve_disks(
 }
 
 /// Inserts a first disk named `root` for the content of the VM's image, unless the spec has a disk
-/// of that name or asks for any new volume.
+/// of that name, begins with a new volume, or gives the image to a disk itself. Fails if a new disk
+/// named `root` would stay empty because the spec begins with an existing volume.
 fn add_root(spec: &mut VmSpec, image: Option<&Object<Image>>) -> Result<()> {
     let Some(image) = image else { return Ok(()) };
     // An image that is still being imported is assumed to have a disk. If it turns out to have
@@ -87,9 +88,19 @@ fn add_root(spec: &mut VmSpec, image: Option<&Object<Image>>) -> Result<()> {
         return Ok(());
     }
 
+    let begins_with_new_volume = spec.disks.first().is_some_and(|disk| disk.volume.is_none());
+    if begins_with_new_volume || spec.disks.iter().any(|disk| disk.image == spec.image) {
+        return Ok(());
+    }
+
     let root = Name::new("root")?;
-    let has_root = spec.disks.iter().any(|disk| disk.volume.is_none() || disk.name == root);
-    if !has_root {
+    let given_root = spec.disks.iter().find(|disk| disk.name == root);
+    if given_root.is_some_and(|disk| disk.volume.is_none() && disk.image.is_none()) {
+        let message = "disk \"root\" would be empty, because the image fills only the first disk";
+        return Err(Error::invalid("spec.disks", message).hint("list it first"));
+    }
+
+    if given_root.is_none() {
         // `resolve_disks` gives the disk its volume, with the image and the default size and pool.
         let disk = Disk {
             name: root,
