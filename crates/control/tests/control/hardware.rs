@@ -3,8 +3,9 @@
 use expect_test::expect;
 use novacron_control::DeleteOptions;
 use novacron_control::compute::vm;
-use novacron_model::Vm;
+use novacron_model::network::NetworkNode;
 use novacron_model::request::{AttachRequest, DetachRequest, StopRequest};
+use novacron_model::{Network, Vm};
 use serde_json::{Value, json};
 
 use super::fixture::{World, error_text};
@@ -239,4 +240,21 @@ fn the_image_is_not_ignored_if_an_existing_volume_precedes_a_new_disk() {
     world.create::<Vm>("db", spec("scratch")).unwrap();
     assert_eq!(world.get::<Vm>("db").spec.disks[0].name.as_str(), "root");
     assert!(world.get::<novacron_model::Volume>("db-root").spec.image.is_some());
+}
+
+#[test]
+fn running_guest_keeps_its_mac_address_until_it_stops() {
+    let mut world = World::single();
+    world.create::<Network>("lan", json!({"kind": "bridge", "bridge": "br0"})).unwrap();
+    let ready = NetworkNode::ready(novacron_model::Name::new("n1").unwrap());
+    world.report(&world.key::<Network>("lan"), "nodes/n1", &ready);
+    let spec = json!({"run": "running", "nics": [{"network": "lan", "mac": "00:50:56:00:00:01"}]});
+    world.create::<Vm>("web", spec.clone()).unwrap();
+    world.run();
+
+    set(&mut world, &json!({"nics": []}));
+    assert!(error_text(world.create::<Vm>("other", spec.clone())).contains("used by VM \"web\""));
+
+    stop(&mut world);
+    world.create::<Vm>("other", spec).unwrap();
 }

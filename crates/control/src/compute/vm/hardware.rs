@@ -8,7 +8,7 @@ use novacron_model::storage::image::ImageKind;
 use novacron_model::{Bytes, Error, Image, Node, Object, Result, Vm, key};
 use novacron_store::{Snapshot, Txn, object};
 
-use super::{PLACEMENT, disks, is_live, is_stopped, ports};
+use super::{PLACEMENT, disks, is_live, is_stopped, mac, ports};
 use crate::admission::{ProjectRef, Request, project_row, require_unchanged_record};
 use crate::compute::capacity::cells::ResourceRequest;
 use crate::compute::{capacity, scheduler};
@@ -146,11 +146,11 @@ pub(super) fn changed_rows(
     let mut rows = rows(request.state, txn, project, &mut new.spec, Some(&vm_key))?;
     check_images_on_node(request.state, project, old, &new.spec)?;
 
-    // A running guest may still use its old networks and host ports, so their rows are kept.
-    // `release_unused` drops them once the guest has the new NICs or has stopped.
+    // A running guest may still use its old networks, MAC addresses and host ports, so their rows
+    // are kept. `release_unused` drops them once the guest has the new NICs or has stopped.
     if !is_stopped(old) {
         for (name, value) in stored_rows(request.state, &vm_key) {
-            if name == index::NETWORK || name == index::PORT {
+            if name == index::NETWORK || name == mac::MAC || name == index::PORT {
                 add_row(&mut rows, (name, value));
             }
         }
@@ -198,8 +198,8 @@ pub(super) fn release_unused(
         return Ok(Some(txn));
     }
 
-    // Ports and networks are held by the index rows of the spec. While the guest's NICs differ, the
-    // release of capacity below waits too.
+    // Ports, networks and MAC addresses are held by the index rows of the spec. While the guest's
+    // NICs differ, the release of capacity below waits too.
     if !guest_matches(vm, |actual, wanted| actual.nics == wanted.nics) {
         return Ok(None);
     }

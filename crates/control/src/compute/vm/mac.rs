@@ -11,7 +11,7 @@ use crate::cluster::member::version;
 use crate::index::{Row, row};
 
 /// Index of the VMs by the addresses that they set: (`mac`, `network uid/address`).
-const MAC: &str = "mac";
+pub(super) const MAC: &str = "mac";
 /// The start of the addresses of a managed network's routers.
 const ROUTER_PREFIX: [u8; 3] = [0x02, 0x6e, 0x63];
 
