@@ -244,3 +244,18 @@ fn a_restore_says_why_it_turns_ha_off() {
     let reason = "high availability is off: disk \"root\" is on local pool";
     assert!(log.iter().any(|line| line.text.starts_with(reason)), "{log:?}");
 }
+
+#[test]
+fn a_restored_vm_keeps_the_claim_on_its_identity() {
+    let mut site = site();
+    site.world.set::<Vm>("web", &json!({"protected": false})).unwrap();
+    site.world.delete::<Vm>("web", true).unwrap();
+    site.settle();
+
+    restore_one(&mut site.world, json!({"keep_identity": true})).unwrap();
+    site.settle();
+
+    let state = site.world.snapshot();
+    let record = state.get(&site.world.key::<Vm>("web")).unwrap();
+    assert!(record.index.iter().any(|(name, _)| name == "smbios-uuid"));
+}

@@ -121,6 +121,13 @@ pub(super) fn rows(
     for row in ports::resolve_ports(state, txn, project, spec.driver, nics, vm_key)? {
         add_row(&mut rows, row);
     }
+
+    // A restore's claim on an SMBIOS UUID does not follow from the spec. It must stay, because it
+    // stops a concurrent restore that has not seen this VM.
+    if let Some(vm_key) = vm_key {
+        let stored = stored_rows(state, vm_key);
+        rows.extend(stored.into_iter().filter(|(name, _)| name == index::SMBIOS_UUID));
+    }
     Ok(rows)
 }
 
