@@ -33,6 +33,7 @@ pub async fn run(store: Arc<dyn Store>, clock: Arc<dyn Clock>, end: Cancellation
     let mut control_loop = ControlLoop {
         store,
         last_timer_check: clock.now(),
+        audit_at: clock.now(),
         clock,
         planners: Planners::default(),
         queue: BTreeSet::new(),
@@ -54,6 +55,8 @@ struct ControlLoop {
     timers: BTreeMap<Time, BTreeSet<Key>>,
     /// When the timers were last checked.
     last_timer_check: Time,
+    /// When the next audit is due.
+    audit_at: Time,
 }
 
 impl ControlLoop {
@@ -68,9 +71,9 @@ impl ControlLoop {
             drop(state);
 
             // The audit checks the store's counters against its objects.
-            let mut audit_at = self.clock.now();
+            self.audit_at = self.clock.now();
             loop {
-                audit_at = self.audit_if_due(audit_at).await;
+                self.audit_if_due().await;
                 self.reconcile().await;
                 self.fire_timers();
 
@@ -83,17 +86,17 @@ impl ControlLoop {
                         Some(Ok(changes)) => self.on_changes(&changes),
                     },
                     // `next_timer` is the present while any object is still queued.
-                    () = sleep_until(&*self.clock, self.next_timer().min(audit_at)) => {}
+                    () = sleep_until(&*self.clock, self.next_timer().min(self.audit_at)) => {}
                 }
             }
         }
     }
 
-    /// Checks the counters against the objects if the audit is due. Returns the next due time.
-    async fn audit_if_due(&mut self, due: Time) -> Time {
+    /// Checks the counters against the objects if the audit is due, and schedules the next one.
+    async fn audit_if_due(&mut self) {
         let now = self.clock.now();
-        if now < due {
-            return due;
+        if now < self.audit_at {
+            return;
         }
 
         let plan = control::audit(&self.store.snapshot(), now);
@@ -102,7 +105,7 @@ impl ControlLoop {
         {
             warn!(%error, "cannot store the results of the counter audit");
         }
-        plan.wake.unwrap_or(Time(i64::MAX))
+        self.audit_at = plan.wake.unwrap_or(Time(i64::MAX));
     }
 
     fn on_changes(&mut self, changes: &[Change]) {
@@ -201,8 +204,9 @@ impl ControlLoop {
         let was_set_back = now < self.last_timer_check;
         self.last_timer_check = now;
 
-        // Fire all timers if the clock was set back, or they would be late by that amount.
+        // If the clock was set back, the audit and all timers would be late by that amount.
         if was_set_back {
+            self.audit_at = now;
             self.queue.extend(std::mem::take(&mut self.timers).into_values().flatten());
         }
 
