@@ -68,7 +68,9 @@ impl Guest {
         // still running.
         let sync_result = self.await_mirrors(|job| job.done >= job.total).await;
 
-        let info = self.call("query-migrate", Value::Null).await?;
+        // This error is held back too. Without its run state, however, the guest must stay paused:
+        // the transfer may have completed, so that the target runs it.
+        let info = self.call("query-migrate", Value::Null).await;
         if self.run_state().await? != "paused" {
             // QEMU has already reached the final pre-copy pass.
             tracing::debug!(uid = %self.handle.uid, "the migration ends without post-copy");
@@ -77,11 +79,13 @@ impl Guest {
 
         // The marker comes before the switch, so that no daemon resumes the guest here once it may
         // run on the target.
-        let is_transferring = matches!(info["status"].as_str(), Some("setup" | "active"));
+        let is_transferring = info
+            .as_ref()
+            .is_ok_and(|info| matches!(info["status"].as_str(), Some("setup" | "active")));
         let result = if is_transferring {
             sync_result.and_then(|()| self.run.mark(Marker::PostCopySource))
         } else {
-            Ok(())
+            info.map(drop)
         };
 
         if is_transferring && result.is_ok() {
