@@ -164,6 +164,8 @@ impl Qmp {
         let exchange = async {
             self.send(line.as_bytes(), fd).await.map_err(|_| QmpError::Closed)?;
             tokio::select! {
+                // QEMU may close the connection right after its response, as it does for `quit`.
+                biased;
                 response = response_rx => response.map_err(|_| QmpError::Closed),
                 () = self.closed.cancelled() => Err(QmpError::Closed),
             }

@@ -90,6 +90,26 @@ async fn call_fails_when_connection_closes() {
 }
 
 #[tokio::test]
+async fn a_response_just_before_the_connection_closes_is_returned() {
+    // A random choice between the response and the close would pass half of the rounds.
+    for _ in 0..32 {
+        let (local, remote) = UnixStream::pair().unwrap();
+        tokio::spawn(async move {
+            let (read, mut write) = remote.into_split();
+            write.write_all(GREETING).await.unwrap();
+            let mut lines = BufReader::new(read).lines();
+            for id in [1, 2] {
+                lines.next_line().await.unwrap();
+                write.write_all(&ok(id)).await.unwrap();
+            }
+        });
+
+        let (qmp, _events) = Qmp::connect(local).await.unwrap();
+        qmp.call("quit", Value::Null).await.unwrap();
+    }
+}
+
+#[tokio::test]
 async fn call_to_unresponsive_peer_times_out() {
     let (local, remote) = UnixStream::pair().unwrap();
     tokio::spawn(peer(remote, |_, _| Vec::new()));
