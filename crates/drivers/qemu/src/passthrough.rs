@@ -123,6 +123,9 @@ impl Passthrough for QemuHypervisor {
         let guest = self.guest(handle)?;
         let host = &self.shared.devices;
 
+        // After a failed unplug, the devices unplugged before it stay claimed until a later call
+        // gets past this loop or the guest exits. A release would have to spare the IOMMU group of
+        // the device that the guest still has, which `devices` does not describe.
         let wanted: Vec<String> = devices.iter().map(device_id).collect();
         for id in guest.host_device_ids().await?.iter().filter(|id| !wanted.contains(id)) {
             let guest = &guest;
