@@ -55,6 +55,14 @@ pub(super) fn is_nbd_server_gone(error: &Error) -> bool {
     Refusal::NoNbdServer.matches(error) || error.reason == Some(Reason::GuestNotRunning)
 }
 
+/// Whether QEMU has refused a snapshot because of this block node.
+pub(super) fn names_block_node(error: &Error, node_name: &str) -> bool {
+    let Some(QmpError::Refused { text, .. }) = error.source_as::<QmpError>() else {
+        return false;
+    };
+    text.contains(&format!("on device '{node_name}'"))
+}
+
 /// Builds the error for a failed start from QEMU's output.
 pub(super) fn start_error(name: &str, exit_status: Option<&str>, output: &str) -> Error {
     // Lines of advice may follow the line with the cause.
@@ -202,6 +210,14 @@ mod tests {
         }
         assert!(Refusal::NotFound.matches(&refused("DeviceNotFound", "Device 'net1' not found")));
         assert!(!Refusal::SlotOccupied.matches(&refused("GenericError", "Bus 'spare4' not found")));
+    }
+
+    #[test]
+    fn a_failed_snapshot_names_its_block_node() {
+        let text = "Failed to create snapshot 'a' on device 'disk10': No space left on device";
+        let error = refused("GenericError", text);
+        assert!(names_block_node(&error, "disk10"));
+        assert!(!names_block_node(&error, "disk1"));
     }
 
     #[test]

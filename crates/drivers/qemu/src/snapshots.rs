@@ -14,7 +14,7 @@ use uuid::Uuid;
 
 use super::QemuHypervisor;
 use super::disk_source::node_backed_by;
-use super::failure::Refusal;
+use super::failure::{Refusal, names_block_node};
 use super::guest::Guest;
 use super::qmp::items;
 use novacron_driver::{
@@ -165,9 +165,8 @@ impl Guest {
         }
 
         let taken = self.call_slow("transaction", json!({"actions": actions}), extra_time).await;
-        // If space has run out, the error names the first disk, which need not be the full one.
         taken.map(drop).map_err(|error| {
-            match drives.first().and_then(|drive| drive.source.path()) {
+            match failed_drive(&error, &nodes, drives).and_then(|drive| drive.source.path()) {
                 Some(path) if Refusal::NoSpace.matches(&error) => io_error::full(path),
                 _ => error,
             }
@@ -202,6 +201,15 @@ impl Guest {
             ))
         })
     }
+}
+
+/// The drive that the error of a snapshot transaction names, if any.
+fn failed_drive<'a>(error: &Error, nodes: &[Value], drives: &'a [Drive]) -> Option<&'a Drive> {
+    drives.iter().find(|drive| {
+        let node = node_backed_by(nodes, &drive.source);
+        let name = node.and_then(|node| node["node-name"].as_str());
+        name.is_some_and(|name| names_block_node(error, name))
+    })
 }
 
 /// How long creating or deleting a snapshot of a block node may take on slow storage.
