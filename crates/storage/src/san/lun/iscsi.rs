@@ -87,7 +87,7 @@ pub(super) async fn log_in(paths: &[IscsiPath], chap: Option<&Chap>) -> Result<(
 
     let missing: Vec<&IscsiPath> = paths.iter().filter(|path| session(path).is_none()).collect();
     for path in &missing {
-        configure(path, chap).await?;
+        prepare_record(path, chap).await?;
     }
 
     // The logins run concurrently, so that a portal that is down does not delay the others.
@@ -155,12 +155,46 @@ async fn iscsiadm_output(path: &IscsiPath, args: &[&str]) -> Result<ToolOutput> 
     capture(PACKAGE, &[&node[..], &["--interface", "default"], args].concat()).await
 }
 
-/// Writes open-iscsi's record for the path, with our settings and the credentials.
+/// Whether the host logs in with this record when it boots.
+fn has_automatic_login(record: &str) -> bool {
+    record.lines().filter_map(|line| line.split_once(" = ")).any(|setting| {
+        matches!(setting, ("node.startup" | "node.conn[0].startup", "automatic" | "onboot"))
+    })
+}
+
+/// Makes open-iscsi's record for the path ready for a pool's login.
+async fn prepare_record(path: &IscsiPath, chap: Option<&Chap>) -> Result<()> {
+    // A record with a manual login is replaced. It may be left from a discovery or an interrupted
+    // `configure`, and only the sessions of our own records follow a change of the password.
+    let is_automatic = read_record(path).await?.as_deref().is_some_and(has_automatic_login);
+    if !is_automatic {
+        return configure(path, chap).await;
+    }
+
+    // The host may need this login for its own disks, so the settings stay. The pool's credentials
+    // are still written: where `iscsid.conf` makes logins automatic, a leftover record lacks them.
+    if chap.is_some() {
+        update_record(path, &[], chap).await?;
+    }
+    Ok(())
+}
+
+/// Creates or replaces open-iscsi's record for the path, with our settings and the credentials.
 async fn configure(path: &IscsiPath, chap: Option<&Chap>) -> Result<()> {
+    iscsiadm(path, &["--op", "new"]).await?;
+    update_record(path, &SETTINGS, chap).await
+}
+
+/// Writes `settings` and the credentials into the path's existing record.
+async fn update_record(
+    path: &IscsiPath,
+    settings: &[(&str, &str)],
+    chap: Option<&Chap>,
+) -> Result<()> {
     // `iscsiadm` takes a password only on its command line, which every user can read. So it gets a
     // placeholder, which is then replaced in the record's file.
     let placeholder = Uuid::now_v7().simple().to_string();
-    let mut settings = SETTINGS.to_vec();
+    let mut settings = settings.to_vec();
     settings.push(("node.session.auth.authmethod", if chap.is_some() { "CHAP" } else { "None" }));
     if let Some(chap) = chap {
         settings.push(("node.session.auth.username", &chap.user));
@@ -169,7 +203,6 @@ async fn configure(path: &IscsiPath, chap: Option<&Chap>) -> Result<()> {
 
     let mut update = vec!["--op", "update"];
     update.extend(settings.iter().flat_map(|(name, value)| ["--name", name, "--value", value]));
-    iscsiadm(path, &["--op", "new"]).await?;
     iscsiadm(path, &update).await?;
 
     if let Some(chap) = chap {
@@ -206,6 +239,16 @@ fn store_password(target: &str, placeholder: &str, password: &str) -> Result<()>
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn either_startup_setting_makes_a_login_automatic() {
+        let record = |node: &str, connection: &str| {
+            format!("node.startup = {node}\nnode.conn[0].startup = {connection}\n")
+        };
+        assert!(has_automatic_login(&record("automatic", "manual")));
+        assert!(has_automatic_login(&record("manual", "onboot")));
+        assert!(!has_automatic_login(&record("manual", "manual")));
+    }
 
     #[test]
     fn a_record_without_our_settings_is_the_operators() {
