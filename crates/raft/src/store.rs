@@ -602,7 +602,8 @@ async fn start_raft(
 
     // Without `bootstrap`, an empty store waits until a leader adds it to a cluster.
     let initialized = raft.is_initialized().await.map_err(|error| failed(&error))?;
-    if !initialized && options.bootstrap {
+    let must_bootstrap = !initialized && options.bootstrap;
+    if must_bootstrap {
         let members = BTreeMap::from([(options.node, BasicNode::default())]);
         raft.initialize(members).await.map_err(|error| failed(&error))?;
         tracing::info!(member = options.node, "initialized Raft as the only voter");
@@ -612,8 +613,9 @@ async fn start_raft(
         raft.trigger().elect().await.map_err(|error| failed(&error))?;
     }
 
-    // Any other member needs its peers for an election, and they may be down.
-    if !is_only_voter(&raft) {
+    // Any other member needs its peers for an election, and they may be down. `initialize` can
+    // return before the metrics, which `is_only_voter` reads, show the new membership.
+    if !must_bootstrap && !is_only_voter(&raft) {
         return Ok(raft);
     }
 
