@@ -136,9 +136,12 @@ impl DrbdPool {
                 self.attach(uid, record, *resync_rate, *condition).await
             }
             Action::SetResyncRate(rate) => {
-                // If the thin pool no longer has the copy, there is no disk to configure.
-                let Some(devices) = self.backing.activate(uid).await? else { return Ok(()) };
-                setup::set_resync_rate(minor, &devices, *rate).await?;
+                // The rate is set even if the thin pool no longer lists the copy: DRBD still has
+                // the disk, and the agent repeats the action until the record has the rate.
+                if let Some(devices) = self.backing.activate(uid).await? {
+                    setup::limit_discards(&devices.data)?;
+                }
+                setup::set_resync_rate(minor, *rate).await?;
                 record.settings.resync_rate = *rate;
                 dir.write(&record)
             }

@@ -148,7 +148,7 @@ pub(super) async fn attach(minor: u16, devices: &Devices, resync_rate: Bytes) ->
 ///
 /// DRBD computes the disk's largest discard in 32 bits. A thin volume's 16 GiB then become zero,
 /// which turns `rs-discard-granularity` off. The kernel resets the limit when the volume grows.
-fn limit_discards(device: &str) -> Result<()> {
+pub(super) fn limit_discards(device: &str) -> Result<()> {
     let device = Path::new(device).canonicalize().map_err(io_error::at(device.as_ref(), "read"))?;
     let block = Path::new("/sys/block").join(device.file_name().unwrap_or_default());
     let limit = block.join("queue/discard_max_bytes");
@@ -161,8 +161,7 @@ fn limit_discards(device: &str) -> Result<()> {
     std::fs::write(&limit, Bytes::GIB.to_string()).map_err(io_error::at(&limit, "write"))
 }
 
-pub(super) async fn set_resync_rate(minor: u16, devices: &Devices, rate: Bytes) -> Result<()> {
-    limit_discards(&devices.data)?;
+pub(super) async fn set_resync_rate(minor: u16, rate: Bytes) -> Result<()> {
     on_minor("disk-options", minor, &rate_options(rate).each_ref().map(String::as_str)).await
 }
 
