@@ -217,7 +217,7 @@ pub fn read_descriptor(path: &Path) -> Result<Option<Vec<u8>>> {
 }
 
 /// If `source`, downloaded from `url`, is a descriptor, downloads the files that it references from
-/// its directory on the same server. Together they may have `limit` bytes.
+/// its directory on the same server. Together those files may have `limit` bytes.
 pub async fn download_referenced(
     url: &str,
     source: &Path,

@@ -65,7 +65,8 @@ pub async fn receive(
 
             // An OVF or VMDK descriptor needs the files that it names. Any other source names none.
             let source = staging.join(PART);
-            file_set::download_referenced(&url, &source, staging, limit, progress).await?;
+            let remaining = Bytes(limit.0.saturating_sub(received.size.0));
+            file_set::download_referenced(&url, &source, staging, remaining, progress).await?;
             received
         }
         Source::Published(published) => {

@@ -413,6 +413,22 @@ async fn an_image_that_is_too_large_is_refused_early() {
 }
 
 #[tokio::test]
+async fn a_descriptor_and_its_files_share_the_size_limit() {
+    let fixture = fixture().await;
+    // The server has only one file, so the descriptor names itself as its extent.
+    let descriptor = "# Disk DescriptorFile\nversion=1\nparentCID=ffffffff\n\
+                      createType=\"monolithicFlat\"\nRW 1 FLAT \"image\" 0\n";
+    let web = Web::start(State::new(descriptor.into())).await;
+    let limits = Limits { size: Bytes(descriptor.len() as u64 + 1), ..Limits::default() };
+    let importer = Importer::new(fixture.pool.clone(), QemuImg::default(), limits);
+
+    let source = Source::Url(web.url("/image"));
+    let error = importer.import(Uuid::now_v7(), source, None, &quiet).await.unwrap_err();
+    assert_eq!(error.code, Code::TooLarge, "{error}");
+    assert_untouched(&fixture);
+}
+
+#[tokio::test]
 async fn deleting_image_aborts_import() {
     let fixture = fixture().await;
     let image = Uuid::now_v7();
