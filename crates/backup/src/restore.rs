@@ -71,7 +71,7 @@ impl DiskReader {
 
         let size = self.size();
         let temporary = partial.clone();
-        let file = file_io(&target, move |target| {
+        let create_sink = file_io(&target, move |target| {
             // The final rename would replace a device node instead of writing to the device.
             if fs::metadata(target).is_ok_and(|metadata| !metadata.is_file()) {
                 return Err(io::Error::other("it exists and is not a regular file"));
@@ -81,13 +81,15 @@ impl DiskReader {
             // cannot be removed, `create_new` fails.
             let _ = fs::remove_file(&temporary);
             let file =
-                OpenOptions::new().write(true).create_new(true).mode(0o600).open(temporary)?;
-            file.set_len(size)?;
-            Ok(Arc::new(file))
+                OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
+
+            // After an error or a cancellation, dropping the sink removes the partial file.
+            let sink = PartialFile { file: Arc::new(file), path: temporary };
+            sink.file.set_len(size)?;
+            Ok(sink)
         });
 
-        // After an error or a cancellation, dropping the sink removes the partial file.
-        let sink = PartialFile { file: file.await?, path: partial.clone() };
+        let sink = create_sink.await?;
         self.restore(&sink, transfer).await?;
 
         file_io(&target, move |target| {
