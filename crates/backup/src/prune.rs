@@ -93,13 +93,19 @@ impl Namespace {
 
         // Without the index, each backup that is committed meanwhile would need a new scan.
         if !segment::list(self).await?.is_complete {
-            // The empty set exempts no running writer, so all packs are indexed.
-            self.rebuild_index(&BTreeSet::new()).await?;
+            // A rebuild normally skips the packs of running writers, which index their own. This
+            // one skips none, because a writer may have started before the repository had an index.
+            let skipped_writers = BTreeSet::new();
+            self.rebuild_index(&skipped_writers).await?;
         }
 
-        // The order matters. The writer of each scanned pack is either still among `writers`, which
-        // keeps the pack, or has ended, and then `find_references` sees its backup.
+        // These backups were committed before the scan, so any of their chunks that the scan does
+        // not find is really missing.
         let earlier_backups = self.backup_ids().await?;
+
+        // Writers are listed after the scan and before the references. The writer of each scanned
+        // pack is then either among `writers`, which keeps the pack, or has ended, in which case
+        // `find_references` sees its backup.
         let chunk_filter = None;
         let scan = Arc::new(PackScan::read(self, chunk_filter).await?);
         let writers = list_names(self, SESSIONS).await?;

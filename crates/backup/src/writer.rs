@@ -83,7 +83,8 @@ impl BackupWriter {
 
     /// Writes a backup object. Returns false if one with this id exists.
     ///
-    /// Prune keeps inherited chunks only while their parent exists. Like the lease, the parent is
+    /// `inherited` are the parts of the backup that reuse the chunks of an earlier backup, their
+    /// parent. Prune keeps those chunks only while the parent exists. Like the lease, the parent is
     /// therefore checked before and after the write.
     pub async fn commit(
         &mut self,
@@ -93,10 +94,10 @@ impl BackupWriter {
     ) -> Result<bool> {
         self.packs.flush().await?;
 
-        // `check_inherited` looks up all chunks of the parts whose parent cannot be relied on, and
-        // returns the other parts. Of those, a sample is looked up to detect the loss of many
-        // packs.
+        // A part is trusted if its chunks can be assumed to exist, which needs at least an existing
+        // parent and no known damage. Every chunk of the other parts is looked up here.
         let trusted = self.check_inherited(inherited).await?;
+        // A sample of each trusted part detects the loss of many packs at a fixed cost.
         for part in &trusted {
             self.check_present(&part.parent, part.sample()).await?;
         }
