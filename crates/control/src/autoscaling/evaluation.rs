@@ -62,6 +62,8 @@ impl Evaluator {
             ..AutoscalerStatus::default()
         });
 
+        // `before.desired` is the autoscaler's last decision, and `group.status.desired` is that
+        // size clamped to the policy's current limits. The new decision starts from the latter.
         let situation = Situation {
             now,
             desired: group.status.desired,
@@ -75,6 +77,7 @@ impl Evaluator {
         let mut status = next_status(policy, &before, &situation, &outcome);
 
         let mut reasons = Vec::new();
+        // Comparing with the unclamped size also records a change that only new limits have caused.
         if status.desired != before.desired {
             reasons.push(describe_change(policy, &situation, &outcome, readings));
         }

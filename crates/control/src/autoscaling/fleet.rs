@@ -66,8 +66,9 @@ pub(crate) fn plan(state: &Snapshot, group_key: &str, now: Time) -> Result<Plan>
         return context.remove_group().map(Plan::commit);
     }
 
-    // A refused action must not hold up the others. The status shows the first obstacle. A plan
-    // changes at most one VM; the remaining actions are chosen again by the next plan.
+    // A refused action must not hold up the others. The status shows only the first reason why the
+    // group is blocked. A plan changes at most one VM; the next plan chooses the remaining actions
+    // again.
     let mut action = None;
     for candidate in context.choose() {
         match context.act(&candidate) {
@@ -207,6 +208,8 @@ impl<'a> Context<'a> {
         let rows = self.index_rows();
         object::put_section(&mut txn, self.state, self.group_key, FLEET, &self.fleet, rows)?;
         self.record_events(&mut txn)?;
+
+        // `self.wake` is not needed, because the control loop plans again after every commit.
         Ok(Plan::commit(txn))
     }
 

@@ -205,24 +205,27 @@ fn add_version(
     let name = template.meta.name.clone();
     let spec = &mut template.spec;
 
-    // `from` names a VM to copy, which happens only when that field is new or has changed. The
-    // password needs encrypting only in a new template that is no copy: a VM's is encrypted
-    // already, and `update` encrypts its own.
+    // `from` names a VM whose definition, and optionally disks, the template takes over. That
+    // happens only when the field is new or has changed.
     let is_new_source = spec.from.is_some() && old.is_none_or(|old| old.from != spec.from);
-    let mut copy = None;
+    let mut disk_copy = None;
     if is_new_source {
-        copy = source::copy_vm(request, txn, &name, version, spec)?;
+        disk_copy = source::copy_vm(request, txn, &name, version, spec)?;
     } else if old.is_none()
         && let Some(password) = spec.vm.password_mut()
     {
+        // Only this case has a password in plain text. That of a source VM is stored encrypted, and
+        // `update` encrypts that of an existing template before it calls this function.
         *password = request.secret(PASSWORD, password.take(), None)?;
     }
+
+    // Members are created from this spec, and must run even if the source VM is stopped.
     spec.vm.run = Run::Running;
 
     let mut rows = network_rows(request.state, &project, spec)?;
     // The version records the UIDs behind the names in its spec, so that it follows renames.
     let mut recorded = RecordedTargets::of_spec(request.state, project.uid, &spec.vm)?;
-    if let Some(DiskCopy { image, .. }) = &copy {
+    if let Some(DiskCopy { image, .. }) = &disk_copy {
         // This transaction creates the image, so the snapshot lacks it. It is recorded directly,
         // and `check_spec` is skipped, whose trial member would need the image.
         rows.push(row(index::IMAGE, &image.uid));
@@ -248,7 +251,7 @@ fn add_version(
     object::put_section(txn, request.state, &template_key, &definition_section, &*spec, vec![])?;
     recorded.write(txn, &template_key, &targets_section)?;
 
-    Ok((rows, copy.map(|copy| copy.task)))
+    Ok((rows, disk_copy.map(|copy| copy.task)))
 }
 
 fn sections(version: u64) -> [String; 3] {

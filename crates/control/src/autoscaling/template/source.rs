@@ -78,11 +78,11 @@ pub(super) fn copy_vm(
         disk.size = Some(volume.spec.size);
         disk.pool = Some(volume.spec.pool);
 
-        // A disk names an image only if the template's image does not provide its content. That
-        // image provides all copied disks. Without a copy, it provides the first disk, and those
-        // that were created from one of its named disks.
+        // The VM's image, `spec.vm.image`, fills the first disk, and any disk that was created from
+        // one of that image's named disks. Such a disk needs no image of its own.
         let is_from_vm_image = volume.spec.image == spec.vm.image
             && (position == 0 || volume.spec.image_disk.is_some());
+        // A copied disk needs none either, because the copy becomes `spec.vm.image` below.
         disk.image = if copies_disks || is_from_vm_image { None } else { volume.spec.image };
     }
 
