@@ -299,7 +299,8 @@ fn record_result(
     state: BootTestState,
     reason: Option<String>,
 ) -> Result<()> {
-    // A probe without a signal has timed out, so its duration is not a boot time.
+    // The probe is the node's wait for a signal that the guest is up: its agent or a login prompt.
+    // Without a signal it has timed out, so its duration is not a boot time.
     let probe = test.status.probe.as_ref().filter(|probe| probe.signal.is_some());
     let name = Name::new(test.name())?;
     let boot_ms = probe.map(|probe| probe.boot_ms);

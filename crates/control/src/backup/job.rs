@@ -172,15 +172,17 @@ pub(crate) fn plan(state: &Snapshot, job_key: &str, now: Time) -> Result<Plan> {
         return Ok(Plan::wake(result.finished.plus(KEEP_FINISHED)));
     }
 
-    // The listing adds absent backups to the result, so it is applied before the result is
-    // recorded. The assignment ends last, which marks the findings as applied. Each of the two
-    // steps returns `None` once it has nothing left to change.
+    // The node may have listed the backups in the repository. Comparing that listing with the
+    // project's backups can add damaged ones to the result, so it precedes marking each backup as
+    // intact or damaged. Both steps work in batches, and return `None` when they are done.
     if let Some(txn) = super::listing::apply(state, job_key, &project, &job, result)? {
         return Ok(Plan::commit(txn));
     }
     if let Some(txn) = verification::record(state, job_key, &project, &job, result)? {
         return Ok(Plan::commit(txn));
     }
+
+    // The assignment ends last, which marks the findings as applied.
     Ok(Plan::commit(unassign(state, job_key)))
 }
 

@@ -17,10 +17,10 @@ use crate::storage::volume_copy;
 const BATCH: usize = 200;
 
 /// Compares the project's backups with the listing of ids that a job's node has reported. The
-/// unlisted ones count as damaged after a scrub, and as missing after a scan. Returns the next
+/// absent ones count as damaged after a scrub, and as missing after a scan. Returns the next
 /// batch of changes, the last of which deletes the listing, or `None` without a listing.
 ///
-/// Where a DR plan receives another cluster's backups, unlisted ones are removed from the project
+/// Where a DR plan receives another cluster's backups, absent ones are removed from the project
 /// instead, because that cluster expires them. An empty listing proves nothing, so this needs a
 /// listing that shows some other backup of their key.
 pub(super) fn apply(
@@ -40,20 +40,22 @@ pub(super) fn apply(
     let (present, absent): (Vec<_>, Vec<_>) =
         backups_before(state, project, job).into_iter().partition(|(id, _)| listed.contains(id));
     let listed_keys: BTreeSet<&Name> = present.iter().map(|(_, backup)| &backup.spec.key).collect();
-    let mut unlisted = archives_before(state, project, job);
-    unlisted.retain(|id| !listed.contains(id));
+
+    // The job's result reports the absent archives, and the absent backups that are not removed.
+    let mut ids_to_report = archives_before(state, project, job);
+    ids_to_report.retain(|id| !listed.contains(id));
 
     // A full batch leaves the listing in place, so the next pass continues with it.
     let mut changes = 0;
     let is_foreign = foreign_backups(state, project, &job.spec.repository);
     for (id, backup) in &absent {
-        // A backup that is pinned, or that a volume reads from, stays and is reported as unlisted.
-        let is_forgotten = is_foreign(backup)
+        // A backup that is pinned, or that a volume reads from, stays in the project.
+        let may_remove = is_foreign(backup)
             && !pin::is_pinned(backup)
             && listed_keys.contains(&backup.spec.key)
             && volume_copy::require_no_copies(state, &mut txn, backup).is_ok();
-        if !is_forgotten {
-            unlisted.push(*id);
+        if !may_remove {
+            ids_to_report.push(*id);
             continue;
         }
 
@@ -69,10 +71,10 @@ pub(super) fn apply(
     let is_scrub = matches!(job.spec.operation, BackupOperation::Verify | BackupOperation::Repair);
     let marks_missing = !is_scrub && has_integrity_records(state);
     let returned = present.iter().filter(|(_, backup)| backup.status.missing_at.is_some());
-    let vanished = absent.iter().filter(|(id, backup)| {
-        marks_missing && backup.status.missing_at.is_none() && unlisted.contains(id)
+    let newly_missing = absent.iter().filter(|(id, backup)| {
+        marks_missing && backup.status.missing_at.is_none() && ids_to_report.contains(id)
     });
-    for (_, backup) in returned.chain(vanished).take(BATCH - changes) {
+    for (_, backup) in returned.chain(newly_missing).take(BATCH - changes) {
         toggle_missing(state, &mut txn, project, backup, result.finished)?;
         changes += 1;
     }
@@ -83,10 +85,10 @@ pub(super) fn apply(
     // The verifications of backups and archives are derived from the job's result.
     let mut result = result.clone();
     if is_scrub {
-        unlisted.retain(|id| !result.damaged_backups.contains(id));
-        result.damaged_backups.extend(unlisted);
+        ids_to_report.retain(|id| !result.damaged_backups.contains(id));
+        result.damaged_backups.extend(ids_to_report);
     } else if marks_missing {
-        result.missing_backups = unlisted;
+        result.missing_backups = ids_to_report;
     }
 
     let section = key::section(job_key, LISTED);

@@ -1,7 +1,7 @@
 //! Pins: `spec.pinned` is the desired state, which a node stores in the repository.
 
 use novacron_model::backup::PIN;
-use novacron_model::task::{Action, TaskSpec};
+use novacron_model::task::Action;
 use novacron_model::{Backup, Error, Object, Result, key};
 use novacron_store::version::BACKUP_INTEGRITY;
 use novacron_store::{Snapshot, Txn, object};
@@ -47,9 +47,9 @@ pub fn set(request: &mut Request<'_>, backup: &Object<Backup>, pinned: bool) -> 
         watched.push(copy_key);
     }
 
-    let target = backup.reference();
-    let generation = backup.meta.generation;
-    let spec = TaskSpec { action: Action::Pin, target, generation, order: 0, cancel: false };
+    // `backup` has the generation from before this change. That is harmless, because the task
+    // checks only whether any copy's pin is still pending.
+    let spec = task::spec(Action::Pin, backup, task::NO_ORDER);
     let task = task::create(request, &mut txn, spec, watched.into_iter())?;
     Ok(Admitted::task(txn, task))
 }

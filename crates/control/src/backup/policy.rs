@@ -70,7 +70,7 @@ impl Resource for BackupPolicy {
     }
 }
 
-/// Validates a spec without its references.
+/// Validates a spec without its references, and normalizes its schedule's days and time zone.
 pub fn check_spec(spec: &mut BackupPolicySpec) -> Result<()> {
     check_labels(&spec.selector).map_err(|error| error.at("spec.selector"))?;
     if spec.vms.as_ref().is_some_and(|vms| vms.len() > CHOSEN_VMS_MAX) {

@@ -107,7 +107,7 @@ pub(super) fn update(
 }
 
 /// Records the result of a scan of the plan's repository for new backups, or starts a scan when one
-/// is due: after the interval, a change of the spec, or the start of a run.
+/// is due: after the interval, a change of the spec, or the start of a run (a test or failover).
 fn advance_scan(
     controller: &mut Controller<'_>,
     plan: &Object<DrPlan>,
@@ -134,12 +134,16 @@ fn advance_scan(
     let is_current = readiness.generation == plan.meta.generation
         && readiness.scanned >= run_started
         && readiness.scanned.is_some_and(|scanned| now < scanned.plus(spec.scan_interval));
+
+    // Until a node has checked the repository, a scan would be refused and count as failed.
     let repository = controller.get::<Repository>(&spec.repository);
-    let is_opening =
+    let is_repository_pending =
         repository.is_some_and(|repository| repository.status.state == RepositoryState::Pending);
-    // A run starts with a scan, which must not appear older than the run on a slower clock.
+
+    // The node that admitted the run may have a clock that is ahead of the leader's. A scan that
+    // started now would then seem older than the run, and would not count for it.
     let is_clock_behind = run_started.is_some_and(|started| now < started);
-    if is_current || is_opening || is_clock_behind {
+    if is_current || is_repository_pending || is_clock_behind {
         return;
     }
 
