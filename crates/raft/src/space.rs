@@ -59,14 +59,14 @@ impl Space {
     /// spare is the log's next segment, filled with zeros in advance. The reserve is a file that
     /// holds space for the time when the disk is full.
     pub fn open(disk: Arc<dyn Disk>, options: &Options) -> io::Result<Arc<Self>> {
-        // Both removals in this function only free space, so they may fail: the next spare
-        // overwrites these files.
+        // This only frees space, so it may fail: the next spare overwrites the file.
         let _ = disk.remove(SPARE_TEMPORARY);
 
-        // A missing or unreadable reserve counts as empty, and `measure` creates it again.
+        // A missing or unreadable reserve counts as empty, and is created again below.
         let reserve = disk.open(RESERVE).and_then(|file| file.len()).unwrap_or(0);
 
-        // A crash can leave a start frame in the spare, and recovery relies on zeroed segments.
+        // Recovery relies on the unused part of a segment being zero. A crash can leave the spare
+        // partly written, and such a spare is not used, even if its removal fails.
         let has_spare = has_zeroed_spare(&*disk, options.segment_bytes);
         if !has_spare {
             let _ = disk.remove(SPARE);
@@ -87,7 +87,7 @@ impl Space {
             full: AtomicBool::new(false),
             free: AtomicU64::new(0),
         };
-        space.measure(&mut space.lock(), space.reserve_bytes)?;
+        space.refill_and_measure(&mut space.lock(), space.reserve_bytes)?;
         Ok(Arc::new(space))
     }
 
@@ -183,7 +183,7 @@ impl Space {
     pub fn refresh(&self) {
         let mut files = self.lock();
         let target = files.largest_reserve.max(self.reserve_bytes);
-        self.measure_or_warn(&mut files, target);
+        self.refill_or_warn(&mut files, target);
     }
 
     fn maintain(&self) {
@@ -195,17 +195,17 @@ impl Space {
         }
 
         // Space that an operator has freed goes to the paused guests first.
-        self.measure_or_warn(&mut files, self.reserve_bytes);
+        self.refill_or_warn(&mut files, self.reserve_bytes);
     }
 
-    fn measure_or_warn(&self, files: &mut Files, target: u64) {
-        if let Err(error) = self.measure(files, target) {
+    fn refill_or_warn(&self, files: &mut Files, target: u64) {
+        if let Err(error) = self.refill_and_measure(files, target) {
             tracing::warn!(%error, "the store cannot measure free disk space");
         }
     }
 
     /// Measures free space, refills the reserve to at least `target`, and updates the full flag.
-    fn measure(&self, files: &mut Files, target: u64) -> io::Result<()> {
+    fn refill_and_measure(&self, files: &mut Files, target: u64) -> io::Result<()> {
         let free = self.disk.free_bytes()?;
         let has_plenty = free / HEADROOM_DIVISOR >= self.headroom_bytes;
         let target = if has_plenty { self.reserve_bytes + self.headroom_bytes } else { target };

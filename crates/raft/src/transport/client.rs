@@ -298,6 +298,8 @@ impl Peers for PeerConnections {
             let mut was_connected = false;
             loop {
                 let attempt_start = Instant::now();
+
+                // Between attempts, traffic may switch to or from the member's fallback address.
                 let peer = &self.fallback.route(peer);
                 if let Ok(connection) = self.rpc_connection(peer).await {
                     was_connected = true;
@@ -309,11 +311,14 @@ impl Peers for PeerConnections {
                     backoff.reset();
                 }
 
-                // A refusal counts only after an earlier connection. A member that was never
-                // reached may have another address, or be behind a firewall.
+                // Probe the address that `rpc_connection` would connect to: if the member has
+                // announced a new one, that takes precedence.
                 let address = self.redirects.address(peer);
                 let probe =
                     tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
+
+                // A refusal counts only after an earlier connection. A member that was never
+                // reached may have another address, or be behind a firewall.
                 let refused = |error: io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
                 if was_connected && probe.is_ok_and(|connected| connected.is_err_and(refused)) {
                     return;
