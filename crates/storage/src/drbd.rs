@@ -136,11 +136,14 @@ impl DrbdPool {
                 self.attach(uid, record, *resync_rate, *condition).await
             }
             Action::SetResyncRate(rate) => {
-                // The rate is set even if the thin pool no longer lists the copy: DRBD still has
-                // the disk, and the agent repeats the action until the record has the rate.
+                // Setting the rate makes DRBD check all disk options again, and without this limit
+                // it would stop using discards for resyncs. Growing the volume resets the limit.
                 if let Some(devices) = self.backing.activate(uid).await? {
                     setup::limit_discards(&devices.data)?;
                 }
+
+                // The rate is set even if the thin pool no longer lists the copy: DRBD still has
+                // the disk, and the agent repeats the action until the record has the rate.
                 setup::set_resync_rate(minor, *rate).await?;
                 record.settings.resync_rate = *rate;
                 dir.write(&record)
@@ -218,12 +221,14 @@ impl DrbdPool {
             None => {}
         }
 
+        // `observe` takes the rate from the record, so it must be there once the disk is attached.
         record.settings.resync_rate = resync_rate;
         dir.write(&record)?;
 
-        // DRBD refuses a disk that has missed writes. The disk's failure must then still be known
-        // after a boot, so `begin_repair` turns the marker `Failed` into `WasFailed`, which only a
-        // successful attach clears.
+        // An earlier failure of the disk must stay recorded until an attach succeeds, because DRBD
+        // refuses a disk that has missed writes. But clearing the marker `Failed` afterwards could
+        // erase a new failure that the helper has just reported. So `begin_repair` renames the old
+        // marker to `WasFailed`, and only that one is cleared.
         dir.begin_repair()?;
         setup::attach(record.minor, &devices, resync_rate).await?;
         dir.set(Marker::WasFailed, false)
