@@ -85,7 +85,7 @@ impl LogicalVolume {
     }
 
     /// The capacity and free space of the thin pool in this row of `lvs`, or why it cannot be used.
-    /// A pool that has only run out of data space is usable, with nothing free.
+    /// A full pool is usable, with nothing free, as long as its metadata is writable.
     fn pool_usage(&self, location: &str) -> Result<Usage> {
         let unusable = |problem: &str| Error::unavailable(format!("{location} {problem}"));
         if self.attribute(ATTR_TYPE) != 't' {
@@ -111,6 +111,7 @@ impl LogicalVolume {
             return Err(unusable(&problem));
         }
 
+        // Metadata that is used up, but not read-only yet (`M`), cannot map new blocks either.
         let is_full = health == 'D' || self.metadata_percent == "100.00";
         let free = if is_full { 0 } else { self.size().0.saturating_sub(self.used().0) };
         Ok(Usage { total: self.size(), free: Bytes(free) })

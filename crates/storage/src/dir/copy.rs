@@ -23,8 +23,9 @@ use crate::early_sync;
 use crate::image::transfer;
 
 impl DirPool {
-    /// Creates a durable copy of `original` at `path`, which does not exist. `path` is in the
-    /// caller's work directory, whose removal cleans up after an error.
+    /// Creates a durable copy of `original` at `path`, which does not exist. `wanted` must have the
+    /// original's format and base image. `path` is in the caller's work directory, whose removal
+    /// cleans up after an error.
     pub(super) async fn copy_volume(
         &self,
         wanted: &VolumeRequest,
@@ -47,19 +48,19 @@ impl DirPool {
         }
 
         // A qcow2 copy starts from the same base image, and gets only the original's own clusters.
-        // A raw original already contains its image's content.
-        let image = match format {
+        // A raw original already contains its base image's content.
+        let base = match format {
             DiskFormat::Qcow2 => wanted.base.clone(),
             DiskFormat::Raw => None,
         };
-        let empty = VolumeRequest { size, base: image.clone(), ..wanted.clone() };
+        let empty = VolumeRequest { size, base: base.clone(), ..wanted.clone() };
         self.make_volume(&empty, path).await?;
 
         let copy = Copy {
             from: &from.path,
             to: path,
             format,
-            image: image.as_ref(),
+            image: base.as_ref(),
             snapshot: original.snapshot,
             size,
             keys,
@@ -91,6 +92,7 @@ impl DirPool {
 
         if keep == ReceiveMode::Snapshots {
             // A guest wrote to the file while it was sent, so only its snapshots are consistent.
+            // The rest is discarded before `qemu-img` opens the file for writing.
             let path = work_dir.file();
             blocking(move || qcow2::discard_active(&path)).await?;
         }
@@ -100,7 +102,8 @@ impl DirPool {
             self.inner.qemu_img.rebase(&work_dir.file(), (&name, base.format), key).await?;
         }
         if keep == ReceiveMode::Snapshots {
-            // Discarding the disk's current content has left the refcounts wrong.
+            // The discard has cleared the refcounts, and they must be rebuilt before any cluster is
+            // allocated. The rebase allocates none: it only rewrites the header.
             self.inner.qemu_img.recount(&work_dir.file(), self.backing_of(wanted), key).await?;
         }
 
