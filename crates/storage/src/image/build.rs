@@ -67,9 +67,10 @@ impl Importer {
         // The image is unconverted if it uses the source file itself: neither decompressed,
         // unpacked nor converted.
         record.unconverted = if format.is_some_and(ImageFormat::is_raw) {
-            // A raw disk may begin with anything, even a tar archive, so it is never unpacked.
+            // The format is `Raw` or `RawCompressed`, and only the latter is decompressed. A raw
+            // disk may begin with anything, even a tar archive, so neither is unpacked.
             let file = MainFile { path: source.clone(), stated: format };
-            let main = self.decompress_unless_raw(file, "source", &build).await?;
+            let main = self.decompress_main_file(file, "source", &build).await?;
             // `main` is taken as raw without detection, so there is no format to compare.
             let is_kept = self.make_content(&main, None, &build, &mut record).await?;
             is_kept && main.path == source
@@ -160,10 +161,12 @@ impl Importer {
             std::fs::remove_file(&decompressed).map_err(io_error::at(&decompressed, "remove"))?;
         }
 
-        self.decompress_unless_raw(main, "main", build).await
+        self.decompress_main_file(main, "main", build).await
     }
 
-    async fn decompress_unless_raw(
+    /// Like [`Self::decompress`], but leaves a file that is stated to be `Raw` as it is, because a
+    /// disk may begin like a compressed file.
+    async fn decompress_main_file(
         &self,
         file: MainFile,
         name: &str,
@@ -181,29 +184,30 @@ impl Importer {
         decompress(from, build.unpacked.join(name), self.limits, started).await
     }
 
-    /// Builds the image's files from its main file, and describes them in `record`. Fails if
-    /// `format` is given and the file has another. Returns whether the file became the image's disk
-    /// or ISO unchanged.
+    /// Builds the image's files from its main file, and describes them in `record`. Fails if the
+    /// file's format differs from `required_format`. Returns whether the file became the image's
+    /// disk or ISO unchanged.
     async fn make_content(
         &self,
         main: &MainFile,
-        format: Option<ImageFormat>,
+        required_format: Option<ImageFormat>,
         build: &Build<'_>,
         record: &mut Record,
     ) -> Result<bool> {
         let is_raw = main.stated.is_some_and(ImageFormat::is_raw);
         let main = main.path.as_path();
         let detected = detect::detect_unless_raw(main, is_raw)?;
-        // Any tar archive is detected as a bundle, including a container image.
+        // `Detected::Bundle` stands for any tar archive, including a container image.
         let is_container = detected == Detected::Bundle && archive::is_container(main)?;
         let found = if is_container { ImageFormat::Oci } else { detected.format() };
         tracing::debug!(path = %main.display(), format = %found, "detected an image's format");
 
-        require_format(format, found)?;
+        require_format(required_format, found)?;
+        // For a container, `set_container` replaces this format below.
         record.set_format(detected.format());
 
-        // The arms for a container, an ISO and a single disk return. The others yield a bundle,
-        // whose disks are built below.
+        // The arms for a container, an ISO and a single disk return. The others yield a `Bundle`,
+        // which describes a VM or a kernel and lists the disks that are built below.
         let mut bundle = match detected {
             Detected::Bundle if is_container => {
                 link_or_copy(main, &build.work.join(CONTAINER))?;
@@ -256,10 +260,14 @@ impl Importer {
             match source {
                 DiskSource::File(file, stated) => {
                     let from = build.files.resolve(&file)?;
-                    // `decompress` writes to `path`, or returns `from` if that is not compressed. A
-                    // plain raw disk is not inspected, because it may begin with anything.
-                    let was_decompressed = stated != Some(ImageFormat::Raw)
-                        && self.decompress(from, &name, build).await? != from;
+
+                    // `is_raw` includes `RawCompressed`. Only `Raw` rules out compression, even if
+                    // the disk begins like a compressed file.
+                    let may_be_compressed = stated != Some(ImageFormat::Raw);
+
+                    // `decompress` writes to `path`, or returns `from` if that is not compressed.
+                    let was_decompressed =
+                        may_be_compressed && self.decompress(from, &name, build).await? != from;
                     if !was_decompressed {
                         link_or_copy(from, &path)?;
                     }

@@ -35,9 +35,9 @@ const STEP: u64 = 8 << 20;
 /// The unit of `st_blocks`; see stat(2).
 const SECTOR: u64 = 512;
 
-/// Copies a file that a local client has opened into `staging`. The copy is not synced, so the
-/// result names this boot, after which it is invalid. The result has a checksum only if `sha256` is
-/// given, which the caller verifies.
+/// Copies a file that a local client has opened into `staging`. The copy is not synced, so a reboot
+/// invalidates it; the result has the host's boot id to detect that. The result has a checksum only
+/// if `sha256` is given, and the caller compares the two.
 pub async fn receive(
     staging: &Path,
     file: File,
@@ -45,20 +45,20 @@ pub async fn receive(
     limit: Bytes,
     progress: Progress<'_>,
 ) -> Result<ReceivedSource> {
-    let before = regular(&file)?;
-    check_size(&before, staging, limit)?;
-    let size = before.len();
+    let metadata = regular_file_metadata(&file)?;
+    check_size(&metadata, staging, limit)?;
+    let size = metadata.len();
 
     // Hashing is slow, so it is left for later unless there is a checksum to verify.
     let needs_hash = sha256.is_some();
-    let copy = Copy::begin(file, before, &staging.join(PART), needs_hash)?;
+    let copy = Copy::begin(file, metadata, &staging.join(PART), needs_hash)?;
     let (offset_sender, mut offset) = watch::channel(0);
     let (result_tx, mut done) = oneshot::channel();
 
     // The client's file system may hang, so this is a thread that the process does not wait for
     // when it exits.
     std::thread::spawn(move || {
-        // Dropping this future closes the channel, which stops the copy.
+        // If `receive` is cancelled, `offset` is dropped, and the failed send stops the copy.
         let copied = copy.run(&|at| offset_sender.send(at).is_ok());
         // A caller that has gone away has already removed the copy.
         let _ = result_tx.send(copied);
@@ -83,7 +83,7 @@ pub async fn receive(
 }
 
 /// Accepts only regular files; anything else has no known length.
-fn regular(file: &File) -> Result<Metadata> {
+fn regular_file_metadata(file: &File) -> Result<Metadata> {
     let metadata = file.metadata().map_err(|error| unreadable(&error))?;
     if metadata.is_file() {
         return Ok(metadata);

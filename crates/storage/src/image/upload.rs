@@ -103,9 +103,9 @@ fn resume_point(staging: &Path, part: &Part) -> Result<(u64, u64)> {
     Ok((length, state.durable))
 }
 
-/// Opens the upload's file to append a part. `cached` is the size and hash state that this process
-/// kept from the previous part, which saves hashing the file again. `at_end` receives the new state
-/// if the sink closes before the upload is complete.
+/// Opens the upload's file to append a part. `cached` is the size and running hash that this
+/// process kept from the previous part, which saves hashing the file again. `at_end` receives their
+/// new values if the sink closes before the upload is complete.
 pub fn open(
     staging: &Path,
     part: &Part,
@@ -113,11 +113,12 @@ pub fn open(
     limit: Bytes,
     at_end: impl FnOnce(Written) + Send + 'static,
 ) -> Result<Sink> {
+    // The first `length` bytes of the file are valid, and `durable` of them have been synced.
     let (length, durable) = resume_point(staging, part)?;
     let state = State { total: part.total, durable, boot: boot::id() };
 
-    // After a reboot, only the synced bytes are reliable, whereas a state with this boot's id makes
-    // the whole file count. So the rest is cut off before that state is recorded.
+    // After a reboot, the file may have unreliable bytes beyond `length`. They are cut off before
+    // `state` is recorded, because its current boot id declares the whole file valid.
     let path = staging.join(PART);
     let mut options = OpenOptions::new();
     let file = options.read(true).write(true).create(true).truncate(false).open(&path);

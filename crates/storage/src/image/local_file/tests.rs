@@ -29,7 +29,7 @@ impl Fixture {
     /// Copies the file; `reached` is called on the way.
     fn copy(&self, hash: bool, reached: Reached<'_>) -> Result<Option<String>> {
         let file = self.file();
-        let before = regular(&file)?;
+        let before = regular_file_metadata(&file)?;
         Copy::begin(file, before, &self.dir.path().join("copy"), hash)?.run(reached)
     }
 
@@ -105,7 +105,7 @@ fn copy_is_sparse() {
             fs::write(&path, &content).unwrap();
         }
         let file = File::open(&path).unwrap();
-        let before = regular(&file).unwrap();
+        let before = regular_file_metadata(&file).unwrap();
         let copy = dir.path().join(if holes { "one" } else { "two" });
         let sum = Copy::begin(file, before, &copy, true).unwrap().run(&|_| true).unwrap();
         assert!(fs::read(&copy).unwrap() == content);
