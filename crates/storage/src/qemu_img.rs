@@ -246,8 +246,8 @@ impl QemuImg {
     /// Grows a qcow2 disk that is not in use, without syncing. The new tables are written first and
     /// the header last, so a crash leaves either the old size or the new one.
     pub async fn grow(&self, path: &Path, size: Bytes, key: Option<&VolumeKey>) -> Result<()> {
-        let may_name_image = true;
-        check_names((path, DiskFormat::Qcow2), may_name_image)?;
+        let may_name_backing_file = true;
+        check_names((path, DiskFormat::Qcow2), may_name_backing_file)?;
 
         // QEMU refuses to resize a disk that has an inconsistent bitmap.
         self.remove_bitmaps(path, key, |bitmap| !bitmap.consistent).await?;
@@ -276,8 +276,8 @@ impl QemuImg {
         (name, format): (&str, DiskFormat),
         key: Option<&VolumeKey>,
     ) -> Result<()> {
-        let may_name_image = true;
-        check_names((path, DiskFormat::Qcow2), may_name_image)?;
+        let may_name_backing_file = true;
+        check_names((path, DiskFormat::Qcow2), may_name_backing_file)?;
 
         let length = tokio::fs::metadata(path).await.map_err(io_error::at(path, "read"))?.len();
         let limits = Limits { output: length.saturating_add(64 << 20), time: TIMEOUT };

@@ -16,9 +16,9 @@ use super::{extension, field};
 pub const MAGIC: [u8; 4] = *b"QFI\xfb";
 
 /// Length of a version 2 header, and of what both versions have in common.
-const COMMON: usize = 72;
+const V2_HEADER_BYTES: usize = 72;
 /// Length of a version 3 header without its optional fields.
-const VERSION_3: u32 = 104;
+const V3_HEADER_BYTES: u32 = 104;
 /// QEMU's limits (`block/qcow2.h`): a 32 MiB L1 table, an 8 MiB refcount table.
 pub(super) const L1_BYTES_MAX: u64 = 32 << 20;
 const REFCOUNT_TABLE_BYTES_MAX: u64 = 8 << 20;
@@ -60,10 +60,10 @@ impl Header {
     /// Reads the header. Rejects one that QEMU would not accept or that points outside the file.
     pub fn read(file: &File) -> Result<Self> {
         let length = super::device::length(file).map_err(|error| io_error::unreadable(&error))?;
-        let mut bytes = [0; VERSION_3 as usize];
+        let mut bytes = [0; V3_HEADER_BYTES as usize];
         let bytes_read =
             read_up_to(file, &mut bytes, 0).map_err(|error| io_error::unreadable(&error))?;
-        if bytes_read < COMMON || bytes[..4] != MAGIC {
+        if bytes_read < V2_HEADER_BYTES || bytes[..4] != MAGIC {
             return Err(damaged_header("it is too short for one"));
         }
 
@@ -85,10 +85,13 @@ impl Header {
 
         // A feature may show in the fixed fields, or in the header extensions that follow them.
         let cluster_size = 1_u64 << fields.u32(field::CLUSTER_BITS);
-        let header_end =
-            if version == 3 { u64::from(fields.u32(field::HEADER_LENGTH)) } else { COMMON as u64 };
-        let mut extensions = fields.extensions();
-        scan_extensions(file, header_end, cluster_size, &mut extensions)?;
+        let header_end = if version == 3 {
+            u64::from(fields.u32(field::HEADER_LENGTH))
+        } else {
+            V2_HEADER_BYTES as u64
+        };
+        let mut features = fields.extensions();
+        scan_extensions(file, header_end, cluster_size, &mut features)?;
 
         Ok(Self {
             version,
@@ -97,7 +100,7 @@ impl Header {
             dirty: incompatible & DIRTY != 0,
             corrupt: incompatible & CORRUPT != 0,
             snapshots: fields.u32(field::NB_SNAPSHOTS),
-            extensions,
+            extensions: features,
         })
     }
 
@@ -108,14 +111,17 @@ impl Header {
 }
 
 /// Rejects a volume whose header would make root open another file: an external data file, or a
-/// backing file unless `may_name_image`. An attacker who controls a guest's QEMU can write such a
-/// header. A missing file passes; the program that opens it reports the error.
-pub fn check_names((path, format): (&Path, DiskFormat), may_name_image: bool) -> Result<()> {
+/// backing file. An attacker who controls a guest's QEMU can write such a header. A missing file
+/// passes; the program that opens it reports the error.
+///
+/// With `may_name_backing_file`, any backing file passes. The caller must then override the name
+/// with that of the volume's base image, or keep QEMU from opening it.
+pub fn check_names((path, format): (&Path, DiskFormat), may_name_backing_file: bool) -> Result<()> {
     if format != DiskFormat::Qcow2 {
         return Ok(());
     }
 
-    let mut bytes = [0; VERSION_3 as usize];
+    let mut bytes = [0; V3_HEADER_BYTES as usize];
     if let Err(error) = File::open(path).and_then(|file| read_up_to(&file, &mut bytes, 0))
         && error.kind() != io::ErrorKind::NotFound
     {
@@ -133,7 +139,7 @@ pub fn check_names((path, format): (&Path, DiskFormat), may_name_image: bool) ->
     let extensions = Fields(&bytes).extensions();
     let names_data_file = extensions.contains(&Extension::DataFile);
     let names_backing_file = extensions.contains(&Extension::BackingFile);
-    if names_data_file || (names_backing_file && !may_name_image) {
+    if names_data_file || (names_backing_file && !may_name_backing_file) {
         let message = format!("{} names another file that it was not created with", path.display());
         return Err(Error::conflict(message)
             .hint("its guest may have compromised QEMU; do not use the volume"));
@@ -142,7 +148,7 @@ pub fn check_names((path, format): (&Path, DiskFormat), may_name_image: bool) ->
 }
 
 /// The header's numbers by their offset; all big-endian.
-struct Fields<'a>(&'a [u8; VERSION_3 as usize]);
+struct Fields<'a>(&'a [u8; V3_HEADER_BYTES as usize]);
 
 impl Fields<'_> {
     fn u32(&self, at: usize) -> u32 {
@@ -173,8 +179,11 @@ impl Fields<'_> {
         let cluster_size = 1_u64 << cluster_bits;
 
         // Version 2 has no length field, so it gets a value that passes: the minimum of version 3.
-        let header_length = if version == 3 { self.u32(field::HEADER_LENGTH) } else { VERSION_3 };
-        if !(VERSION_3..=4096).contains(&header_length) || u64::from(header_length) > cluster_size {
+        let header_length =
+            if version == 3 { self.u32(field::HEADER_LENGTH) } else { V3_HEADER_BYTES };
+        if !(V3_HEADER_BYTES..=4096).contains(&header_length)
+            || u64::from(header_length) > cluster_size
+        {
             return Err(damaged_header(&format!("its length of {header_length} is invalid")));
         }
         if version == 3 && self.u32(field::REFCOUNT_ORDER) > 6 {

@@ -87,8 +87,8 @@ impl QemuImg {
     ) -> Result<Vec<u8>> {
         // A compromised QEMU can put any file's name into the header. That of a backing file is
         // harmless here, because the file is not opened.
-        let may_name_image = true;
-        check_names((path, DiskFormat::Qcow2), may_name_image)?;
+        let may_name_backing_file = true;
+        check_names((path, DiskFormat::Qcow2), may_name_backing_file)?;
 
         let mut command = Command::new(&self.program);
         command.args(args);
