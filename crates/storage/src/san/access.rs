@@ -165,13 +165,13 @@ impl SanPool {
         let vanished = || Error::unavailable(format!("the device {name} has disappeared"));
         let mapping = Mapping::find(&self.prefix, &name)?.ok_or_else(vanished)?;
 
-        // A write beyond the threshold makes the volume grow. The threshold is derived from the
-        // qcow2 image, but a volume that is not ready may still show the header of a deleted one,
-        // so `begin_creation` sets it later. `load` renews it for a resized device.
+        // A new device needs a write threshold: the offset beyond which a write makes the volume
+        // grow. It is computed from the qcow2 header. A volume that is still being created (not
+        // ready) may show the header of a deleted one, so `begin_creation` sets its threshold.
         if is_new && volume.is_ready() {
             self.set_threshold(&mapping).await?;
         } else if mapping.size() != volume.size() {
-            self.load(&mapping, volume, volume.size()).await?;
+            self.resize_device(&mapping, volume, volume.size()).await?;
         }
 
         Ok(mapping)
@@ -191,7 +191,7 @@ impl SanPool {
     }
 
     /// Gives the device this size, and a new threshold.
-    pub(super) async fn load(
+    pub(super) async fn resize_device(
         &self,
         mapping: &Mapping,
         volume: &LogicalVolume,

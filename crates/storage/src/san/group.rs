@@ -297,17 +297,19 @@ impl VolumeGroup {
         let pool = self.pool;
         let group = self.clone();
         let queue_and_run = async move {
-            // This wait is outside the task, so a caller that gives up here leaves no work queued.
+            // The mutex `busy` queues the changes of this `VolumeGroup` and its clones. The wait is
+            // outside the task, so a caller that gives up here leaves no work queued.
             let busy = group.busy.clone().lock_owned().await;
 
             let task = tokio::spawn(async move {
                 let _busy = busy;
 
-                // `work` consumes a duplicate of the lock file. The original is kept until the
-                // unlock: if this node has opened the pool again, that instance does not share
-                // `busy`, and must wait too.
-                let lock = wait_for_earlier_commands(&group.state_dir).await?;
-                let inherited = lock.try_clone().map_err(io_error::at(&group.state_dir, "lock"))?;
+                // `work` consumes a duplicate of the lock file. The original stays locked until the
+                // cluster's lock is released: if this node has opened the pool a second time, that
+                // instance has its own `busy`, and only the file makes it wait.
+                let lock_file = wait_for_earlier_commands(&group.state_dir).await?;
+                let inherited =
+                    lock_file.try_clone().map_err(io_error::at(&group.state_dir, "lock"))?;
 
                 let coordinator = group.coordinator.clone();
                 tracing::debug!(%pool, "waiting for the lock of a SAN pool");

@@ -260,12 +260,12 @@ impl SanPool {
 
         // The device shrinks first, so that it never maps extents that have been freed.
         let size = resting.round_up(extent.0);
-        self.load(&mapping, &volume, size).await?;
+        self.resize_device(&mapping, &volume, size).await?;
 
         // A write since the measurement may have gone beyond the new end.
         if mapping.sectors_written() != Some(written_before) {
             tracing::debug!(volume = %mapping.volume, "a write has cancelled the trim");
-            return self.load(&mapping, &volume, volume.size()).await;
+            return self.resize_device(&mapping, &volume, volume.size()).await;
         }
 
         // By the time that this node has the metadata lock, the volume may have another holder, or
