@@ -51,7 +51,8 @@ pub(super) fn import_found(
     let mut names_in_batch = BTreeSet::new();
     let sources = Sources::read(state, project, repository);
     for mut backup in found {
-        // The node names a backup with a damaged manifest after its id, so a valid entry has one.
+        // The id comes from the manifest or, if that is damaged, from the name that the node has
+        // reported. Only a malformed entry has none.
         let Some(id) = backup.id() else { continue };
 
         // Backups arrive in the order of their ids, so those up to `last` have been handled.
@@ -74,14 +75,15 @@ pub(super) fn import_found(
             continue;
         }
 
-        // Several projects may list the same backup, so its id cannot be the object's uid.
+        // Several projects may list the same backup, so its id cannot be the object's uid. Mixing
+        // in the random bits of the job's uid makes it unique, and keeps its timestamp.
         let uid = Uuid::from_u128(id.as_u128() ^ (job.meta.uid.as_u128() & RANDOM_BITS));
         let name = free_name(state, project, &mut names_in_batch, backup.name.as_str(), uid);
         let mut fresh_uid = move || uid;
         let mut request = Request::for_controller(CONTROL, state, now, &owner, &mut fresh_uid);
 
-        // The VM may have been renamed since the backup was taken.
         backup.spec.repository = repository.clone();
+        // The VM may have been renamed since the backup was taken.
         if let Some(renamed) = backup.data.as_ref().and_then(|data| sources.vms.get(&data.vm_uid)) {
             backup.spec.vm = renamed.clone();
         }
