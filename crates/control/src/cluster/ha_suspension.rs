@@ -43,13 +43,16 @@ pub fn status(state: &Snapshot) -> Result<HaStatus> {
         suspensions.extend(state.read::<HaSuspension>(record.key.as_str())?);
     }
 
-    // A node announces an extension of its lease by storing an absence of that length.
+    // `absence` is the time by which a node has extended its lease. Every extension is listed,
+    // however short it is.
     let extended = object::iter::<Node>(state, None)
         .filter(|node| node.status.absence.is_some_and(|absence| absence.seconds > Seconds(0)))
         .filter(|node| !node.status.is_lost());
     let extended_nodes: Vec<String> = extended.map(|node| node.name().to_owned()).collect();
 
-    // A node's guests outlast an outage only once it has extended its lease for the suspension.
+    // During a suspension, a node is unprotected if it has guests that need a lease, and no
+    // extension that covers the rest of the longest suspension. So a node with too short an
+    // extension is in both lists.
     let mut unprotected =
         if suspensions.is_empty() { BTreeSet::new() } else { nodes_with_leased_guests(state) };
     let remaining = suspensions.iter().map(|suspension| suspension.remaining_seconds).max();

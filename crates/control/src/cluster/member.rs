@@ -86,7 +86,7 @@ pub fn register(
 /// VMs may have moved since the backup.
 pub fn start_over(state: &Snapshot, now: Time, uid: Uuid, name: &Name, number: u64) -> Result<Txn> {
     let mut txn = become_only_member(state, now, uid, name, number)?;
-    recover::start_eras(&mut txn, state, now)?;
+    recover::raise_vm_epochs(&mut txn, state, now)?;
     super::bmc::unbind_all(&mut txn, state);
 
     // The search for volumes needs this version, and the only member supports it.

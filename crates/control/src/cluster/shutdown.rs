@@ -39,9 +39,11 @@ const WARNINGS_MAX: usize = 64;
 /// timeouts then stay as they are. A rolling update that is running is cancelled.
 pub fn start(request: &mut Request<'_>, body: ClusterShutdownRequest) -> Result<Admitted> {
     let state = request.state;
-    let stop = StopRequest { timeout: body.guest_timeout_seconds, force: true };
-    let stop = vm::stop_order(&stop, StopOptions::default().timeout);
-    let stop = stop.map_err(|error| error.at("guest_timeout_seconds"))?;
+
+    // Each guest is asked to shut down, and is forced off only after the timeout.
+    let stop_request = StopRequest { timeout: body.guest_timeout_seconds, force: true };
+    let stop = vm::stop_order(&stop_request, StopOptions::default().timeout)
+        .map_err(|error| error.at("guest_timeout_seconds"))?;
 
     // Guests stop in the reverse of their start order for this long, and then all at once.
     let order_timeout = body.order_timeout_seconds.unwrap_or(DEFAULT_ORDER_TIMEOUT);
@@ -58,7 +60,7 @@ pub fn start(request: &mut Request<'_>, body: ClusterShutdownRequest) -> Result<
         None => Txn::new(),
     };
     let task = host_operation::start(request, &mut txn, Action::Shutdown)?;
-    put_holds(&mut txn, state, stop, request.now)?;
+    stop_guests_until_next_boot(&mut txn, state, stop, request.now)?;
 
     let shutdown = ClusterShutdown {
         guest_timeout_seconds: stop.timeout,
@@ -73,7 +75,12 @@ pub fn start(request: &mut Request<'_>, body: ClusterShutdownRequest) -> Result<
 
 /// Puts a hold on every host: a request to keep its guests stopped until its next boot. Guests that
 /// must wait for others to stop first are listed as deferred, and keep running for now.
-fn put_holds(txn: &mut Txn, state: &Snapshot, stop: StopOptions, now: Time) -> Result<()> {
+fn stop_guests_until_next_boot(
+    txn: &mut Txn,
+    state: &Snapshot,
+    stop: StopOptions,
+    now: Time,
+) -> Result<()> {
     let nodes = host_operation::hosts(state);
     let waiting = waiting_guests(&guests_on(state, &nodes));
     for node in &nodes {

@@ -63,10 +63,11 @@ fn next_learner<'a>(state: &Snapshot, members: &'a [Object<Member>]) -> Option<&
             Some(node) if !ignores_zones => node.spec.zone.as_ref().map(Name::as_str),
             _ => None,
         };
-        // A mandatory voter counts even if it is silent: a member that got its replica after a
-        // recovered state was saved does not respond until it is marked as a replica again. A
-        // replica counts too, so that the cluster's keys do not spread to another node whenever one
-        // is down.
+
+        // Two kinds of member are treated as reachable even if they are silent:
+        // - One with a replica. Otherwise each outage would give the cluster's keys to a new node.
+        // - One that must vote. A cluster recovery may have lost the record that it has a replica,
+        //   and it then stays silent until it is chosen here again.
         let role = member.spec.role;
         let reachable =
             member.spec.replica || role.must_vote() || node.as_ref().is_some_and(is_responding);

@@ -37,7 +37,7 @@ pub fn recover(state: &Snapshot, now: Time, survivor: &str) -> Result<Txn> {
     }
 
     // Every VM's epoch must exceed any that the lost changes may have assigned.
-    start_eras(&mut txn, state, now)?;
+    raise_vm_epochs(&mut txn, state, now)?;
 
     // Operations that are unfinished in this replica may have ended since, and must not write data
     // again. Stopping them needs this cluster version, which cannot be raised here, because a
@@ -65,7 +65,7 @@ pub(crate) fn stop_awaiting(txn: &mut Txn, state: &Snapshot, member: &str) {
 
 /// Raises every VM's epoch above any that was assigned after this state, and aborts the migrations
 /// recorded in it.
-pub(super) fn start_eras(txn: &mut Txn, state: &Snapshot, now: Time) -> Result<()> {
+pub(super) fn raise_vm_epochs(txn: &mut Txn, state: &Snapshot, now: Time) -> Result<()> {
     clear_unused_markers(txn, state);
 
     let prefix = format!("{}/", Vm::KIND);

@@ -66,7 +66,7 @@ fn stop(txn: &mut Txn, state: &Snapshot, activity: Activity, now: Time) -> Resul
         | Activity::Archive
         | Activity::BackupRestore
         | Activity::FailingRestore => Ok(()),
-        // `start_eras` aborts migrations, with every cluster version.
+        // `raise_vm_epochs` also aborts migrations, with every cluster version.
         Activity::Migration => Ok(()),
         // These keep a result that exists already.
         Activity::Backup | Activity::VolumeCopy | Activity::TemplateCopy => Ok(()),
@@ -111,8 +111,8 @@ fn forget_pending_snapshots(txn: &mut Txn, state: &Snapshot, now: Time) -> Resul
         events::note(txn, now, event)?;
     }
 
-    // This releases the quota of everything that a transaction removes, so the removals are kept
-    // apart from `txn` until now.
+    // `count_without_limits` releases the quota of every object that the given transaction removes.
+    // It must see only these snapshots, so they have a transaction of their own.
     quota::count_without_limits(state, &mut removals);
     txn.merge(removals);
     Ok(())

@@ -79,7 +79,7 @@ pub(super) fn active_position(update: &ClusterUpdate) -> Option<usize> {
 }
 
 /// Brings the VMs of a node back without finishing its update.
-fn give_up(entry: &mut NodeUpdate) -> Progress {
+fn cancel_node_update(entry: &mut NodeUpdate) -> Progress {
     entry.is_updated = false;
     Progress::Next(UpdateStep::Restoring)
 }
@@ -217,7 +217,7 @@ impl Updater<'_> {
     /// Requests the node's drain, and then waits for it to end.
     fn drain(&mut self, entry: &mut NodeUpdate, node: &Object<Node>) -> Result<Progress> {
         if self.is_cancelled() {
-            return Ok(give_up(entry));
+            return Ok(cancel_node_update(entry));
         }
         if !entry.is_step_requested {
             return self.request_drain(entry, node);
@@ -261,7 +261,7 @@ impl Updater<'_> {
         let name = node.name();
         if !entry.is_step_requested {
             return if self.is_cancelled() {
-                Ok(give_up(entry))
+                Ok(cancel_node_update(entry))
             } else {
                 self.request_command(node, HostAction::Update)
             };
@@ -308,7 +308,7 @@ impl Updater<'_> {
         let name = node.name();
         if !entry.is_step_requested {
             if self.is_cancelled() {
-                return Ok(give_up(entry));
+                return Ok(cancel_node_update(entry));
             }
 
             // The checks are repeated, because the cluster may have changed since the drain.
