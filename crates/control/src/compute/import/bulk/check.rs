@@ -78,7 +78,8 @@ pub(super) fn evaluate(
     };
 
     for selected in &selection.vms {
-        // A VM whose import has been given up counts as new once its copy is deleted.
+        // A source whose import was given up counts as new once the local VM that was created for
+        // it has been deleted.
         let is_current = |entry: &&ImportedVm| {
             let can_begin_again =
                 matches!(entry.step, ImportStep::RolledBack | ImportStep::Abandoned)
@@ -90,7 +91,8 @@ pub(super) fn evaluate(
             continue;
         }
 
-        // A failed VM is checked with the copy method that another start would give it.
+        // The entry is checked as another start would leave it. That changes only a failed one,
+        // which adopts the plan's current settings for reading the disks.
         let known = known.map(|entry| restarted(&plan.spec, entry));
         let source = inspection.sources.get(&selected.vm.id);
         report.vms.push(checker.check_vm(selected, known.as_ref(), source));
@@ -197,8 +199,10 @@ impl Checker<'_> {
         self.check_source(source, known, &mut checked);
 
         let error = match known {
+            // This applies `ignore_capacity` itself, because it checks more than capacity.
             None => self.check_copy(selected, source, &mut checked).err(),
             Some(entry) => {
+                // The check also fills in `checked.node`, so it runs even if its result is ignored.
                 let space = self.check_remaining_space(entry, source, &mut checked);
                 if self.ignore_capacity { None } else { space.err() }
             }
@@ -257,9 +261,10 @@ impl Checker<'_> {
         }
     }
 
-    /// Counts what is still to be copied of a VM that the plan has already. Returns an error if a
-    /// pool has too little space for that, or if the copy or one of its volumes cannot be read.
-    /// Nothing is counted for a copy that has been deleted or has no node.
+    /// For a VM that is in the plan already, reserves pool space in the preview for the data that
+    /// has yet to be transferred, and sets `checked.node`. Fails if a pool is too full, or if the
+    /// copy (the local VM that receives the data) or one of its volumes cannot be read. Reserves
+    /// nothing if the copy has been deleted or has no node.
     fn check_remaining_space(
         &mut self,
         entry: &ImportedVm,
@@ -298,7 +303,8 @@ impl Checker<'_> {
             }
         }
 
-        self.take_space(source, &remaining, node).map_or(Ok(()), Err)
+        let shortage = self.take_space(source, &remaining, node);
+        shortage.map_or(Ok(()), Err)
     }
 
     /// Dry-runs the creation of the local VM that the source is copied to, and adds its status

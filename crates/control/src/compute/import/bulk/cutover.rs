@@ -44,7 +44,7 @@ impl VmReconciler<'_, '_> {
     }
 
     /// Why the requested cutover must not shut the source down any more.
-    pub(super) fn cutover_obstacle(&self) -> Option<String> {
+    pub(super) fn reason_to_fail_requested_cutover(&self) -> Option<String> {
         let request = self.cutover_request()?;
         if request.deadline_at.is_some_and(|deadline| deadline <= self.now()) {
             return Some("its deadline passed before the source was shut down".to_owned());
@@ -63,7 +63,7 @@ impl VmReconciler<'_, '_> {
     pub(super) fn begin_cutover(&mut self) -> Result<()> {
         self.entry.source_stopped_at = None;
         self.entry.downtime_ms = None;
-        self.enter_on_copy(Step::Prepare).or_else(|error| self.fail_cutover(&error))
+        self.enter_with_job(Step::Prepare).or_else(|error| self.fail_cutover(&error))
     }
 
     /// Advances the steps of a cutover that a node carries out. Any error fails the cutover.
@@ -86,12 +86,12 @@ impl VmReconciler<'_, '_> {
         if self.is_cancelled(Action::Cutover) || self.entry.request(Action::Rollback).is_some() {
             return Err(Error::conflict(CANCELLED).with_reason(Reason::Cancelled));
         }
-        // Fails if the copy has been deleted.
+        // Fails if the local VM that is to replace the source has been deleted.
         self.copy()?;
 
         let step = self.entry.step;
-        let is_pass = matches!(step, Step::Prepare | Step::FinalCopy);
-        let is_done = if is_pass { self.await_pass()? } else { self.await_job()? };
+        let transfers_disks = matches!(step, Step::Prepare | Step::FinalCopy);
+        let is_done = if transfers_disks { self.await_pass()? } else { self.await_job()? };
         if !is_done {
             return Ok(());
         }
@@ -100,12 +100,12 @@ impl VmReconciler<'_, '_> {
             Step::Prepare => self.begin_shutdown(),
             Step::ShutDown => {
                 self.entry.source_stopped_at = self.result().map(|result| result.finished_at);
-                self.enter_on_copy(Step::FinalCopy)
+                self.enter_with_job(Step::FinalCopy)
             }
             Step::FinalCopy => {
-                self.note_differences()?;
+                self.warn_of_differences_from_source()?;
                 if self.entry.convert {
-                    self.enter_on_copy(Step::Convert)
+                    self.enter_with_job(Step::Convert)
                 } else {
                     self.begin_start()
                 }
@@ -130,7 +130,7 @@ impl VmReconciler<'_, '_> {
     }
 
     fn begin_shutdown(&mut self) -> Result<()> {
-        if let Some(reason) = self.cutover_obstacle() {
+        if let Some(reason) = self.reason_to_fail_requested_cutover() {
             return Err(Error::conflict(reason));
         }
 
@@ -138,11 +138,11 @@ impl VmReconciler<'_, '_> {
         if !self.keeps_stopped() {
             self.check_can_start()?;
         }
-        self.enter_on_copy(Step::ShutDown)
+        self.enter_with_job(Step::ShutDown)
     }
 
     /// Warns about data that the comparison has corrected, and about settings that the copy lacks.
-    fn note_differences(&mut self) -> Result<()> {
+    fn warn_of_differences_from_source(&mut self) -> Result<()> {
         let Some(report) = self.report else { return Ok(()) };
 
         let corrected = report.last_pass.and_then(|pass| pass.corrected);
@@ -337,6 +337,8 @@ impl VmReconciler<'_, '_> {
             None => "the source is as it was before the cutover",
         };
         self.finish(Action::Cutover, Some(format!("{cause}; {outcome}")));
+
+        // Only the rollback's job reads this flag, which makes it discard the disks' checkpoints.
         self.entry.start_failed = false;
         self.finish(Action::Rollback, failure.clone());
 

@@ -102,7 +102,7 @@ impl<'b> VmReconciler<'_, 'b> {
     }
 
     /// Begins a step that the copy's node carries out.
-    pub fn enter_on_copy(&mut self, step: ImportStep) -> Result<()> {
+    pub fn enter_with_job(&mut self, step: ImportStep) -> Result<()> {
         let copy = self.copy()?;
         let node = vm::node(&copy).ok_or_else(|| Error::conflict("its copy has no node"))?;
         // A worker cannot decrypt the hypervisor's password.

@@ -221,9 +221,11 @@ impl VmReconciler<'_, '_> {
         self.abandon(STATE_RESTORED)
     }
 
-    /// Decides what a VM does between jobs. Withdrawn requests and leftovers come before new work.
+    /// Decides what a VM's import does between jobs. Rollbacks, cancellations and clean-up come
+    /// before new work. The copy is the local VM that receives the source's disks.
     fn advance_idle(&mut self) -> Result<()> {
-        // Everything below may overwrite or delete the copy.
+        // If a guest may have run on the copy, its disks may hold data that the source lacks. The
+        // steps below could overwrite or delete them.
         if self.entry.may_have_run {
             return self.abandon("its copy has been in use");
         }
@@ -271,7 +273,10 @@ impl VmReconciler<'_, '_> {
             self.entry.wait_reason.clone_from(&copy.status.reason);
             return Ok(());
         }
-        if let Some(reason) = self.cutover_obstacle() {
+
+        // A waiting cutover fails if its deadline has passed, or an earlier VM's cutover has
+        // failed.
+        if let Some(reason) = self.reason_to_fail_requested_cutover() {
             self.finish(Action::Cutover, Some(reason));
             return Ok(());
         }
@@ -325,7 +330,7 @@ impl VmReconciler<'_, '_> {
     }
 
     fn begin_pass(&mut self) -> Result<()> {
-        self.enter_on_copy(Step::Copy).or_else(|error| self.fail_pass(&error))
+        self.enter_with_job(Step::Copy).or_else(|error| self.fail_pass(&error))
     }
 
     fn copy_pass(&mut self) -> Result<()> {
@@ -373,24 +378,26 @@ impl VmReconciler<'_, '_> {
         if !result.grown.is_empty() {
             let has_grown_one = self.grow_volume(result)?;
             if !has_grown_one {
-                self.enter_on_copy(self.entry.step)?;
+                self.enter_with_job(self.entry.step)?;
             }
             return Ok(false);
         }
 
         let is_full =
             self.report.and_then(|report| report.last_pass).is_some_and(|pass| !pass.incremental);
-        let is_warm = !self.entry.cold && self.entry.step != Step::FinalCopy;
-        // The first pass sets `synced_at` and restarts the step at the same instant, which marks
-        // the next pass as the second. A source that loses its changed-block tracking every time
-        // gets no third one.
-        let is_second_pass =
+        let source_may_be_running = !self.entry.cold && self.entry.step != Step::FinalCopy;
+        // `synced_at` is still the end of the previous pass. A catch-up pass begins at that very
+        // instant, and any other pass begins later.
+        let was_catch_up_pass =
             self.entry.synced_at.is_some_and(|time| time >= self.entry.step_started_at);
 
         self.entry.synced_at = Some(self.now());
         self.entry.error = None;
-        if is_full && is_warm && !is_second_pass {
-            self.enter_on_copy(self.entry.step)?;
+
+        // There is only one catch-up pass. Otherwise a source that always loses its changed-block
+        // tracking would be copied in full for ever.
+        if is_full && source_may_be_running && !was_catch_up_pass {
+            self.enter_with_job(self.entry.step)?;
             return Ok(false);
         }
 
@@ -471,7 +478,7 @@ impl VmReconciler<'_, '_> {
 
         let Some(runtime) = current_runtime(&copy) else { return Ok(()) };
         match runtime.state {
-            VmState::Running if self.entry.job.is_none() => self.enter_on_copy(Step::Test),
+            VmState::Running if self.entry.job.is_none() => self.enter_with_job(Step::Test),
             VmState::Failed | VmState::Paused => {
                 let reason = runtime.reason.as_deref().unwrap_or("its node reported no reason");
                 Err(Error::conflict(format!("the guest does not run: {reason}")))

@@ -110,7 +110,7 @@ pub fn rollback(
     body: &RollbackRequest,
 ) -> Result<Admitted> {
     let entries =
-        choose_vms(plan, &body.vms, "rolled back", |entry| rollback_obstacle(plan, entry))?;
+        choose_vms(plan, &body.vms, "rolled back", |entry| rollback_refusal_reason(plan, entry))?;
     for entry in entries.iter().filter(|entry| entry.may_have_run) {
         check_source_can_start(request, plan, entry)?;
     }
@@ -122,7 +122,7 @@ pub fn rollback(
 }
 
 /// Why a VM cannot be rolled back.
-fn rollback_obstacle(plan: &Object<BulkImport>, entry: &ImportedVm) -> Option<&'static str> {
+fn rollback_refusal_reason(plan: &Object<BulkImport>, entry: &ImportedVm) -> Option<&'static str> {
     let is_requested = entry.request(BulkImportAction::Rollback).is_some();
     if is_requested || entry.state == ImportState::RollingBack {
         return Some("it is being rolled back");
@@ -176,13 +176,13 @@ fn check_source_can_start(
     Ok(())
 }
 
-/// The named VMs, or all that have no `obstacle`. A named VM with an obstacle is an error, in whose
-/// message `participle` completes "cannot be".
+/// The named VMs or, without names, all for which `refusal_reason` returns `None`. A named VM that
+/// it refuses is an error, in whose message `participle` completes "cannot be".
 fn choose_vms(
     plan: &Object<BulkImport>,
     names: &[Name],
     participle: &str,
-    obstacle: impl Fn(&ImportedVm) -> Option<&'static str>,
+    refusal_reason: impl Fn(&ImportedVm) -> Option<&'static str>,
 ) -> Result<Vec<ImportedVm>> {
     let plan_name = plan.name();
     if plan.status.vms.is_empty() {
@@ -196,14 +196,14 @@ fn choose_vms(
             let message = format!("import plan \"{plan_name}\" has no VM \"{name}\"");
             return Err(Error::invalid("vms", message).hint(hint));
         };
-        if let Some(reason) = obstacle(entry) {
+        if let Some(reason) = refusal_reason(entry) {
             let message = format!("VM \"{name}\" cannot be {participle}: {reason}");
             return Err(Error::conflict(message).hint(hint));
         }
     }
 
     let is_chosen = |entry: &&ImportedVm| {
-        (names.is_empty() || names.contains(&entry.name)) && obstacle(entry).is_none()
+        (names.is_empty() || names.contains(&entry.name)) && refusal_reason(entry).is_none()
     };
     let chosen: Vec<_> = plan.status.vms.iter().filter(is_chosen).cloned().collect();
     if chosen.is_empty() {
@@ -213,13 +213,13 @@ fn choose_vms(
     Ok(chosen)
 }
 
-/// Starts one task, and gives each of the VMs a request for it. `new_request` builds that request
-/// from the task's UID.
+/// Starts one task for the API call `request`, and queues a [`BulkImportRequest`] in each of
+/// `entries`. `new_vm_request` builds it from the task's UID.
 fn add_requests(
     request: &mut Request<'_>,
     plan: &Object<BulkImport>,
     entries: Vec<ImportedVm>,
-    new_request: impl Fn(Uuid) -> BulkImportRequest,
+    new_vm_request: impl Fn(Uuid) -> BulkImportRequest,
 ) -> Result<Admitted> {
     check_not_deleting(plan)?;
     let project = request.project_ref()?;
@@ -227,25 +227,30 @@ fn add_requests(
     require_unchanged(&mut txn, Some(project.uid), plan);
 
     // The task does not exist yet, so a request without one is built to learn the action.
-    let (action, verb) = match new_request(Uuid::nil()).action {
+    let (action, event_name) = match new_vm_request(Uuid::nil()).action {
         BulkImportAction::Start => (Action::Import, "start"),
         BulkImportAction::Test => (Action::Test, "test"),
         BulkImportAction::Cutover => (Action::Cutover, "cutover"),
         BulkImportAction::Rollback => (Action::Rollback, "rollback"),
     };
-    let task = task::start(request, &mut txn, action, plan, 0)?;
+    let task = task::start(request, &mut txn, action, plan, task::NO_ORDER)?;
 
-    let noun = if action == Action::Import { "copy" } else { verb };
+    let noun = if action == Action::Import { "copy" } else { event_name };
     let text = format!(
         "the {noun} of {} of import plan \"{}\" was requested",
         count(entries.len(), "VM"),
         plan.name()
     );
-    request.record_event(&mut txn, &format!("bulk-import.{verb}"), &plan.reference(), text)?;
+    request.record_event(
+        &mut txn,
+        &format!("bulk-import.{event_name}"),
+        &plan.reference(),
+        text,
+    )?;
 
     // A VM has at most one request of each action.
     for mut entry in entries {
-        let added = new_request(task);
+        let added = new_vm_request(task);
         let replaced = Some("a later request has replaced this one".to_owned());
         super::reconciler::finish_request(
             request.state,
