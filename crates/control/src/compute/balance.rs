@@ -45,7 +45,9 @@ pub fn propose(state: &Snapshot, body: &BalanceRequest, now: Time) -> Result<Bal
 
 /// Proposes migrations that even out the nodes' loads. Greedily picks the best move until the
 /// imbalance has fallen by the requested gain, the limit of moves is reached, or no move helps.
-/// With `usage`, the loads are the VMs' measured usage; without it, their allocations.
+///
+/// The caller passes in `usage` the kind of load that `body.load` asks for, or `None` to balance
+/// the VMs' allocations. Here, `body.load` only labels the result.
 pub fn propose_for(
     state: &Snapshot,
     body: &BalanceRequest,

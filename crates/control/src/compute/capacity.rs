@@ -216,8 +216,12 @@ pub(crate) fn corrected_allocation(
 ) -> Option<(VmAllocation, Vec<CounterAdd>)> {
     let size = charged_size(node, request);
     let shrinks = size.cpu < placement.cpu || size.memory < placement.memory;
+
+    // Admission has charged for any growth of the spec. Only two charges can rise afterwards: a
+    // pinned CPU's, with the node's overcommit ratio, and QEMU's memory, if the node counts it.
     let costs_more = (request.pinned && size.cpu > placement.cpu)
         || (node.spec.counts_overhead() && size.memory > placement.memory);
+
     let has_cells = node.status.report.as_ref().is_some_and(|report| report.cells.len() > 1);
     let lacks_cell_shares = has_cells && placement.cells.is_empty();
     let changes_page_size =
@@ -227,19 +231,19 @@ pub(crate) fn corrected_allocation(
         return None;
     }
 
-    let share = reallocate(state, node, request, placement, live).ok()?;
-    if !fits_page_size(state, node, placement, &share) {
+    let allocation = reallocate(state, node, request, placement, live).ok()?;
+    if !fits_page_size(state, node, placement, &allocation) {
         return None;
     }
 
     // A correction that exceeds a limit would fail at every commit.
-    let adds = resize(node, placement, &share);
+    let counter_updates = resize(node, placement, &allocation);
     let exceeds_limit =
         |add: &CounterAdd| add.max.is_some_and(|max| state.counter(&add.name) + add.delta > max);
-    if adds.is_empty() || adds.iter().any(exceeds_limit) {
+    if counter_updates.is_empty() || counter_updates.iter().any(exceeds_limit) {
         return None;
     }
-    Some((share, adds))
+    Some((allocation, counter_updates))
 }
 
 /// Allocates a VM's share. The commit fails if it exceeds the capacity of the node or a cell.

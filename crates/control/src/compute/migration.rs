@@ -352,27 +352,31 @@ fn finish_task(
 
     let mut report = migration_summary(migration);
     if state == TaskState::Succeeded {
+        // The target's statistics are preferred, because their downtime runs until the guest has
+        // resumed there.
         let statistics = |side: Option<&MigrationSide>| side.and_then(|side| side.passage);
         report.measured = statistics(observed.target).or(statistics(observed.source));
     }
     if let Some(method) = &mut report.method {
-        // A planned post-copy may not have been needed. `split` says whether it was reached.
-        method.post_copy = migration.split;
+        // A planned post-copy may not have been needed.
+        let reached_post_copy = migration.split;
+        method.post_copy = reached_post_copy;
     }
 
-    // The report keeps the forecast that the user saw. That one is stored in the task, and includes
-    // the learned model's correction.
+    // There are two forecasts. The migration stores the one calculated from the measured rates. The
+    // task stores the one that the user saw, as corrected by a model trained on earlier migrations.
+    // The report keeps the user's.
     let task_key = key::object::<Task>(Some(project.uid), &migration.task.to_string());
     let announced = object::section::<MigrationReport>(snapshot, &task_key, "migration")?;
     report.forecast = announced.and_then(|announced| announced.forecast).or(report.forecast);
 
-    // The model learns from the error of the uncorrected forecast, which the migration stores.
+    // The model learns from the difference between the uncorrected forecast and the measurement.
     let is_live = !migration.still;
     if is_live
-        && let Some(formula) = migration.forecast
+        && let Some(uncorrected) = migration.forecast
         && let Some(measured) = report.measured
     {
-        learned_model::note_migration(txn, snapshot, formula, measured, observed.now)?;
+        learned_model::note_migration(txn, snapshot, uncorrected, measured, observed.now)?;
     }
 
     let outcome = Outcome { state, finished: observed.now, error };

@@ -101,8 +101,9 @@ fn pre_copy(rates: &MigrationRates, max_downtime_ms: u64) -> Option<MigrationSta
             return Some(predicted);
         }
 
-        // `changes` is the unthrottled dirty rate, in bytes per second.
-        let dirtied = rates.changes.0.saturating_mul(pass_ms) / 1000 * guest_speed_percent / 100;
+        let dirty_bytes_per_second = rates.changes.0;
+        let dirtied =
+            dirty_bytes_per_second.saturating_mul(pass_ms) / 1000 * guest_speed_percent / 100;
         if dirtied > remaining / 2 {
             // Auto-converge throttles the guest by another step.
             guest_speed_percent = guest_speed_percent.saturating_sub(10).max(SPEED_MIN);

@@ -242,8 +242,11 @@ fn constrain_by_volume(
     let shared_pool = storage_placement::shared(state, &volume.spec.pool)?;
 
     let Some(location) = &volume.status.location else {
-        // The volume will be created on the VM's node. A copy can be made only where its source is.
+        // The volume will be created on the VM's node, which needs its pool. `restricted` returns
+        // the pool only if some nodes may lack it.
         constraints.pools.extend(storage_placement::restricted(state, &volume.spec.pool)?);
+
+        // A copy of another volume can be made only on the node of that volume.
         if let Some(source) = volume_copy::source(state, project, &volume)?
             && let Some(location) = &source.status.location
         {
@@ -259,8 +262,10 @@ fn constrain_by_volume(
     let replicated = ReplicatedVolume::read(state, &volume)?.filter(|replicated| {
         // A volume that is moving into a replicated pool still depends on its old pool. Unless that
         // one is shared, the volume is treated as a local one.
-        let is_movable = shared_pool.is_some() || replicated.placement.pool == volume.spec.pool;
-        is_movable && !replicated.placement.nodes.is_empty()
+        let needs_local_pool =
+            shared_pool.is_none() && replicated.placement.pool != volume.spec.pool;
+        let has_left_replicated_pool = replicated.placement.nodes.is_empty();
+        !needs_local_pool && !has_left_replicated_pool
     });
 
     if let Some(replicated) = replicated {
