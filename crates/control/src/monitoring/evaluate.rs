@@ -119,7 +119,8 @@ pub fn apply(
             Some(current) => refresh_alert(&mut txn, state, rule, alert, current.summary, now)?,
             // An incomplete result does not show that the condition has ended.
             None if outcome.partial => {}
-            // The condition has ended, and the rule's `keep_firing_for` counts from `cleared`.
+            // The condition has ended, but the alert fires on for the rule's `keep_firing_for`.
+            // `cleared` records when that period began.
             None if keeps_firing(rule, alert, now) => {
                 let old = &alert.status.evaluation;
                 if old.cleared.is_none() {
@@ -129,7 +130,7 @@ pub fn apply(
             }
             None => {
                 // An alert that ends no longer counts against the rule's limit.
-                clear_alert(&mut txn, state, alert, now)?;
+                end_alert(&mut txn, state, alert, now)?;
                 continue;
             }
         }
@@ -137,14 +138,14 @@ pub fn apply(
     }
 
     // What is left in `wanted` has no alert yet.
-    let scope = Some(ProjectRef::of(state, rule)?.uid);
-    let mut free = free_slots(state, rule, scope);
+    let project_uid = Some(ProjectRef::of(state, rule)?.uid);
+    let mut project_slots = free_project_slots(state, rule, project_uid);
     let silences = if wanted.is_empty() { Vec::new() } else { object::list(state, None) };
     for alert in wanted.into_values() {
         let count = counts.in_scope(alert.spec.scope);
         // The loop goes on, because a later alert may be in the other scope, which has its own
         // limit. The status holds one error, so this one replaces that of the evaluation.
-        if *count >= ALERTS_MAX || free == 0 {
+        if *count >= ALERTS_MAX || project_slots == 0 {
             error = Some(format!(
                 "some alerts were dropped: the limits are {ALERTS_MAX} per rule and \
                  {PROJECT_ALERTS_MAX} per project; aggregate the query"
@@ -153,18 +154,18 @@ pub fn apply(
         }
 
         *count += 1;
-        free -= 1;
+        project_slots -= 1;
         raise_alert(&mut txn, state, rule, alert, &silences, fresh_uid(), now)?;
     }
 
-    let rule_key = key::object::<AlertRule>(scope, rule.name());
+    let rule_key = key::object::<AlertRule>(project_uid, rule.name());
     let stored_error = object::section::<Option<String>>(state, &rule_key, "error")?.flatten();
     if stored_error != error {
         object::put_section(&mut txn, state, &rule_key, "error", &error, Vec::new())?;
     }
 
     if !txn.is_empty() {
-        require_unchanged(&mut txn, scope, rule);
+        require_unchanged(&mut txn, project_uid, rule);
         // Every change writes this record, so a deposed leader cannot raise an alert again.
         require_unchanged_record(&mut txn, state, &key::section(&rule_key, "changed"));
         object::put_section(&mut txn, state, &rule_key, "changed", &now, Vec::new())?;
@@ -196,7 +197,7 @@ fn keeps_firing(rule: &Object<AlertRule>, alert: &Object<Alert>, now: Time) -> b
 }
 
 /// How many more alerts the rule's project may have.
-fn free_slots(state: &Snapshot, rule: &Object<AlertRule>, project: Option<Uuid>) -> usize {
+fn free_project_slots(state: &Snapshot, rule: &Object<AlertRule>, project: Option<Uuid>) -> usize {
     if rule.spec.scope == AlertScope::Cluster {
         return usize::MAX;
     }
@@ -349,7 +350,7 @@ fn refresh_alert(
 }
 
 /// Resolves a firing alert, or deletes a pending one.
-fn clear_alert(txn: &mut Txn, state: &Snapshot, alert: &Object<Alert>, now: Time) -> Result<()> {
+fn end_alert(txn: &mut Txn, state: &Snapshot, alert: &Object<Alert>, now: Time) -> Result<()> {
     if alert.status.state == AlertState::Pending {
         return delete_alert(txn, state, alert);
     }
@@ -428,7 +429,7 @@ pub fn maintain(state: &Snapshot, now: Time) -> Result<Txn> {
                 write_evaluation(&mut txn, state, alert, &evaluation, now)?;
             }
         } else {
-            clear_alert(&mut txn, state, alert, now)?;
+            end_alert(&mut txn, state, alert, now)?;
         }
 
         // Each changed alert adds a precondition. The remaining alerts are left to the next pass,
