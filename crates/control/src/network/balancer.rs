@@ -154,18 +154,21 @@ fn admit(
 
     check_new_references(state, txn, &project, spec, old.map(|old| &old.spec))?;
 
-    // The old floating IP is released only if the new spec no longer names it.
     if let Some(old) = old {
-        release_address(txn, state, project.uid, old, balancer.spec.floating_ip.as_ref())?;
+        let ip_to_keep = balancer.spec.floating_ip.as_ref();
+        release_address(txn, state, project.uid, old, ip_to_keep)?;
     }
-    let node = old.and_then(|old| old.status.node());
-    let address = hold_address(txn, state, project.uid, balancer, node)?;
+
+    // A floating IP is reserved for the node that the proxy is on now, if any. Only the planner
+    // assigns or moves the proxy, and it then updates the reservation.
+    let current_node = old.and_then(|old| old.status.node());
+    let listen_address = hold_address(txn, state, project.uid, balancer, current_node)?;
 
     // The ports that this load balancer already has are no conflict.
     let balancer_key = old.map(|old| key::object::<LoadBalancer>(Some(project.uid), old.name()));
     let mut rows = Vec::new();
     // There is one port for each listener, in the same order, or none with a floating IP.
-    for (index, port) in claimed_ports(&balancer.spec, address).iter().enumerate() {
+    for (index, port) in claimed_ports(&balancer.spec, listen_address).iter().enumerate() {
         ports::claim_port(state, txn, &project, port, &mut rows, balancer_key.as_deref())
             .map_err(|error| error.at(format!("spec.listeners[{index}].port")))?;
     }

@@ -279,6 +279,9 @@ fn reject_node_address(state: &Snapshot, address: Option<Ipv4Addr>) -> Result<()
 
 /// Writes a floating IP's binding: the network and the VMs' ports that it leads to. Rejects targets
 /// that cannot receive traffic, but only those that are new since the spec `before`.
+///
+/// A node may have gained the floating IP's own address. That too is checked only for each new VM
+/// or virtual address, so such a floating IP can still be detached.
 fn bind(
     request: &Request<'_>,
     txn: &mut Txn,
@@ -288,12 +291,12 @@ fn bind(
     let state = request.state;
     let project = request.project_ref()?.uid;
 
-    let target = floating.spec.virtual_address.as_ref();
+    let requested = floating.spec.virtual_address.as_ref();
     let new_virtual_address =
-        target.filter(|target| before.virtual_address.as_ref() != Some(*target));
-    if let Some(target) = new_virtual_address {
+        requested.filter(|address| before.virtual_address.as_ref() != Some(*address));
+    if let Some(address) = new_virtual_address {
         reject_node_address(state, floating.spec.address)?;
-        virtual_address::admit(state, txn, project, target)?;
+        virtual_address::admit(state, txn, project, address)?;
     }
 
     let binding = resolve_binding(state, project, &floating.spec);

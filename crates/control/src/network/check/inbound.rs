@@ -9,7 +9,7 @@ use novacron_model::{FloatingIp, Name, Object, Port, Vm};
 use novacron_store::object;
 
 use super::path::{Finder, Path, contains, replies_elsewhere};
-use super::traffic::ONLY_REQUESTS;
+use super::traffic::NAT_NEEDS_ICMP_REQUEST;
 use super::{Crossing, Peer, Traffic};
 use crate::events::display_ref;
 use crate::network::port;
@@ -117,21 +117,22 @@ impl Finder<'_> {
         all.into_iter().find(|floating| floating.spec.address.is_some_and(|own| address == own))
     }
 
-    /// The path from a client to the holder of a floating IP, or to the VMs that it leads to.
+    /// The path from a client to the VMs that a floating IP leads to, or to its holder: an object,
+    /// such as a load balancer, that has reserved the address.
     pub fn through_floating_ip(&self, floating: &Object<FloatingIp>, client: &Peer) -> Path {
         let subject = format!("floating IP \"{}\"", floating.name());
         if !client.is_ipv4() {
             return Path::blocked(format!("{subject} is an IPv4 address"));
         }
-        if !self.traffic.can_be_translated(client.is_ipv4()) {
-            return Path::blocked(ONLY_REQUESTS.to_owned());
+        if !self.traffic.can_pass_nat(client.is_ipv4()) {
+            return Path::blocked(NAT_NEEDS_ICMP_REQUEST.to_owned());
         }
 
-        // A holder, such as a load balancer, listens on its node, so no security group applies.
+        // A holder listens on the node itself, so no security group applies.
         if let Some(holder) = &floating.status.holder {
             let reason = format!("{subject} belongs to {}", display_ref(&holder.object));
             return match self.traffic {
-                Traffic::Port(_, port) if holder.ports.contains(&port) => {
+                Traffic::Port(_, port_number) if holder.ports.contains(&port_number) => {
                     Path::through(Vec::new(), reason)
                 }
                 Traffic::Icmp(_) => Path::through(Vec::new(), reason),
@@ -139,6 +140,7 @@ impl Finder<'_> {
             };
         }
 
+        // Each receiver is the port of a VM's NIC, with the traffic as it arrives there.
         let receivers = self.receivers(floating);
         let Some((first, _)) = receivers.first() else {
             return Path::blocked(format!("{subject} leads this traffic to no VM"));
@@ -161,7 +163,7 @@ impl Finder<'_> {
             ));
         }
 
-        // Several receivers share a virtual address. Any of them may hold it at the moment, so each
+        // Several receivers share a virtual address. Any of them may use it at the moment, so each
         // must accept the traffic.
         let enter = |(port, traffic): &(PortSpec, Traffic)| Crossing {
             traffic: *traffic,

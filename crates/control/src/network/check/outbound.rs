@@ -9,7 +9,7 @@ use novacron_model::{FloatingIp, Member, Name, Network, Node, Object, Port, Vm};
 use novacron_store::object;
 
 use super::path::{Finder, Path, contains, default_port};
-use super::traffic::ONLY_REQUESTS;
+use super::traffic::NAT_NEEDS_ICMP_REQUEST;
 use super::{Peer, Traffic};
 
 const DNS_PORT: u16 = 53;
@@ -119,8 +119,8 @@ impl Finder<'_> {
         if self.traffic == Traffic::Port(Protocol::Udp, addressing::VXLAN_PORT) {
             return Path::blocked("guests may not send VXLAN out of their network".to_owned());
         }
-        if !self.traffic.can_be_translated(to.is_ipv4()) {
-            return Path::blocked(ONLY_REQUESTS.to_owned());
+        if !self.traffic.can_pass_nat(to.is_ipv4()) {
+            return Path::blocked(NAT_NEEDS_ICMP_REQUEST.to_owned());
         }
 
         if let Some(floating) = self.floating_ip(to) {
@@ -137,8 +137,9 @@ impl Finder<'_> {
             return forbidden();
         }
 
-        // On the gateway node's remaining addresses, guests reach only port forwards. Any other
-        // destination is beyond what the check knows, and counts as reachable.
+        // The gateway node may have addresses besides its cluster address, on which guests reach
+        // only port forwards. Any other destination is beyond what the check knows, and counts as
+        // reachable.
         let has_destination_address = |name: &&Name| {
             let node = object::get::<Node>(self.state, None, name.as_str()).ok().flatten();
             let report = node.and_then(|node| node.status.report);

@@ -7,8 +7,9 @@ use novacron_model::network::check::NetworkCheckRequest;
 use novacron_model::network::security_group::{IpProtocol, SecurityRule, check_protocol_number};
 use novacron_model::{Error, Result};
 
-/// The reason if [`Traffic::can_be_translated`] is false.
-pub(super) const ONLY_REQUESTS: &str = "only ICMP requests, such as echo, can start a connection";
+/// The reason if [`Traffic::can_pass_nat`] is false.
+pub(super) const NAT_NEEDS_ICMP_REQUEST: &str =
+    "only ICMP requests, such as echo, can start a connection";
 const ECHO_REQUEST: u8 = 8;
 const ECHO_REQUEST_6: u8 = 128;
 const ROUTER_ADVERTISEMENT: u8 = 134;
@@ -98,7 +99,7 @@ impl Traffic {
     }
 
     /// Whether it starts a connection that can be translated. Of ICMP, only requests do.
-    pub fn can_be_translated(self, is_ipv4: bool) -> bool {
+    pub fn can_pass_nat(self, is_ipv4: bool) -> bool {
         match self {
             Self::Icmp(Some(kind)) if is_ipv4 => REQUESTS.contains(&kind),
             Self::Icmp(Some(kind)) => REQUESTS_6.contains(&kind),
