@@ -173,11 +173,11 @@ fn resolve_targets(state: &Snapshot, txn: &mut Txn, referrer: &Referrer) -> Resu
         let Some(meta) = read_meta(&record.value) else { continue };
         let target_row = row(REFERS_TO, &meta.uid);
         let was_bound = stored.is_some_and(|stored| stored.index.contains(&target_row));
-        // Only a new reference needs a guard. A target that `txn` deletes must not be written
-        // again, which would bring it back.
+        // For a new reference, the target is written back unchanged. A concurrent deletion or
+        // rename then fails to commit, and sees the reference when it is retried. A target that
+        // `txn` deletes is skipped, because the write would bring it back.
         if !was_bound && !txn.deletes.contains(&record.key) {
             check_target_not_deleting(target.reference, &meta)?;
-            // A concurrent deletion or rename is then admitted again, and sees the new reference.
             bump_revision(txn, record);
         }
         rows.insert(target_row);
