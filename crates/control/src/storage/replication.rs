@@ -203,9 +203,10 @@ pub(super) fn plan(
         return remove_all(state, replicated).map(Plan::commit);
     }
 
+    let vm = volume_copy::attached_vm(state, &ProjectRef::of(state, volume)?, volume)?;
+
     // The set of current copies must reflect the nodes' reports before a primary or a peer is
     // chosen from it.
-    let vm = volume_copy::attached_vm(state, &ProjectRef::of(state, volume)?, volume)?;
     if let Some(txn) = confirm_set(state, &replicated, now)? {
         return Ok(Plan::commit(txn));
     }
@@ -227,6 +228,9 @@ pub(super) fn plan(
 
 /// Forgets one copy that its node has deleted, or whose node was removed from the cluster. Returns
 /// `None` if there is no such copy; later passes handle any others.
+///
+/// `placement` lists the nodes that have a copy, and `set` those whose copy is current, which means
+/// that it has every acknowledged write.
 fn forget_deleted_copies(
     state: &Snapshot,
     replicated: &ReplicatedVolume,
@@ -237,10 +241,11 @@ fn forget_deleted_copies(
         |node: &Name| state.get(&key::object::<Node>(None, node.as_str())).is_none();
     let is_deleted = |node: &&Name| {
         let report = volume.status.replica_report(node);
-        // The request to delete a copy raises the set's generation. A report of the current
-        // generation shows that the node has seen it, and will not create the copy after all.
+        // The request to delete a copy raises the set's generation. A report of the latest
+        // generation shows that the node has seen the request, and will not create the copy again.
         let is_confirmed = report.is_some_and(|report| {
-            let is_gone = report.disk == ReplicaDisk::Absent && report.port.is_none();
+            let listens_for_peer = report.port.is_some();
+            let is_gone = report.disk == ReplicaDisk::Absent && !listens_for_peer;
             is_gone && report.set_generation == set.generation
         });
         is_node_removed(node) || is_confirmed
@@ -264,6 +269,7 @@ fn forget_deleted_copies(
     next.set.stale.retain(|stale| stale.node != *node);
 
     let report = key::section(key, &format!("{REPORTS}/{node}"));
+    // `freeing` lets this commit even if the store is full.
     let mut txn = next.to_txn(state)?.freeing();
     require_unchanged_record(&mut txn, state, &report);
     txn.deletes.push(Key::from(report));
@@ -296,8 +302,10 @@ fn remove_all(state: &Snapshot, mut replicated: ReplicatedVolume) -> Result<Txn>
 /// Applies the report of the only member of a volume's set of current copies. Returns `None` if the
 /// set has another size, or the report changes nothing.
 ///
-/// A set is unconfirmed if the other copy was removed without word from this member. A consistent
-/// disk confirms it. If the member may lack writes, the set becomes empty, which means unknown.
+/// A set is unconfirmed if the other copy was dropped from it, for example to be replaced, and the
+/// remaining member has not yet reported that its own disk works. A report of a consistent disk
+/// confirms the set. If the member may lack writes, the set is emptied: no copy is then known to be
+/// current.
 fn confirm_set(state: &Snapshot, replicated: &ReplicatedVolume, now: Time) -> Result<Option<Txn>> {
     let ReplicatedVolume { volume, placement, set, .. } = replicated;
     let [member] = &set.current[..] else { return Ok(None) };
@@ -307,9 +315,12 @@ fn confirm_set(state: &Snapshot, replicated: &ReplicatedVolume, now: Time) -> Re
         return Ok(None);
     }
 
-    // DRBD may have begun to resync the member from the copy that has just been replaced.
+    // Before the other copy was dropped, DRBD may have begun to resync the member from it. The
+    // member's data is then incomplete.
     let is_incomplete = report.disk == ReplicaDisk::Inconsistent && set.is_unconfirmed;
-    // The other copy may have taken writes alone after the member's disk failed.
+    // The other copy may have taken writes alone after the member's disk failed. In a confirmed
+    // set, that is no concern if the other copy never existed, or while the member is the primary,
+    // because DRBD then checks it.
     let peer_report = placement.peer_of(member).and_then(|peer| volume.status.replica_report(peer));
     let may_be_behind =
         report.has_failed() && set.doubts_failed_member(report.is_primary, peer_report);

@@ -70,8 +70,9 @@ pub(crate) fn volume_of_vm(state: &Snapshot, vm: &Object<Vm>) -> Result<Option<N
     Ok(None)
 }
 
-/// The pool's planner: forgets a node that is fenced or removed, which releases its lock and its
-/// volumes. A fenced node that returns adds itself again only after it has removed its fence.
+/// The pool's planner: forgets a node that is fenced or removed, so that other nodes can take over
+/// its metadata lock and its volumes. A node that returns adds itself again only once it is no
+/// longer marked as fenced.
 ///
 /// Each pass forgets one node. Only a SAN pool has a lock record, so other pools get an empty plan.
 pub(crate) fn plan(state: &Snapshot, pool_key: &str) -> Result<Plan> {
@@ -87,15 +88,16 @@ pub(crate) fn plan(state: &Snapshot, pool_key: &str) -> Result<Plan> {
             continue;
         }
 
-        // A node that returns meanwhile may write to the LUN again, and must keep its claims.
+        // `freeing` lets this commit even if the store is full.
         let mut txn = Txn::new().freeing();
+        // A node that returns meanwhile may write to the LUN again, and must stay listed.
         require_unchanged_record(&mut txn, state, &SanLock::key(pool));
         require_unchanged_record(&mut txn, state, &key::object::<Node>(None, name));
         require_still_lost(&mut txn, state, name);
 
         let mut new_lock = lock.without(name);
-        // After a restore of the cluster's state, an unlisted node may have volumes open too. So
-        // the end of this node's claims must be recorded explicitly.
+        // Normally, absence from `boot_ids` shows that a node can no longer write. After a restore
+        // of the cluster's state that list may be incomplete, so only an entry here shows it.
         if let Some(ended) = &mut new_lock.ended_since_restore {
             ended.insert(listed.clone());
         }

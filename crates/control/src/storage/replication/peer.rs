@@ -179,7 +179,8 @@ pub(super) fn plan(
 
     let node_lacking_copy = wanted_node.filter(|node| !replicated.placement.nodes.contains(node));
     if let Some(node) = node_lacking_copy {
-        if obstacle(state, &volumes, node)?.is_none() {
+        let can_get_copies = obstacle(state, &volumes, node)?.is_none();
+        if can_get_copies {
             return replace(state, &volumes, node, now).map(Plan::commit);
         }
         if migration.is_some() {
@@ -195,22 +196,26 @@ pub(super) fn plan(
     // No node is wanted, or it has its copy, or it cannot get one now. A rebuild may still be due.
     // Changes of a node without a copy do not wake this planner, so it retries on a timer.
     let retry_at = now.plus(RETRY_DELAY);
-    let rebuild_at = match rebuild_time(state, replicated)? {
-        // A rebuild would take the copy away from the target of a migration.
-        Some(time) if migration.is_none() => time,
-        _ if node_lacking_copy.is_some() => return Ok(Plan::wake(retry_at)),
-        _ => return Ok(Plan::default()),
+    let needs_retry = node_lacking_copy.is_some();
+
+    let mut rebuild_at = rebuild_time(state, replicated)?;
+    if migration.is_some() {
+        // A rebuild would take the copy away from the target of the migration.
+        rebuild_at = None;
+    }
+    let Some(rebuild_at) = rebuild_at else {
+        return Ok(if needs_retry { Plan::wake(retry_at) } else { Plan::default() });
     };
     if now < rebuild_at {
-        let wake = if node_lacking_copy.is_some() { retry_at.min(rebuild_at) } else { rebuild_at };
+        let wake = if needs_retry { retry_at.min(rebuild_at) } else { rebuild_at };
         return Ok(Plan::wake(wake));
     }
 
     if let Some(node) = choose_node(state, &volumes, replicated, vm)? {
         return replace(state, &volumes, &node, now).map(Plan::commit);
     }
-    // No node qualifies. One may do so after it has deleted an earlier copy, which it keeps until
-    // the unusable secondary is given up.
+    // No node qualifies. A node may be excluded only because it still has an earlier copy. Giving
+    // up the unusable secondary lets that node delete its copy, and qualify in a later pass.
     Ok(match give_up_secondary(state, replicated, now)? {
         Some(txn) => Plan::commit(txn),
         None => Plan::wake(retry_at),
