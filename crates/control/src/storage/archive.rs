@@ -134,14 +134,14 @@ impl<'a> ArchivedVolume<'a> {
     }
 
     /// Whether the volume was attached to another VM, or its VM is to run.
-    fn is_wanted(&self, archive: &VolumeArchive) -> Result<bool> {
+    fn is_needed_by_vm(&self, archive: &VolumeArchive) -> Result<bool> {
         let Some(owner) = self.vm()? else { return Ok(false) };
         let is_other_vm = Some(owner.meta.uid) != archive.vm_uid;
         Ok(owner.meta.deleting.is_none() && (is_other_vm || !vm::is_stopped(&owner)))
     }
 
     /// The commit point. The archive holds all data, so the volume no longer depends on an image.
-    fn commit(&self, archive: &VolumeArchive) -> Result<Txn> {
+    fn mark_archived(&self, archive: &VolumeArchive) -> Result<Txn> {
         if self.volume.meta.generation != archive.generation {
             return Err(Error::conflict("the volume was changed"));
         }
@@ -383,7 +383,7 @@ pub(super) fn adopt(
 
 /// Whether the volume's node may still delete the pool's copy. No other node may recall the volume
 /// into a shared pool meanwhile, because that deletion would remove the recalled file.
-pub(super) fn is_being_released(state: &Snapshot, volume: &Object<Volume>) -> bool {
+pub(super) fn awaits_pool_copy_deletion(state: &Snapshot, volume: &Object<Volume>) -> bool {
     let status = &volume.status;
     let is_member = |location: &Location| {
         state.get(&key::object::<Node>(None, location.node.as_str())).is_some()
@@ -426,18 +426,20 @@ pub(crate) fn plan(state: &Snapshot, volume: &Object<Volume>, now: Time) -> Resu
     let subject = ArchivedVolume::new(state, volume)?;
     let mut txn = Txn::new();
     let step = volume.status.archive_report().map(|progress| progress.step);
-    let is_needed_by_vm = subject.is_wanted(archive)?;
+    let is_needed_by_vm = subject.is_needed_by_vm(archive)?;
 
     match (archive.phase, step) {
-        // The node reports a step only when the upload has ended, with or without success.
+        // A VM that needs the volume interrupts the upload. Otherwise this waits for the node,
+        // which reports a step only when the upload has ended, with or without success.
         (ArchivePhase::Uploading, _) if is_needed_by_vm || step.is_some() => {
-            // The commit lets the node delete the pool's copy. If the upload has failed, or the
-            // volume was used or changed meanwhile, the archive is discarded instead.
+            // Marking the volume as archived lets the node delete the pool's copy. If the upload
+            // has failed, or the volume was used or changed meanwhile, the archive is discarded
+            // instead.
             if step == Some(ArchiveStep::Stored)
                 && !is_needed_by_vm
-                && let Ok(committed) = subject.commit(archive)
+                && let Ok(marked) = subject.mark_archived(archive)
             {
-                return Ok(Some(committed));
+                return Ok(Some(marked));
             }
             subject.put(&mut txn, archive, ArchivePhase::Discarding)?;
         }
@@ -449,7 +451,7 @@ pub(crate) fn plan(state: &Snapshot, volume: &Object<Volume>, now: Time) -> Resu
         // The `restoring` section is removed when the recall is complete.
         (ArchivePhase::Recalling, _) if volume.status.restoring.is_none() => {
             // If the recall has skipped damaged data, the archive stays in its repository, where it
-            // may still be repaired from a replica.
+            // may still be repaired from a replica. Its encryption key is marked as still needed.
             if has_lost_data(state, &subject.key, volume) {
                 mark_data_kept(state, &mut txn, Some(subject.project.uid), &archive.key, now)?;
                 subject.forget(&mut txn);

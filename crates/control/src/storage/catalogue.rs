@@ -42,10 +42,10 @@ pub(crate) fn resolve_entry(
     let image = Name::new(image_name(&entry)).map_err(|error| error.at(field))?;
     *name = Some(image.clone().into());
 
-    // An earlier field of the same request may have added the import already.
     let found =
         object::get::<Image>(request.state, Some(request.project_ref()?.uid), image.as_str())?;
     let needs_import = found.as_ref().is_none_or(|found| found.status.state == ImageState::Failed);
+    // An earlier field of the same request may have added the import already.
     if !needs_import || request.published.imported(image.as_str()).is_some() {
         return Ok(());
     }

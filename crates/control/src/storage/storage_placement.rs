@@ -175,16 +175,18 @@ pub(crate) fn finalise<K: Kind>(
     pool: &Name,
     location: Option<&Location>,
 ) -> Result<Option<Txn>> {
-    let cleaned = state.get(&key::section(object_key, key::CLEANED)).is_some();
+    let is_file_deleted = state.get(&key::section(object_key, key::CLEANED)).is_some();
     let shared_pool = shared(state, pool)?;
-    if !cleaned
+    if !is_file_deleted
         && let Some(location) = location
         && let Some(pool) = shared_pool
     {
+        // This is `None` as long as the present node can delete the file itself.
         return reassign(state, object, object_key, &pool, location);
     }
-    // Unlike `cleaned`, `is_cleaned` also holds if the node was removed. No other node can reach
-    // the file in its local pool, so the object is removed without it.
+
+    // In a local pool, only the file's node can delete it. The deletion waits until that node has
+    // reported, or was removed from the cluster; in that case the file is left behind.
     if location.is_some_and(|location| !is_cleaned(state, object_key, &location.node)) {
         return Ok(None);
     }

@@ -82,19 +82,22 @@ pub(crate) fn bind_to_node(
             continue;
         }
 
-        // Without its data section, the volume is created anew on the VM's node.
+        // The old file will be deleted, so no clone may be reading from it.
         volume_copy::require_no_copies(state, txn, &volume)?;
+
+        // Without its data section, the volume is created anew on the VM's node.
         storage_placement::relocate(txn, state, &volume_key, node)?;
         txn.deletes.push(Key::from(key::section(&volume_key, DATA)));
         let file = LeftoverFile { volume: volume.meta.uid, pool: pool.clone() };
         leftovers.entry(location.node.clone()).or_default().push(file);
     }
 
-    // A VM has one clean-up request for each node, so files that are still pending must stay in it.
+    // `status.left` has one clean-up request for each node that the VM has left files on. A new
+    // request replaces the stored one, so it must include the files that are still pending.
     let vm_key = key::object::<Vm>(Some(project), vm.name());
     for (previous, mut files) in leftovers {
-        let pending = vm.status.left.iter().filter(|left| left.node == previous);
-        files.extend(pending.flat_map(|left| left.files.clone()));
+        let pending = vm.status.left.iter().filter(|cleanup| cleanup.node == previous);
+        files.extend(pending.flat_map(|cleanup| cleanup.files.clone()));
         require_unchanged_record(txn, state, &key::section(&vm_key, &format!("{LEFT}/{previous}")));
         migration::request_cleanup(txn, state, &vm_key, &previous, files)?;
     }

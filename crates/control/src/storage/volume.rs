@@ -131,9 +131,9 @@ impl Resource for Volume {
         Ok(Admitted::task(txn, task))
     }
 
-    /// Fills in `status.reason` for a reader: what the search for the volume after a state restore
-    /// waits for, or why the volume has not been created yet. The reason is only informative, so a
-    /// failed look-up leaves it empty.
+    /// Fills in `status.reason` with what the volume waits for, while it is being created or while
+    /// its node searches for its data after a restore of the cluster's state. The reason is only
+    /// informative, so a failed look-up leaves it empty.
     fn complete(state: &Snapshot, volume: &mut Object<Self>) {
         let status = &volume.status;
         if status.is_being_searched() && volume.meta.deleting.is_none() {
@@ -144,8 +144,8 @@ impl Resource for Volume {
             return;
         }
 
-        // A volume gets a node only once its source is ready, but its image may still be on the
-        // way.
+        // A volume that has a node no longer waits for an import or another source. Its image may
+        // still have to be transferred to that node.
         if let Some(location) = &status.location {
             let project = ProjectRef::of(state, volume);
             let transfer = project.and_then(|project| {
@@ -419,7 +419,7 @@ pub(crate) fn assign_to_vm_node(
 
     if pool.spec.shared {
         // The present node has yet to delete the pool's copy, which would remove a recalled file.
-        if super::archive::is_being_released(state, volume) {
+        if super::archive::awaits_pool_copy_deletion(state, volume) {
             return refuse(format!(
                 "wait until node \"{current}\" has finished archiving it, or remove that node"
             ));
@@ -456,16 +456,16 @@ pub(crate) fn plan(state: &Snapshot, volume_key: &str, now: Time) -> Result<Plan
     Ok(Plan { wake: plan.wake.into_iter().chain(copies.wake).min(), ..plan })
 }
 
-/// Takes the next step of a volume's search, move, deletion, archive, restore, copy or creation, in
-/// that order of priority.
+/// Takes the next step of the first of these that applies to a volume: the search for its data, a
+/// move, its deletion, archiving, a restore from a backup, its creation, and the end of cloning.
 fn plan_lifecycle(
     state: &Snapshot,
     volume_key: &str,
     volume: &Object<Volume>,
     now: Time,
 ) -> Result<Plan> {
-    // After a restore, the cluster's state may be older than the storage. All other work waits
-    // until the volume's node has searched its pools for the data.
+    // A cluster state that was restored may be older than the storage. All other work waits until
+    // the volume's node has searched its pools for the data.
     if volume.status.search_requested_at.is_some() {
         let plan = volume_search::plan(state, volume_key, volume, now)?;
         // A node that was removed or has lost the pool cannot search, so another may take over.
@@ -534,7 +534,10 @@ fn reassign(
     volume_key: &str,
     location: &Location,
 ) -> Result<Option<Txn>> {
-    if volume.meta.deleting.is_none() && super::archive::is_being_released(state, volume) {
+    // An archived volume stays on its node until that node has deleted the pool's copy. If another
+    // node recalled the volume earlier, that deletion would remove the recalled file. This does not
+    // matter for a volume that is being deleted.
+    if volume.meta.deleting.is_none() && super::archive::awaits_pool_copy_deletion(state, volume) {
         return Ok(None);
     }
 
@@ -547,6 +550,7 @@ fn reassign(
             }
             Ok(txn)
         }
+        // A volume in a local pool can change nodes only if its data is in the archive alone.
         None if volume.status.attachment.is_none() && volume.status.is_released() => {
             super::archive::reassign(state, volume, volume_key, location)
         }

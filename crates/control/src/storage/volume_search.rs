@@ -80,6 +80,7 @@ pub(super) fn plan(
     volume: &Object<Volume>,
     now: Time,
 ) -> Result<Plan> {
+    // `freeing` lets this commit even if the store is full.
     let mut txn = Txn::new().freeing();
     require_unchanged_record(&mut txn, state, volume_key);
     require_unchanged_record(&mut txn, state, &key::section(volume_key, RESULT));
@@ -98,7 +99,8 @@ pub(super) fn plan(
 
         adopt_spec(state, &mut txn, &project, &mut updated, found, now)?;
         adopt_content(state, &mut txn, volume_key, volume, found)?;
-        // If the pool's copy may be incomplete, the archive and its key may still be needed.
+        // If the pool's copy may be incomplete, the archive may be the only complete one, so its
+        // encryption key is marked as still needed.
         if found.unconfirmed
             && let Some(stored) = status.needed_archive()
         {
@@ -110,20 +112,22 @@ pub(super) fn plan(
         return Ok(Plan::default());
     } else if status.search_error().is_some() {
         // The node keeps searching, so the request stays. Only an unfinished move is ended.
-        let cancelled = cancel_move(state, &mut txn, &project, volume, now)?;
-        return Ok(if cancelled { Plan::commit(txn) } else { Plan::default() });
+        let had_move = end_any_move(state, &mut txn, &project, volume, now)?;
+        return Ok(if had_move { Plan::commit(txn) } else { Plan::default() });
     }
 
-    // The search is over: the volume is being deleted, was found, or has no data yet. A move is
-    // never resumed; its task succeeds if `updated` is in the target pool.
-    cancel_move(state, &mut txn, &project, &updated, now)?;
+    // The search is over: the volume is being deleted or was found, or the node has reported
+    // neither data nor an error, because the volume has no data yet. A move is never resumed; its
+    // task succeeds if `updated` is in the target pool.
+    end_any_move(state, &mut txn, &project, &updated, now)?;
     delete_section(&mut txn, state, volume_key, REQUESTED_AT);
     delete_section(&mut txn, state, volume_key, RESULT);
     Ok(Plan::commit(txn))
 }
 
-/// Cancels the volume's move, and returns whether it had one.
-fn cancel_move(
+/// Ends the volume's move, and returns whether it had one. The move counts as cancelled unless the
+/// volume is in the target pool.
+fn end_any_move(
     state: &Snapshot,
     txn: &mut Txn,
     project: &ProjectRef,
@@ -221,17 +225,19 @@ fn adopt_content(
         delete_section(txn, state, volume_key, super::volume_copy::COPYING);
     }
 
-    // The `data` section is the node's earlier report on the volume's file. It is dropped for an
-    // archived or half-restored volume, which must not count as ready, and if it only describes a
-    // creation that had not succeeded.
+    // A restore in `Copy` mode makes its volume ready only at the end. In the other modes, the
+    // volume reads from the backup meanwhile, or existed before and is overwritten in place.
     let is_unusable = match &found.restore {
         Some(restore) => restore.mode == RestoreMode::Copy,
         None => found.archive.is_some(),
     };
+    // The `data` section is the node's earlier report on the volume's file. It is dropped if the
+    // volume must not count as ready, or if it describes a creation that had not succeeded.
     if is_unusable || volume.status.data.as_ref().is_some_and(|data| data.ready.is_none()) {
         delete_section(txn, state, volume_key, "data");
     }
 
+    // `RESTORING` holds the request for a restore, and "restored" the node's progress with it.
     let Some(restore) = &found.restore else {
         delete_section(txn, state, volume_key, RESTORING);
         delete_section(txn, state, volume_key, "restored");
@@ -259,20 +265,25 @@ fn note_difference(
     let expected_restore = status.unfinished_restore();
 
     let (level, finding) = match (expected_restore, &found.restore, &found.archive) {
+        // The node has found an unfinished restore from a backup.
         (_, Some(_), _) => (Level::Warning, "is incomplete, so its restore continues".to_owned()),
+        // The volume was archived after the cluster's state was saved.
         (_, _, Some(stored)) if !status.is_archived() => {
             (Level::Info, format!("was found in repository \"{}\"", stored.repository))
         }
-        // The state has an unfinished restore, but the pool cannot show whether it has ended.
+        // A restore from a backup was under way, and the pool cannot show whether it has ended.
+        // With a restore in place, a record of complete data may date from before it began.
         (Some(restore), _, None) if found.unconfirmed || restore.mode == RestoreMode::InPlace => {
             let source = status.describe_source(restore);
             let text = format!("is left as it is; check whether its restore from {source} ended");
             (Level::Warning, text)
         }
+        // The volume was archived, and the pool's file may be from an unfinished recall.
         (_, _, None) if status.is_archived() && found.unconfirmed => {
             let text = format!("was found in pool \"{pool}\"; check whether its recall ended");
             (Level::Warning, text)
         }
+        // The volume was recalled or moved after the cluster's state was saved.
         (_, _, None) if status.is_archived() || *pool != volume.spec.pool => {
             (Level::Info, format!("was found in pool \"{pool}\""))
         }
