@@ -56,7 +56,8 @@ fn undo(request: &mut Request<'_>, txn: &mut Txn, task: &Object<Task>) -> Result
         (Action::Import | Action::Cutover, BulkImport::KIND)
         | (Action::Check, Bmc::KIND)
         | (Action::Update, _) => Ok(()),
-        // Running migrations, backups, restores and trainings finish; no new ones start.
+        // These tasks consist of steps, such as the migrations of a balance, the backups of a
+        // policy run, or the restores of a failover. Running steps finish, and no new ones start.
         (Action::Balance | Action::Train | Action::Run | Action::Test | Action::Failover, _) => {
             Ok(())
         }
@@ -70,6 +71,8 @@ fn undo(request: &mut Request<'_>, txn: &mut Txn, task: &Object<Task>) -> Result
             delete_target::<Volume>(request, txn, task)
         }
         (Action::Create, Vm::KIND) => {
+            // A VM that is being deleted is not checked again: its deletion was admitted already,
+            // perhaps with `--unprotect`.
             if let Some(vm) = find_target::<Vm>(request, task)?
                 && vm.meta.deleting.is_none()
             {
