@@ -207,13 +207,13 @@ impl Guest {
 
     /// Opens the disk that will replace block node `node`, and returns the name of its own node.
     async fn open_move_target(&self, node: &str, plan: &DiskMove) -> Result<String> {
-        // If the source file has direct I/O from the VM's tuning profile, the target must keep it.
-        // No profile is passed below, but a drive that is marked `shared` gets direct I/O too.
+        // Shared storage needs direct I/O. If the source file has it from the VM's tuning profile,
+        // the target must keep it too.
         let nodes = self.block_nodes().await?;
         let is_direct =
             nodes.iter().any(|info| info["node-name"] == node && info["cache"]["direct"] == true);
         let is_file = matches!(plan.from.source, DiskSource::File(_));
-        let shared = plan.shared || (is_file && is_direct);
+        let needs_direct_io = plan.shared || (is_file && is_direct);
 
         // Only a block node is built from this drive. The guest keeps its device, so the serial
         // number, bus, boot index and limits are placeholders.
@@ -227,13 +227,15 @@ impl Guest {
             key: plan.to.key.clone(),
             read_only: false,
             limits: IoLimits::default(),
-            shared,
+            // This flag makes `DiskIo::for_drive` choose direct I/O without a tuning profile.
+            shared: needs_direct_io,
         };
 
         // QEMU has `io_uring` only for files and block devices.
         let io_uring =
             target.source.path().is_some() && TuningRecord::read(&self.run)?.uses_io_uring();
-        let io = DiskIo { io_uring, ..DiskIo::for_drive(&target, None) };
+        let tuning_profile = None;
+        let io = DiskIo { io_uring, ..DiskIo::for_drive(&target, tuning_profile) };
 
         let name = next_name(node);
         let block = io.apply(command::disk_block(&name, &target)?);

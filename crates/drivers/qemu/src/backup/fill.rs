@@ -50,22 +50,23 @@ impl Guest {
     /// Ends the instant restore of the disk at block node `node`, which has been filled with all
     /// data of its backing image, the backup. Removes the disk's NBD export and its backing image.
     ///
-    /// Only `block-stream` can drop that image: `blockdev-reopen` would make QEMU open the disk's
-    /// file again, which its user may not do. The job ends where the backing image does, so the
-    /// image is first cut to one sector.
+    /// Only a `block-stream` job can drop that image: `blockdev-reopen` would make QEMU open the
+    /// disk's file again, which it may not do after it has dropped its privileges.
     pub(super) async fn finish_fill(&self, node: &str) -> Result<()> {
         let id = fill_id(node);
         self.call("block-export-del", json!({"id": id, "mode": "hard"})).await?;
 
-        // A guest of an earlier release has no backing node of this name, and its job is running
-        // already.
-        let backup = helper("served", node);
-        if self.node_names().await?.contains(&backup) && self.fill_job(&id).await?.is_none() {
-            let cut_off = json!({
-                "node-name": backup, "driver": "raw", "file": helper("nbd", node), "size": 512,
-                "read-only": true,
+        // The job would visit every block of the backing image, although nothing is left to copy.
+        // So before the job starts, the image's node is shrunk to one sector. A guest that an older
+        // daemon has started lacks a node of this name, and its job is running already.
+        let backing_node = helper("served", node);
+        let can_shrink = self.node_names().await?.contains(&backing_node);
+        if can_shrink && self.fill_job(&id).await?.is_none() {
+            let one_sector = json!({
+                "node-name": backing_node, "driver": "raw", "file": helper("nbd", node),
+                "size": 512, "read-only": true,
             });
-            self.call("blockdev-reopen", json!({"options": [cut_off]})).await?;
+            self.call("blockdev-reopen", json!({"options": [one_sector]})).await?;
         }
 
         loop {

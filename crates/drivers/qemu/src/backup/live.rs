@@ -48,6 +48,11 @@ fn switch_options(disk: &str, target: &str) -> Value {
     json!({"driver": "raw", "node-name": name, "file": target, "discard": "unmap"})
 }
 
+/// The options that point a disk's switch node straight at the disk.
+fn filter_bypass_options(disk: &str) -> Value {
+    switch_options(disk, disk)
+}
+
 impl Guest {
     /// All named bitmaps, each with its node's name.
     pub(crate) async fn dirty_bitmaps(&self) -> Result<Vec<(String, DirtyBitmap)>> {
@@ -98,7 +103,7 @@ impl Guest {
         let bitmap = json!({"node": node, "name": new_bitmap, "persistent": persistent});
         self.call("block-dirty-bitmap-add", bitmap).await?;
 
-        self.call("blockdev-add", switch_options(node, node)).await?;
+        self.call("blockdev-add", filter_bypass_options(node)).await?;
         self.redirect_device(node, &helper("switch", node)).await?;
 
         let filter = json!({
@@ -251,6 +256,9 @@ impl Guest {
 
     /// Removes whatever exists of a capture's helper nodes and bitmap copies, and frees its scratch
     /// space. The caller must have removed the capture's exports.
+    ///
+    /// During a capture, the guest's device writes to `switch`, a pass-through node that can be
+    /// pointed at another child, and from there through the copy-before-write `filter` to the disk.
     pub(super) async fn release_capture(&self) -> Result<()> {
         // A removed export holds its node until its last request has ended.
         while self.export_ids().await?.iter().any(|id| id.starts_with(HELPER_PREFIX)) {
@@ -270,7 +278,7 @@ impl Guest {
                     // A filter that is in use blocks all other writers of the disk. So the switch
                     // node first bypasses the filter, and then the guest's device returns to the
                     // disk's own node.
-                    let options = [switch_options(node, node)];
+                    let options = [filter_bypass_options(node)];
                     self.call("blockdev-reopen", json!({"options": options})).await?;
                     self.redirect_device(&name, node).await?;
                 }

@@ -98,8 +98,9 @@ pub(super) fn write(qemu_img: &Path, disk: &DiskLayers, is_empty: bool) -> Resul
     let remote = OwnedFd::from(remote.into_std().map_err(no_pair)?);
 
     let mut command = Command::new(qemu_img);
-    // The default cache mode of `convert` never flushes, and the result of its final flush is lost.
-    // Only a path can be flushed again, so Ceph must acknowledge each write instead.
+    // `convert` does not flush in its default cache mode, and in the others it ignores the errors
+    // of its final flush. So `finish_writing` flushes a file or block device itself. A Ceph image
+    // has no path to flush, and is written without a cache instead.
     let cache = if disk.source.path().is_some() { "writeback" } else { "none" };
     // `-n` writes into the existing image, and `-W` allows writes out of order.
     command.args(["convert", "-n", "-W", "-t", cache, "--image-opts", "--target-image-opts"]);
