@@ -164,14 +164,14 @@ impl Session {
     /// spool report that an output file is full or closed, or that the program has exited.
     async fn relay(&mut self) -> Result<i32> {
         let mut pause = POLL_FIRST;
-        let mut active_at = Instant::now();
-        let mut event_at = Instant::now();
+        let mut last_activity_at = Instant::now();
+        let mut last_event_at = Instant::now();
         let mut empty_polls = 0_u64;
 
         loop {
             let mut is_active = self.spool.read_events().await?;
             if is_active {
-                event_at = Instant::now();
+                last_event_at = Instant::now();
                 empty_polls = 0;
             }
             for item in self.spool.read_output().await? {
@@ -182,12 +182,13 @@ impl Session {
                 empty_polls += 1;
             }
 
-            // A background process may hold the output open, so silence also counts as its end.
-            // Polls are counted as well as time, so that an overloaded guest can deliver its last
-            // output.
-            let is_quiet = !is_active && event_at.elapsed() > LINGER && empty_polls > LINGER_POLLS;
-            // The spool is idle unless output is held back until the guest has emptied a full file.
-            let has_output_ended = self.spool.is_drained() || (is_quiet && self.spool.is_idle());
+            // A background process may hold the output open after the program has exited. So the
+            // wait for it is limited, counting from the last event, such as the exit. The limit is
+            // in polls as well as time, so that an overloaded guest can deliver its last output.
+            let has_waited_enough =
+                !is_active && last_event_at.elapsed() > LINGER && empty_polls > LINGER_POLLS;
+            let has_output_ended =
+                self.spool.is_drained() || (has_waited_enough && !self.spool.has_blocked_output());
             if let Some(code) = self.spool.exit_code
                 && has_output_ended
             {
@@ -195,7 +196,7 @@ impl Session {
             }
 
             if !is_active {
-                self.check_idle(active_at.elapsed())?;
+                self.check_idle_timeout(last_activity_at.elapsed())?;
             }
 
             // Poll again at once while data flows, and ever less often while none does.
@@ -203,7 +204,7 @@ impl Session {
             let had_input = self.forward_input(max_wait).await?;
             if is_active || had_input {
                 pause = POLL_FIRST;
-                active_at = Instant::now();
+                last_activity_at = Instant::now();
             } else {
                 pause = (pause * 3 / 2).min(POLL_MAX);
             }
@@ -259,7 +260,7 @@ impl Session {
         Ok(true)
     }
 
-    fn check_idle(&self, idle: Duration) -> Result<()> {
+    fn check_idle_timeout(&self, idle: Duration) -> Result<()> {
         let Some(limit) = self.program.idle_timeout else { return Ok(()) };
         if idle.as_secs() < limit.0 {
             return Ok(());

@@ -230,9 +230,9 @@ impl Spool {
         self.outputs.iter().all(|output| output.state == OutputState::Drained)
     }
 
-    /// Whether no output is held back until the guest empties a file.
-    pub fn is_idle(&self) -> bool {
-        self.outputs.iter().all(|output| output.state != OutputState::Acknowledged)
+    /// Whether the guest has yet to empty a full output file, after which more output may follow.
+    pub fn has_blocked_output(&self) -> bool {
+        self.outputs.iter().any(|output| output.state == OutputState::Acknowledged)
     }
 
     pub fn takes_input(&self) -> bool {
