@@ -63,32 +63,21 @@ impl Guest {
         let was_running = self.run_state().await? == "running";
         self.call("stop", Value::Null).await?;
 
-        // Sync the disks first, while a disk failure can still abort the migration safely. The
-        // error is held back so that the guest is resumed, and matters only if the transfer is
-        // still running.
+        // Sync the disks first, while a disk failure can still abort the migration safely. A failed
+        // sync or query does not return early, because the guest may have to be resumed.
         let sync_result = self.await_mirrors(|job| job.done >= job.total).await;
-
-        // This error is held back too. Without its run state, however, the guest must stay paused:
-        // the transfer may have completed, so that the target runs it.
         let info = self.call("query-migrate", Value::Null).await;
+
+        // The transfer may have completed by now, so that the target runs the guest. If the run
+        // state cannot be read, the guest must therefore stay paused.
         if self.run_state().await? != "paused" {
             // QEMU has already reached the final pre-copy pass.
             tracing::debug!(uid = %self.handle.uid, "the migration ends without post-copy");
             return Ok(());
         }
 
-        // The marker comes before the switch, so that no daemon resumes the guest here once it may
-        // run on the target.
-        let is_transferring = info
-            .as_ref()
-            .is_ok_and(|info| matches!(info["status"].as_str(), Some("setup" | "active")));
-        let result = if is_transferring {
-            sync_result.and_then(|()| self.run.mark(Marker::PostCopySource))
-        } else {
-            info.map(drop)
-        };
-
-        if is_transferring && result.is_ok() {
+        let can_switch = self.prepare_post_copy(info, sync_result);
+        if matches!(can_switch, Ok(true)) {
             self.call("migrate-start-postcopy", Value::Null).await?;
         } else if was_running {
             tracing::debug!(
@@ -97,7 +86,22 @@ impl Guest {
             );
             self.call("cont", Value::Null).await?;
         }
-        result
+        can_switch.map(drop)
+    }
+
+    /// Marks the guest as the source of a post-copy, if its transfer is still running, and returns
+    /// whether it is. `info` is the result of `query-migrate`.
+    fn prepare_post_copy(&self, info: Result<Value>, disk_sync: Result<()>) -> Result<bool> {
+        let info = info?;
+        if !matches!(info["status"].as_str(), Some("setup" | "active")) {
+            return Ok(false);
+        }
+        disk_sync?;
+
+        // The marker comes before the switch, so that no daemon resumes the guest here once it may
+        // run on the target.
+        self.run.mark(Marker::PostCopySource)?;
+        Ok(true)
     }
 
     pub(super) async fn resume_post_copy(&self) -> Result<Streams> {
