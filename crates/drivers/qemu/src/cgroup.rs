@@ -66,7 +66,7 @@ impl Cgroups {
         cgroups.cpu = CpuController::probe(&cgroups.parents, &mounts, &memberships);
         // systemd needs a cgroup beside those of the guests for commands such as `ExecStopPost`.
         for parent in &cgroups.parents {
-            make_control_group(parent);
+            make_systemd_command_group(parent);
         }
         cgroups
     }
@@ -105,7 +105,7 @@ impl Cgroups {
         let is_delegated = !self.undelegated.is_empty();
         if has_controller && is_delegated {
             fs::write(group.join("cgroup.type"), "threaded")?;
-            make_control_group(parent);
+            make_systemd_command_group(parent);
         }
         Ok(())
     }
@@ -176,7 +176,7 @@ fn is_delegated(group: &Path) -> bool {
 
 /// Creates [`CONTROL`] as a threaded cgroup. systemd would create a domain cgroup, which can hold
 /// no process beside the guests' threaded ones. It removes the cgroup whenever the service stops.
-fn make_control_group(parent: &Path) {
+fn make_systemd_command_group(parent: &Path) {
     let kind = fs::read_to_string(parent.join("cgroup.type")).unwrap_or_default();
     if kind.trim() != "domain threaded" {
         return;

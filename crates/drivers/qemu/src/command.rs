@@ -248,8 +248,9 @@ impl Args {
         // bound and unbound memory.
         let only_backend = match cells {
             [only] => Some(backend("pc.ram", only)),
-            // With slots, the boot memory must be allocated before any module. Under TCG, a
-            // migration aborts QEMU once the first block that it allocated has been unplugged.
+            // Under TCG, a migration aborts QEMU if the first RAM block that it allocated has been
+            // unplugged. So with hot-plug slots, the boot memory gets an explicit backend, which
+            // QEMU allocates before those of the DIMMs.
             [] if machine.huge_pages || machine.slots.is_some() => Some(json!({
                 "qom-type": "memory-backend-ram", "id": "pc.ram", "size": machine.memory.0,
             })),

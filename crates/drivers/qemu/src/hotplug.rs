@@ -390,7 +390,7 @@ impl Guest {
         let mut reused = Vec::new();
         let mut free = Vec::new();
         for forward in to_add {
-            // A guest has its own user if QEMU has dropped its root privileges.
+            // `user` is the host user to which QEMU has dropped its root privileges, if any.
             if PRIVILEGED_PORTS.contains(&forward.host) && self.run.user().is_some() {
                 privileged.push(forward);
             } else if reuses_port(forward) {
@@ -403,9 +403,9 @@ impl Guest {
         // Keep existing forwards until the new ones are known to work.
         self.add_forwards(nic, &free).await?;
 
-        // The guest's user cannot bind a privileged port, so its forward must exist already. A
-        // refusal keeps the forwards that were just added: on the target of a migration, they are
-        // the ones that the guest had on the source.
+        // QEMU can bind a privileged port only at its start, so such a forward is accepted only if
+        // QEMU has it already. A refusal does not roll back `free`: a guest that has migrated here
+        // gets its unprivileged forwards back through this call, and must not lose them.
         for forward in privileged {
             if reuses_port(forward) || !self.has_forward(forward).await? {
                 let message = format!(

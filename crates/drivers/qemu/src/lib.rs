@@ -179,7 +179,7 @@ pub struct QemuHypervisor {
     /// Why the CPU features available to guests could not be determined.
     cpu_unknown: Option<String>,
     /// Why guests run as root.
-    as_root: Option<&'static str>,
+    why_guests_run_as_root: Option<&'static str>,
     /// Stops the driver's tasks when the driver is dropped. Guests keep running.
     _stop: DropGuard,
 }
@@ -255,9 +255,9 @@ impl QemuHypervisor {
         let runs = config.data_dir.join("run");
         std::fs::create_dir_all(&runs).map_err(|error| io_failed("create", &runs, &error))?;
 
-        // A root daemon gives each guest its own user, unless `as_root` has a reason why it cannot.
+        // A root daemon runs each guest as a separate host user, if it can.
         let is_privileged = rustix::process::geteuid().is_root();
-        let as_root =
+        let why_guests_run_as_root =
             if is_privileged { user::why_unavailable(config.own_users, &version) } else { None };
 
         // Dropping the driver cancels this token, which ends its tasks but not the guests.
@@ -267,7 +267,7 @@ impl QemuHypervisor {
             accelerator,
             features,
             no_io_uring: novacron_host::features::why_no_io_uring(),
-            own_users: is_privileged && as_root.is_none(),
+            own_users: is_privileged && why_guests_run_as_root.is_none(),
             cgroups: Cgroups::probe(),
             devices: passthrough::HostDevices::new(&config),
             links: open_links()?.map(Arc::new),
@@ -296,14 +296,20 @@ impl QemuHypervisor {
             cpu: cpu.as_ref().ok().cloned(),
             machine_types: shared.features.machine_types.clone(),
         };
-        Ok(Self { shared, capabilities, cpu_unknown: cpu.err(), as_root, _stop: stop.drop_guard() })
+        Ok(Self {
+            shared,
+            capabilities,
+            cpu_unknown: cpu.err(),
+            why_guests_run_as_root,
+            _stop: stop.drop_guard(),
+        })
     }
 
     /// Warnings about this node's limitations, as sentences for users.
     pub fn remarks(&self) -> Vec<String> {
         let mut remarks = Vec::new();
 
-        if let Some(why) = self.as_root {
+        if let Some(why) = self.why_guests_run_as_root {
             remarks.push(format!("guests run as root: {why}"));
         }
         if self.shared.cgroups.is_empty() {
@@ -468,7 +474,7 @@ impl Hypervisor for QemuHypervisor {
             return Err(still_running(uid));
         }
 
-        self.shared.devices.release(uid, &[]).await;
+        self.shared.devices.release_all(uid).await;
         self.run_dir(uid).remove()?;
 
         let state_dir = VmStateDir::new(&self.shared.config.data_dir, uid);
@@ -760,9 +766,9 @@ async fn reap(shared: Arc<Shared>, guest: Arc<Guest>) {
         "the guest's process ended"
     );
 
-    // All host devices are released (none is kept) before the guest counts as gone, so that they
-    // are free for its next start.
-    shared.devices.release(uid, &[]).await;
+    // The host devices are released before the guest counts as gone, so that they are free for its
+    // next start.
+    shared.devices.release_all(uid).await;
 
     let output = qemu_output(&guest.run, shared.largest_file, 4096);
     shared.exit_reasons.lock().insert(uid, failure::exit_reason(ended.as_deref(), &output));

@@ -58,9 +58,14 @@ impl HostDevices {
         Ok(claimed)
     }
 
+    /// Returns all of a VM's devices to the host.
+    pub async fn release_all(&self, vm: Uuid) {
+        self.release_except(vm, &[]).await;
+    }
+
     /// Returns a VM's devices to the host, except those in `keep`. After a failure the claim stays,
     /// and the VM's next exit, the next claim or the next daemon tries again.
-    pub async fn release(&self, vm: Uuid, keep: &[AssignedDevice]) {
+    pub async fn release_except(&self, vm: Uuid, keep: &[AssignedDevice]) {
         if !self.claims.owners().contains(&vm) {
             return;
         }
@@ -86,7 +91,7 @@ impl Shared {
         for vm in self.devices.claims.owners() {
             if matches!(self.find(vm), Ok(None)) {
                 tracing::info!(uid = %vm, "releasing the host devices of a guest that has exited");
-                self.devices.release(vm, &[]).await;
+                self.devices.release_all(vm).await;
             }
         }
     }
@@ -118,14 +123,15 @@ impl Passthrough for QemuHypervisor {
     }
 
     /// Makes `devices` the guest's host devices: unplugs all others, and plugs those that it lacks.
-    /// Stops at the first device that fails.
+    /// Stops at the first device that fails. A device is claimed from the host before it is
+    /// plugged, and released to the host after it is unplugged.
     async fn set_devices(&self, handle: &Handle, devices: &[AssignedDevice]) -> Result<()> {
         let guest = self.guest(handle)?;
         let host = &self.shared.devices;
 
-        // After a failed unplug, the devices unplugged before it stay claimed until a later call
-        // gets past this loop or the guest exits. A release would have to spare the IOMMU group of
-        // the device that the guest still has, which `devices` does not describe.
+        // A failed unplug skips the release at the end, which knows only `devices`, and so would
+        // not spare the IOMMU group of the device that is stuck in the guest. The devices that were
+        // unplugged before it are released by a later call, or when the guest exits.
         let wanted: Vec<String> = devices.iter().map(device_id).collect();
         for id in guest.host_device_ids().await?.iter().filter(|id| !wanted.contains(id)) {
             let guest = &guest;
@@ -148,7 +154,7 @@ impl Passthrough for QemuHypervisor {
         let present = guest.host_device_ids().await?;
         let mut in_use = devices.to_vec();
         in_use.retain(|device| present.contains(&device_id(device)));
-        host.release(handle.uid, &in_use).await;
+        host.release_except(handle.uid, &in_use).await;
         result
     }
 }

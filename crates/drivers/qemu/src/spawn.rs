@@ -1,4 +1,4 @@
-//! Spawns QEMU so that it outlives the daemon: in its own session, with only the given sockets
+//! Spawns QEMU so that it outlives the daemon: in its own session, with only the given descriptors
 //! inherited from the daemon, and with its output in a bounded log.
 
 use std::ffi::OsString;
@@ -24,18 +24,18 @@ pub(super) struct Launch<'a> {
     /// The initial CPU affinity; `None` does not restrict it.
     pub cpus: Option<CpuSet>,
     /// Whether the process gets a private userfaultfd device.
-    pub own_device: bool,
+    pub private_userfaultfd: bool,
     /// Whether the process may lock any amount of memory.
     pub locks_memory: bool,
     /// Receives standard output and standard error.
     pub log: File,
     /// Sockets, taps and pipes, kept open under the same numbers.
-    pub sockets: Vec<OwnedFd>,
+    pub descriptors: Vec<OwnedFd>,
 }
 
 impl Launch<'_> {
     /// Spawns QEMU in its own session, so that it outlives the daemon, and returns its pid. Of the
-    /// daemon's descriptors, it inherits only the log and `sockets`. The caller must reap it.
+    /// daemon's open files, it inherits only the log and `descriptors`. The caller must reap it.
     pub fn start(self) -> io::Result<u32> {
         let mut command = Command::new(self.binary);
         command
@@ -49,9 +49,9 @@ impl Launch<'_> {
             .stdout(self.log.try_clone()?)
             .stderr(self.log);
 
-        let sockets: Vec<RawFd> = self.sockets.iter().map(AsRawFd::as_raw_fd).collect();
+        let descriptors: Vec<RawFd> = self.descriptors.iter().map(AsRawFd::as_raw_fd).collect();
         let cpus = self.cpus;
-        let own_device = self.own_device;
+        let private_userfaultfd = self.private_userfaultfd;
         // SAFETY: both hooks only make system calls; they neither allocate nor take locks, as
         // required between fork and exec. The descriptors stay open until `spawn` returns.
         unsafe {
@@ -60,7 +60,9 @@ impl Launch<'_> {
                 // child.
                 command.pre_exec(|| super::passthrough::allow_locked_memory(None));
             }
-            command.pre_exec(move || prepare_child(&sockets, cpus.as_ref(), own_device));
+            command.pre_exec(move || {
+                detach_and_restrict_child(&descriptors, cpus.as_ref(), private_userfaultfd)
+            });
         }
 
         let child = command.spawn()?;
@@ -68,16 +70,20 @@ impl Launch<'_> {
     }
 }
 
-/// Detaches the child from the daemon, and leaves only `sockets` open for QEMU. Runs between fork
-/// and exec, so it must not allocate or log.
-fn prepare_child(sockets: &[RawFd], cpus: Option<&CpuSet>, own_device: bool) -> io::Result<()> {
+/// Detaches the child from the daemon, and leaves only `descriptors` open for QEMU. Runs between
+/// fork and exec, so it must not allocate or log.
+fn detach_and_restrict_child(
+    descriptors: &[RawFd],
+    cpus: Option<&CpuSet>,
+    private_userfaultfd: bool,
+) -> io::Result<()> {
     rustix::process::setsid()?;
 
     if let Some(cpus) = cpus {
         // An invalid CPU set is reported later, when the threads are pinned.
         let _ = rustix::thread::sched_setaffinity(None, cpus);
     }
-    if own_device {
+    if private_userfaultfd {
         // Pre-copy does not need the device, and post-copy reports its absence before it starts.
         let _ = super::user::use_device();
     }
@@ -87,8 +93,8 @@ fn prepare_child(sockets: &[RawFd], cpus: Option<&CpuSet>, own_device: bool) -> 
     rustix::process::setrlimit(Resource::Core, none)?;
 
     close_all_at_exec()?;
-    for socket in sockets {
-        rustix::io::fcntl_setfd(borrow(*socket), FdFlags::empty())?;
+    for descriptor in descriptors {
+        rustix::io::fcntl_setfd(borrow(*descriptor), FdFlags::empty())?;
     }
     Ok(())
 }

@@ -115,12 +115,12 @@ impl Shared {
 
         let launched = claimed.and_then(|devices| self.launch(machine, run, taps, devices));
         if launched.is_err() {
-            self.devices.release(machine.uid, &[]).await;
+            self.devices.release_all(machine.uid).await;
         }
         let pid = launched?;
 
         let Some(process) = self.process(machine.uid, pid)? else {
-            self.devices.release(machine.uid, &[]).await;
+            self.devices.release_all(machine.uid).await;
             return Err(self.start_failed(machine, run));
         };
         Ok(process)
@@ -145,7 +145,7 @@ impl Shared {
         // A post-copy needs a userfaultfd device that the guest's user can open, and a second
         // monitor. A pre-copy works without the device, so the start continues if it cannot be
         // made.
-        let own_device = machine.incoming
+        let private_userfaultfd = machine.incoming
             && user.is_some_and(|user| user::make_device(run.path(), user).is_ok());
         if machine.incoming {
             oob_monitor::make(run)?;
@@ -200,12 +200,12 @@ impl Shared {
             binary: &self.config.binary,
             arguments: &arguments,
             dir: &work_dir,
-            own_device,
+            private_userfaultfd,
             // All but USB devices use VFIO, which pins the guest's memory.
             locks_memory: machine.devices.iter().any(|device| device.bus != DeviceBus::Usb),
             cpus: machine.affinity.as_ref().map(affinity::union_mask),
             log,
-            sockets: descriptors,
+            descriptors,
         };
         launch.start().map_err(|error| no_qemu(&self.config.binary, &error))
     }
