@@ -63,7 +63,7 @@ pub struct LeaderSearch {
     /// The member to ask next, if there is a reason to prefer one.
     candidate: Option<u64>,
     /// The last request went to a member that was chosen in turn.
-    is_guessing: bool,
+    was_round_robin: bool,
     turn: usize,
 }
 
@@ -73,8 +73,8 @@ impl LeaderSearch {
         let members: Vec<&Peer> = members.into_iter().collect();
         let candidate = self.candidate.take();
         let preferred = members.iter().find(|peer| Some(peer.number) == candidate);
-        self.is_guessing = preferred.is_none();
-        if self.is_guessing {
+        self.was_round_robin = preferred.is_none();
+        if self.was_round_robin {
             self.turn += 1;
         }
 
@@ -91,7 +91,7 @@ impl LeaderSearch {
 
         // Following only one hint at a time gives every member its turn.
         let hint = response.and_then(|response| response.leader);
-        self.candidate = hint.filter(|leader| self.is_guessing && *leader != peer.number);
+        self.candidate = hint.filter(|leader| self.was_round_robin && *leader != peer.number);
         RenewResponse::Refused
     }
 }
@@ -131,7 +131,8 @@ impl Leases {
     /// Asks one member, the presumed leader, to renew this node's lease. If that is another member,
     /// `call_leader` calls [`Leases::handle_renewal`] on it, and yields `None` without a response.
     ///
-    /// No response counts as a refusal. After a refusal, later calls try the other members too.
+    /// A missing response is treated as a refusal. Raft's view on this node may be stale, so after
+    /// a refusal, later calls try the other members too.
     pub async fn renew<F: Future<Output = Option<LeaseResponse>>>(
         &self,
         store: &RaftStore,
@@ -142,14 +143,14 @@ impl Leases {
             return RenewResponse::Alone;
         }
 
-        // A leader that Raft has newly named is asked first. Without such a candidate, the search
-        // guesses by asking the members in turn, because Raft's view on this node may be stale.
-        let mut leader = store.leader();
-        let raft_leader = *leader.borrow_and_update();
+        // `search` picks its `candidate` if it has one, and otherwise the members in round-robin
+        // order. Whenever Raft names another leader, that member becomes the candidate.
+        let mut leader_watch = store.leader();
+        let raft_leader = *leader_watch.borrow_and_update();
         let peer = {
-            let (search, known_leader) = &mut *self.search();
-            if *known_leader != raft_leader {
-                *known_leader = raft_leader;
+            let (search, last_raft_leader) = &mut *self.search();
+            if *last_raft_leader != raft_leader {
+                *last_raft_leader = raft_leader;
                 search.candidate = raft_leader;
             }
             search.next(&members)
@@ -165,15 +166,16 @@ impl Leases {
         let response = tokio::select! {
             response = request => response,
             // The previous leader may never respond.
-            _ = leader.changed() => None,
+            _ = leader_watch.changed() => None,
         };
 
-        // A new leader refuses until it has committed its tenure record. So after each guess that
-        // brings no hint, the leader that Raft names is asked again.
-        let (search, known_leader) = &mut *self.search();
+        // Raft's leader may have refused only because it is new: it grants no lease until it has
+        // recorded its leadership in the store. So it is asked again after each round-robin request
+        // that has yielded no other candidate.
+        let (search, last_raft_leader) = &mut *self.search();
         let outcome = search.record(&peer, response.as_ref());
-        if search.candidate.is_none() && search.is_guessing {
-            search.candidate = *known_leader;
+        if search.candidate.is_none() && search.was_round_robin {
+            search.candidate = *last_raft_leader;
         }
         outcome
     }

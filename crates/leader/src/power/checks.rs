@@ -59,14 +59,16 @@ pub(super) async fn run(control: &PowerControl) {
         schedules.retain(|node, schedule| {
             schedule.next_at.is_none() || bmcs.iter().any(|bmc| bmc.name() == node)
         });
-        // Only the checks of a responding node that could become the leader count.
+        // This loop runs on every replica, but only the healthy ones that could become the leader
+        // check the BMCs: any of them may have to fence the current leader.
         if bmcs.is_empty() || !checks::is_checker(&state, control.node.as_str()) {
             continue;
         }
 
         for bmc in bmcs {
-            // The basis is the state whose change makes a check due at once. A BMC has none, and
-            // must not be contacted, if its node's name may stand for another machine by now.
+            // `basis` holds the facts whose change makes a check due at once, such as the BMC's
+            // generation and its node's health. It is `None` if the node is no longer the cluster
+            // member for which the BMC was set: that BMC may control another machine.
             let Some(basis) = CheckBasis::of_bmc(&state, &bmc) else { continue };
             let is_due = schedules.get(bmc.name()).is_none_or(|schedule| schedule.is_due(basis));
             if is_due && running.len() < CONCURRENT_MAX {

@@ -93,11 +93,10 @@ async fn change_power(control: &PowerControl, pending: &PendingOperation) -> Res
     let bmc = control.connect(&pending.bmc.spec)?;
     let action = pending.operation.action;
 
-    // `record_off` stores that the machine was seen off, which may fence a lost node. Before a
-    // power-on, it also keeps fencing and a new leader from cutting the power during the boot: a
-    // cycle that is resumed skips this step.
+    // A cycle that a new leader resumes skips this step if the power-off is recorded already.
     if pending.needs_power_off() {
         power_off(control, pending, &bmc).await?;
+        // If the node is lost, this record may also mark it as fenced.
         commit(control, |state, now| pending.record_off(state, now)).await?;
         if action != PowerAction::Cycle {
             return Ok(());
@@ -107,7 +106,8 @@ async fn change_power(control: &PowerControl, pending: &PendingOperation) -> Res
 
     match bmc.power_state().await {
         Ok(PowerState::On) => return Ok(()),
-        // A cycle has recorded this already.
+        // Before a power-on, `record_off` stores a marker that keeps fencing and a new leader from
+        // cutting the power during the boot. A plain power-on stores it here; a cycle did so above.
         Ok(PowerState::Off) if action == PowerAction::On => {
             commit(control, |state, now| pending.record_off(state, now)).await?;
         }
