@@ -155,8 +155,8 @@ pub(crate) fn plan(
         return schedule::plan(state, vm_key, &vm, now);
     }
 
-    // The reservation of CPUs and memory is left alone during a migration, so this step can precede
-    // the check for one.
+    // The next two steps also run during a migration. `reservation::plan` then does nothing, and
+    // `port::plan` changes only the network ports, not the VM.
     let reservation_plan = reservation::plan(state, &vm, now)?;
     if reservation_plan.txn.is_some() {
         return Ok(reservation_plan);

@@ -35,7 +35,7 @@ pub(crate) fn place(
     constraints: &PlacementConstraints,
     now: Time,
 ) -> Result<Txn> {
-    let Assignment { node, share } = assignment;
+    let Assignment { node, share: allocation } = assignment;
     let name = Name::new(node.name())?;
     if capacity::of(node).is_none() {
         return Ok(Txn::new());
@@ -54,12 +54,12 @@ pub(crate) fn place(
     let old_placement = vm.status.placement.clone().unwrap_or_default();
     txn.counters.extend(capacity::release(&old_placement));
     replicas::release_reservation(&mut txn, state, vm_key, vm);
-    txn.counters.extend(capacity::allocate(node, share));
+    txn.counters.extend(capacity::allocate(node, allocation));
 
     // Operations that still carry the epoch of the earlier placement are rejected.
     let epoch = old_placement.epoch + 1;
     let mut placement = Placement { node: Some(name.clone()), epoch, ..Placement::default() };
-    share.clone().write(&mut placement);
+    allocation.clone().write(&mut placement);
     let groups = constraints.groups.iter().map(|members| &members.group);
     let rows = group::rows(groups.clone(), node);
     object::put_section(&mut txn, state, vm_key, PLACEMENT, &placement, rows)?;
@@ -80,6 +80,8 @@ pub(crate) fn place(
     // A local volume that no VM has used holds no data of its own, so it is created anew on the
     // node.
     unused_volume::bind_to_node(&mut txn, state, project.uid, vm, &name)?;
+
+    // Other local volumes change their node only if a migration has copied them.
     for local in &constraints.local {
         relocate_local_volume(&mut txn, state, project, local, &name)?;
     }

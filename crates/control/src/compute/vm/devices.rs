@@ -111,8 +111,8 @@ pub(super) fn release_unused(
     let Some(name) = &placement.node else { return Ok(None) };
     let Some(node) = object::get::<Node>(state, None, name.as_str())? else { return Ok(None) };
 
-    let share = VmAllocation { devices: still_requested, ..VmAllocation::of(placement) };
-    let counters = capacity::resize(&node, placement, &share);
+    let allocation = VmAllocation { devices: still_requested, ..VmAllocation::of(placement) };
+    let counters = capacity::resize(&node, placement, &allocation);
     // With `frees`, the store accepts the transaction even when its disk is nearly full.
     let mut txn = Txn { frees: true, counters, ..Txn::new() };
     require_unchanged(&mut txn, Some(ProjectRef::of(state, vm)?.uid), vm);
@@ -121,7 +121,7 @@ pub(super) fn release_unused(
     require_unchanged_record(&mut txn, state, &key::section(vm_key, "runtime"));
 
     let mut placement = placement.clone();
-    share.write(&mut placement);
+    allocation.write(&mut placement);
     let rows = scheduler::placement_rows(state, vm_key);
     object::put_section(&mut txn, state, vm_key, PLACEMENT, &placement, rows)?;
     Ok(Some(txn))

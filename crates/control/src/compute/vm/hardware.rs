@@ -189,8 +189,9 @@ fn check_images_on_node(
     Ok(())
 }
 
-/// Releases the host devices, ports, networks and node capacity that only the guest's previous
-/// configuration used. Each stays reserved until the guest matches that part of the spec.
+/// Releases what only the guest's previous configuration used: host devices once the guest has the
+/// spec's devices, ports and networks once it has the spec's NICs, and node capacity once it has
+/// both the spec's NICs and its size.
 ///
 /// Returns the first release that is due, and leaves the others to the planner's next run. A VM
 /// without a running guest always counts as matching its spec.
@@ -205,8 +206,8 @@ pub(super) fn release_unused(
         return Ok(Some(txn));
     }
 
-    // Ports, networks and MAC addresses are held by the index rows of the spec. While the guest's
-    // NICs differ, the release of capacity below waits too.
+    // Ports, networks and MAC addresses are held by the VM's index rows. The rows are rebuilt from
+    // the spec below, which would free those that the guest's old NICs still use.
     if !guest_matches(vm, |actual, wanted| actual.nics == wanted.nics) {
         return Ok(None);
     }
@@ -251,7 +252,7 @@ fn correct_allocation(state: &Snapshot, vm_key: &str, vm: &Object<Vm>) -> Result
     let resources = ResourceRequest::of(&vm.spec);
     let corrected =
         capacity::corrected_allocation(state, &node, &resources, placement, is_live(vm));
-    let Some((share, counters)) = corrected else { return Ok(None) };
+    let Some((allocation, counters)) = corrected else { return Ok(None) };
 
     let mut txn = Txn { frees: true, counters, ..Txn::new() };
     let project = ProjectRef::of(state, vm)?;
@@ -262,7 +263,7 @@ fn correct_allocation(state: &Snapshot, vm_key: &str, vm: &Object<Vm>) -> Result
     require_unchanged_record(&mut txn, state, &key::section(vm_key, "runtime"));
 
     let mut placement = placement.clone();
-    share.write(&mut placement);
+    allocation.write(&mut placement);
     let rows = scheduler::placement_rows(state, vm_key);
     object::put_section(&mut txn, state, vm_key, PLACEMENT, &placement, rows)?;
     Ok(Some(txn))

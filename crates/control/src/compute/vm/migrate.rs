@@ -52,8 +52,9 @@ pub fn migrate(
     // `no_conflict` makes the commit fail if a conflicting activity begins meanwhile.
     let subject = Subject::vm(request.state, vm)?;
     let mut no_conflict = subject.admit(migration_operation(vm))?;
-    // Only the node that has a SAN volume can copy it, so the VM cannot leave while a clone or
-    // template is made from it. `disks_to_move` checks the same for local volumes.
+    // A clone or template of a SAN volume is made by the node that has the volume, so the VM cannot
+    // leave meanwhile. `MigrateDisks` is the operation that is refused during such work. For local
+    // volumes, `disks_to_move` checks it.
     if crate::storage::san::volume_of_vm(request.state, vm)?.is_some() {
         no_conflict.merge(subject.admit(Operation::MigrateDisks)?);
     }
@@ -78,9 +79,9 @@ pub fn migrate(
     resized.spec.cpus = needs.cpus;
     resized.spec.memory = needs.memory;
     let to = match choose_target(request.state, &resized, &constraints, body) {
-        // The first attempt allows only nodes with current copies of the replicated volumes. Other
-        // nodes are the fallback, because a volume has only one current copy while its second one
-        // is moved. If they fail too, the second error is reported.
+        // No node that has current replicas of the volumes can take the VM, so the nodes that could
+        // receive replicas are tried too. They come second, because a volume has no redundancy
+        // while a replica moves.
         Err(_) if !constraints.replicated.is_empty() => {
             constraints.allow_new_copies(request.state)?;
             choose_target(request.state, &resized, &constraints, body)?
@@ -88,8 +89,8 @@ pub fn migrate(
         chosen => chosen?,
     };
 
-    let has_copies = constraints.copies_missing_on(to.node.name()).next().is_none();
-    let has_nothing_to_copy = !live && constraints.local.is_empty() && has_copies;
+    let target_has_replicas = constraints.copies_missing_on(to.node.name()).next().is_none();
+    let has_nothing_to_copy = !live && constraints.local.is_empty() && target_has_replicas;
     let mut admitted = if has_nothing_to_copy {
         move_stopped(request, &project, vm, &to, &constraints)?
     } else {
@@ -177,6 +178,7 @@ fn ineligible_nodes(
         let reason = if name == *from {
             Some("it is there already".to_owned())
         } else if node.status.held().is_some() {
+            // After `stop-guests`, the node keeps all its guests stopped for a host shutdown.
             Some("it has shut its guests down".to_owned())
         } else if needs_post_copy && !supports_post_copy(&node) {
             Some("it may not use userfaultfd, which a post-copy needs".to_owned())
@@ -304,7 +306,7 @@ fn choose_target(
 }
 
 /// Requires that a running guest keeps its NUMA topology on the target.
-fn check_cells(vm: &Object<Vm>, from: &Placement, to: &Assignment) -> Result<()> {
+fn check_keeps_numa_topology(vm: &Object<Vm>, from: &Placement, to: &Assignment) -> Result<()> {
     let guest_cells = |cells: &[CellShare]| match vm.spec.numa {
         NumaPolicy::Strict => cells.len().max(1),
         NumaPolicy::Preferred | NumaPolicy::Interleave => 1,
@@ -365,7 +367,7 @@ fn start_migration(
     request: &mut Request<'_>,
     project: &ProjectRef,
     vm: &Object<Vm>,
-    to: &Assignment,
+    assignment: &Assignment,
     parameters: &MigrationParameters<'_>,
 ) -> Result<Admitted> {
     let state = request.state;
@@ -377,7 +379,7 @@ fn start_migration(
 
     let mut txn = Txn::new();
     if live {
-        check_cells(vm, &placement, to)?;
+        check_keeps_numa_topology(vm, &placement, assignment)?;
     } else {
         // An offline migration relies on there being no guest, but the node may be about to restart
         // one.
@@ -388,14 +390,15 @@ fn start_migration(
     let new = put_spec(&mut txn, state, vm, vm.clone(), None)?;
     require_unchanged_record(&mut txn, state, &key::section(&vm_key, PLACEMENT));
 
-    // The failover reservation may be on the target, where the VM would count twice.
-    let Assignment { node: to, share } = to;
+    let Assignment { node: to, share: allocation } = assignment;
     require_unchanged(&mut txn, None, to);
+    // The failover reservation may be on the target, where the VM would count twice.
     super::replicas::release_reservation(&mut txn, state, &vm_key, vm);
-    txn.counters.extend(capacity::allocate(to, share));
+    txn.counters.extend(capacity::allocate(to, allocation));
 
     let disks = storage_migration::disks_to_move(state, &mut txn, project, vm, constraints, live)?;
-    // A node may have written a report after an earlier migration ended.
+    // A node may have reported on an earlier migration after it ended. That report must not be
+    // taken for the progress of this one.
     migration::clear(&mut txn, state, &vm_key);
     // Each placement raises the epoch, so the task waits for the next epoch.
     let epoch_on_target = placement.epoch + 1;
@@ -403,9 +406,7 @@ fn start_migration(
 
     // The two nodes, and then the VM itself, may each restrict the requested mode to pre-copy.
     let mode = parameters.mode(state, &from, to);
-    let mode = possible_mode(state, vm, mode, placement.huge_pages || share.huge_pages)?;
-    // `still` marks an offline migration. The planner later sets `split` (post-copy has begun) and
-    // `calm` (the copy converges without throttling).
+    let mode = possible_mode(state, vm, mode, placement.huge_pages || allocation.huge_pages)?;
     let migration = Migration {
         task,
         method: initial_method(state, &from, to)?,
@@ -414,20 +415,23 @@ fn start_migration(
         step: MigrationStep::Prepare,
         began: request.now,
         max_downtime_ms: body.max_downtime_ms.unwrap_or(MAX_DOWNTIME_MS),
-        deadline: parameters.deadline(state, to, share.memory)?,
+        deadline: parameters.deadline(state, to, allocation.memory)?,
         mode,
         // The limit applies to the transfer of memory, which an offline migration does not have.
         bandwidth: if live { body.bandwidth } else { None },
+        // The planner sets this when post-copy begins.
         split: false,
-        cpu: share.cpu,
-        memory: share.memory,
-        cells: share.cells.clone(),
-        huge_pages: share.huge_pages,
-        devices: share.devices.clone(),
+        cpu: allocation.cpu,
+        memory: allocation.memory,
+        cells: allocation.cells.clone(),
+        huge_pages: allocation.huge_pages,
+        devices: allocation.devices.clone(),
+        // This marks an offline migration.
         still: !live,
         disks,
         pool: body.pool.clone(),
         forecast: None,
+        // The planner sets this if the copy converges without throttling.
         calm: false,
         pause_ms: None,
         failure: None,

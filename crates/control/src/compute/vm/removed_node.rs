@@ -31,7 +31,7 @@ pub(super) fn plan(
         return record_stop(state, vm_key, &project, vm, now).map(Plan::commit);
     }
 
-    let obstacle = if is_live(vm) {
+    let why_not_moved = if is_live(vm) {
         // The guest may still run, and a second one would write to the same disks.
         "if its machine is off, stop the VM and start it again".to_owned()
     } else if vm.spec.tpm && !firmware_can_move(state, vm)? {
@@ -43,7 +43,7 @@ pub(super) fn plan(
         }
     };
 
-    let reason = format!("node \"{node}\" was removed; {obstacle}");
+    let reason = format!("node \"{node}\" was removed; {why_not_moved}");
     let mut txn = Txn::new();
     put_placement_reason(&mut txn, state, vm_key, vm, Some(reason))?;
     Ok(Plan { wake: Some(scheduler::next_retry(now)), ..Plan::commit(txn) })

@@ -94,16 +94,17 @@ pub(super) fn acquire(
         // A failed `resize` has left `txn` unchanged, so another node can be tried.
         Err(error) if error.code == Code::Exhausted && vm.spec.run != Run::Stopped => {
             let moved = migrate::place_on_other_node(state, project, vm, now)?;
-            txn.merge(moved.map_err(|obstacle| cannot_start(vm, &error, &obstacle))?);
+            txn.merge(moved.map_err(|why_not_moved| cannot_start(vm, &error, &why_not_moved))?);
             Ok(())
         }
         reserved => reserved,
     }
 }
 
-fn cannot_start(vm: &Object<Vm>, cause: &Error, obstacle: &str) -> Error {
+fn cannot_start(vm: &Object<Vm>, cause: &Error, why_not_moved: &str) -> Error {
     let name = vm.name();
-    let hint = format!("stop another VM, or make this one smaller; it cannot move: {obstacle}");
+    let hint =
+        format!("stop another VM, or make this one smaller; it cannot move: {why_not_moved}");
     Error::new(Code::Exhausted, format!("VM \"{name}\" cannot start: {}", cause.message)).hint(hint)
 }
 
@@ -133,20 +134,20 @@ pub(super) fn resize_from(
     let Some(name) = &placement.node else { return Ok(()) };
     let node = object::expect::<Node>(state, None, name.as_str())?;
 
-    // A reservation that is no longer required stays until the node has confirmed the stop.
+    // A stopped VM normally needs no CPUs and memory, but it keeps those that it has until its node
+    // has confirmed the stop.
     let new = Object { spec: spec.clone(), ..old.clone() };
-    let is_reserved =
-        is_required(state, &new) || (!is_released(old) && !is_due_for_release(state, old));
-    let mut share = if is_reserved {
+    let cannot_release_yet = || !is_released(old) && !is_due_for_release(state, old);
+    let needs_cpus_and_memory = is_required(state, &new) || cannot_release_yet();
+    let mut allocation = if needs_cpus_and_memory {
         allocation_on(state, &node, old, spec, placement)?
     } else {
         VmAllocation::released()
     };
 
-    // A VM keeps its host devices when it releases its CPUs and memory. They are then not chosen
-    // again unless the spec changes them, because the release must succeed even if a device has
-    // vanished.
-    share.devices = if is_reserved || old.spec.devices != spec.devices {
+    // A VM that releases its CPUs and memory keeps its host devices. That release must succeed even
+    // if a device has vanished, so it chooses devices again only if the spec changes them.
+    allocation.devices = if needs_cpus_and_memory || old.spec.devices != spec.devices {
         devices::reserve(state, &node, placement, spec)?
     } else {
         placement.devices.clone()
@@ -158,9 +159,9 @@ pub(super) fn resize_from(
     // A guest that starts concurrently may use more.
     require_unchanged_record(txn, state, &key::section(&vm_key, "runtime"));
 
-    txn.counters.extend(capacity::resize(&node, placement, &share));
+    txn.counters.extend(capacity::resize(&node, placement, &allocation));
     let mut placement = placement.clone();
-    share.write(&mut placement);
+    allocation.write(&mut placement);
     let rows = scheduler::placement_rows(state, &vm_key);
     object::put_section(txn, state, &vm_key, PLACEMENT, &placement, rows)
 }
@@ -196,16 +197,16 @@ fn allocation_on(
     }
 
     // The node's totals suffice, but the VM must also fit into its NUMA cells.
-    let share = capacity::reallocate(state, node, &resources, placement, is_live(vm));
-    let share = share.map_err(|misfit| {
+    let allocation = capacity::reallocate(state, node, &resources, placement, is_live(vm));
+    let allocation = allocation.map_err(|misfit| {
         let error = capacity::numa_misfit_error(name, misfit);
         let hint = "a running VM can grow only within its NUMA cells; stop it first";
         if is_live(vm) { error.hint(hint) } else { error }
     })?;
 
     // The total includes the node's free huge pages, which a VM on ordinary pages cannot use.
-    if capacity::fits_page_size(state, node, placement, &share) {
-        Ok(share)
+    if capacity::fits_page_size(state, node, placement, &allocation) {
+        Ok(allocation)
     } else {
         Err(no_memory())
     }

@@ -39,6 +39,7 @@ pub(super) fn update(
 }
 
 /// Validates and stores a changed VM, with the reservation, index rows and ports that it needs.
+/// `limits` says whether `max_cpus` and `max_memory` are adjusted to the VM's new size.
 pub(super) fn update_spec(
     request: &mut Request<'_>,
     old: &Object<Vm>,
@@ -87,13 +88,13 @@ pub(super) fn update_spec(
     }
 
     update_reservation(request, &mut txn, &project, old, &new.spec)?;
-    // A return to a guest's earlier hardware keeps `max_cpus` and `max_memory` exactly as given.
     if limits == HotplugLimits::Adjust {
         super::max_size::for_update(request.state, &old.spec, &mut new.spec)?;
     }
 
     let rows = hardware::changed_rows(request, &mut txn, &project, old, &mut new)?;
     if old.spec.nics != new.spec.nics {
+        // The ports depend on the new spec and on the running guest's NICs in the stored status.
         let changed = Object { spec: new.spec.clone(), ..old.clone() };
         crate::network::port::sync(request.state, &mut txn, &project, &changed)?;
     }
@@ -127,9 +128,10 @@ fn update_reservation(
     let starts = old.spec.run == Run::Stopped && spec.run != Run::Stopped;
     let begins_reserving = spec.reserve_when_stopped && !old.spec.reserve_when_stopped;
     let needs_reservation = starts || begins_reserving;
-    // `acquire` takes a released reservation at the new size. One that the VM still holds it only
-    // guards against a concurrent release, so if that one changes its size, it is resized below.
-    if needs_reservation && (reservation::is_released(old) || !is_resized) {
+    // If the VM has released its reservation, `acquire` takes it again at the new size. If the VM
+    // still holds it, `acquire` only guards against a concurrent release, and cannot resize it.
+    let resizes_held_reservation = !reservation::is_released(old) && is_resized;
+    if needs_reservation && !resizes_held_reservation {
         let new = Object { spec: spec.clone(), ..old.clone() };
         return reservation::acquire(request.state, txn, project, &new, request.now);
     }
