@@ -18,13 +18,14 @@ use crate::task::{self, Watched};
 /// Leaves space in a volume's name of 63 characters for the disk's name.
 const STEM_MAX: usize = 50;
 
-/// Creates a volume that is a read-only view of the disk `stored` in a backup, and attaches it as
-/// the VM's last disk. `name` overrides the volume's default name. Returns the UID of the task.
+/// Creates a volume that is a read-only view of `backup_disk`, and attaches it as the VM's last
+/// disk. `source.mode` must be `ReadOnly`. `name` overrides the volume's default name. Returns the
+/// UID of the task.
 pub(crate) fn attach_backup(
     request: &mut Request<'_>,
     txn: &mut Txn,
     vm: &Object<Vm>,
-    (source, stored): (&RestoreSource<'_>, &BackupDisk),
+    (source, backup_disk): (&RestoreSource<'_>, &BackupDisk),
     name: Option<&Name>,
 ) -> Result<Uuid> {
     vm.spec.driver.require(Capability::Backups)?;
@@ -32,17 +33,17 @@ pub(crate) fn attach_backup(
     let state = request.state;
     let project = request.project_ref()?;
 
-    let (disk_name, default_name) = free_names(state, project.uid, vm);
-    let name = match name {
+    let (disk_name, default_volume_name) = free_names(state, project.uid, vm);
+    let volume_name = match name {
         Some(name) => name.clone(),
-        None => Name::new(default_name)?,
+        None => Name::new(default_volume_name)?,
     };
-    let created = [source.new_volume(request, txn, stored, name.to_string())?];
+    let created = [source.new_volume(request, txn, backup_disk, volume_name.to_string())?];
 
     let mut new = vm.clone();
     new.spec.disks.push(Disk {
         name: Name::new(disk_name)?,
-        volume: Some(name.clone()),
+        volume: Some(volume_name.clone()),
         size: None,
         pool: None,
         image: None,
@@ -57,11 +58,13 @@ pub(crate) fn attach_backup(
 
     let [(view, rows)] = created;
     request.put_new(txn, &view, rows)?;
-    volume::attach(txn, state, &key::object::<Volume>(Some(project.uid), name.as_str()), vm)?;
+    let volume_key = key::object::<Volume>(Some(project.uid), volume_name.as_str());
+    volume::attach(txn, state, &volume_key, vm)?;
 
     let backup = source.backup.name();
     let vm_name = vm.name();
-    let text = format!("backup \"{backup}\" was attached to VM \"{vm_name}\" as volume \"{name}\"");
+    let text =
+        format!("backup \"{backup}\" was attached to VM \"{vm_name}\" as volume \"{volume_name}\"");
     request.record_event(txn, "backup.attached", &vm.reference(), text)?;
 
     // The task's target is the volume, but it also waits for the VM's node to apply this generation
@@ -71,7 +74,7 @@ pub(crate) fn attach_backup(
     let task = task::start_watching(request, txn, Action::Attach, &view, watched)?;
     // A view is recorded as a restore in read-only mode, which links the volume to the backup's
     // disk and keeps the backup from being deleted.
-    source.start_restore(request, txn, task, &[(stored.name.clone(), name)])?;
+    source.start_restore(request, txn, task, &[(backup_disk.name.clone(), volume_name)])?;
     Ok(task)
 }
 

@@ -155,7 +155,9 @@ pub(super) fn cloud_init(
     old: Option<&CloudInit>,
 ) -> Result<()> {
     check_hostname(new.hostname.as_deref())?;
-    if new.guest_agent.is_some() && new.guest_agent != old.and_then(|old| old.guest_agent) {
+    let stored_guest_agent = old.and_then(|old| old.guest_agent);
+    if new.guest_agent.is_some() && new.guest_agent != stored_guest_agent {
+        // Older nodes would ignore this setting, so a new value needs a recent cluster version.
         super::guest_agent::require_version(request.state)?;
     }
     if old.is_none_or(|old| old.ssh_keys != new.ssh_keys) {

@@ -73,6 +73,7 @@ pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) ->
         volume_copy::link_to_clone(&mut txn, request.state, &project, temporary, &new)?;
     }
 
+    // Unlike a restart or a reset, a creation is not a numbered request that the task waits for.
     let no_request_number = 0;
     let task = task::start(request, &mut txn, Action::Create, &new, no_request_number)?;
     if !log.is_empty() {

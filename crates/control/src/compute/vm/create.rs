@@ -87,9 +87,11 @@ pub(crate) fn create_with_secrets(
             "{} may fail over to another node; its forwarded ports then move to that node",
             display_ref(&reference)
         );
+        // Despite what its kind says, this event warns that the ports move.
         request.record_event(&mut txn, "vm.ports_stay", &reference, text)?;
     }
 
+    // Unlike a restart or a reset, a creation is not a numbered request that the task waits for.
     let no_request_number = 0;
     let task = task::start(request, &mut txn, Action::Create, &vm, no_request_number)?;
     Ok(Admitted::task(txn, task))

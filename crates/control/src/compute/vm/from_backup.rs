@@ -71,8 +71,9 @@ pub(crate) fn create_from_backup(
         check::cloud_init(request, cloud_init, no_stored_settings)?;
     }
 
-    log.extend(update_references(state, &project, &backup_key, &mut spec, source.body)?);
-    resolve_boot_image(state, txn, &project, &spec)?;
+    // The later steps look up images and networks by name, so they need the current names.
+    log.extend(follow_renames(state, &project, &backup_key, &mut spec, source.body)?);
+    require_boot_image(state, txn, &project, &spec)?;
     connect_nics(&mut spec, source.body)?;
 
     // Addresses and ports are checked only now that the NICs are on their final networks.
@@ -83,7 +84,7 @@ pub(crate) fn create_from_backup(
     let no_stored_vm = None;
     rows.extend(hardware::rows(state, txn, &project, &mut spec, no_stored_vm)?);
 
-    let (disks, targets) = create_volumes(request, txn, source, name, &mut spec)?;
+    let (disks, volumes_by_disk) = create_volumes(request, txn, source, name, &mut spec)?;
     // A pool that cannot fail over must not prevent the restore. `check_spec` repeats this check,
     // so an error that is not about HA still refuses the request.
     if spec.ha != Ha::None
@@ -103,9 +104,10 @@ pub(crate) fn create_from_backup(
     crate::network::port::sync(state, txn, &project, &vm)?;
     attach_all(request, txn, &project, &vm, disks)?;
 
+    // Unlike a restart or a reset, a creation is not a numbered request that the task waits for.
     let no_request_number = 0;
     let task = task::start(request, txn, Action::Create, &vm, no_request_number)?;
-    source.start_restore(request, txn, task, &targets)?;
+    source.start_restore(request, txn, task, &volumes_by_disk)?;
 
     let log: Vec<_> = log.into_iter().map(|text| LogLine { time: request.now, text }).collect();
     let task_key = key::object::<Task>(Some(project.uid), &task.to_string());
@@ -144,7 +146,7 @@ fn choose_identity(
     spec: &mut VmSpec,
     log: &mut Vec<String>,
 ) -> Result<Vec<Row>> {
-    let mut rows = Vec::new();
+    let mut uuid_claim = None;
     if source.body.keep_identity {
         let kept = copy_identity::keep(state, txn, project, spec, source.data.vm_uid);
         if source.body.purpose != Some(RestorePurpose::Failover) {
@@ -152,23 +154,25 @@ fn choose_identity(
             return Ok(vec![kept?]);
         }
         match kept {
-            Ok(row) => rows.push(row),
+            Ok(row) => uuid_claim = Some(row),
             Err(error) => log.push(format!("the VM has a new identity: {}", error.message)),
         }
     }
 
-    // Only with a new UUID does cloud-init configure the network for new MAC addresses.
     let mac_warning = drop_unavailable_macs(state, project, spec);
     let has_new_macs = mac_warning.is_some();
-    let needs_network_setup = has_new_macs && spec.cloud_init.is_some();
-    let has_new_identity = rows.is_empty();
-    if has_new_identity || needs_network_setup {
-        rows.clear();
-        // The guest then sees the new VM's own UID.
-        spec.smbios_uuid = None;
-    }
     log.extend(mac_warning);
-    Ok(rows)
+
+    // cloud-init configures the network for new MAC addresses only if the UUID is new too.
+    let needs_new_uuid = has_new_macs && spec.cloud_init.is_some();
+    match uuid_claim {
+        Some(row) if !needs_new_uuid => Ok(vec![row]),
+        _ => {
+            // The guest then sees the new VM's own UID.
+            spec.smbios_uuid = None;
+            Ok(Vec::new())
+        }
+    }
 }
 
 /// Builds a new volume for each disk of the VM named `vm`, and points the disk at it. Returns the
@@ -184,19 +188,19 @@ fn create_volumes(
     let scope = request.scope::<Volume>();
 
     let mut disks = disks::Disks::default();
-    let mut targets: Vec<(Name, Name)> = Vec::new();
+    let mut volumes_by_disk: Vec<(Name, Name)> = Vec::new();
     for disk in &mut spec.disks {
         // The volumes of the earlier disks are not in `state` yet.
         let is_taken = |name: &str| {
             state.get(&key::object::<Volume>(scope, name)).is_some()
-                || targets.iter().any(|(_, volume)| volume.as_str() == name)
+                || volumes_by_disk.iter().any(|(_, volume)| volume.as_str() == name)
         };
         let name = free_name(format!("{vm}-{}", disk.name), is_taken);
         let name = Name::new(name).map_err(|error| error.at("name"))?;
 
         let backup_disk = source.disk(&disk.name)?;
         disks.created.push(source.new_volume(request, txn, backup_disk, name.to_string())?);
-        targets.push((disk.name.clone(), name.clone()));
+        volumes_by_disk.push((disk.name.clone(), name.clone()));
 
         // An owned volume is deleted with the VM. Each disk keeps the original's setting, except in
         // a test restore, which must leave no volumes behind.
@@ -205,7 +209,7 @@ fn create_volumes(
         *disk =
             Disk { volume: Some(name), owned, size: None, pool: None, image: None, ..disk.clone() };
     }
-    Ok((disks, targets))
+    Ok((disks, volumes_by_disk))
 }
 
 /// The first of `stem`, `stem-2` and so on that is not taken, or `stem` if all are.
@@ -240,7 +244,7 @@ fn check_spec(
 
 /// Follows renames. Returns a log line for each object that has the name of a deleted one: after an
 /// accident, that is how the VM gets its network back.
-fn update_references(
+fn follow_renames(
     state: &Snapshot,
     project: &ProjectRef,
     backup_key: &str,
@@ -258,7 +262,7 @@ fn update_references(
     Ok(replaced.map(|name| format!("{name} was replaced after the backup")).collect())
 }
 
-fn resolve_boot_image(
+fn require_boot_image(
     state: &Snapshot,
     txn: &mut Txn,
     project: &ProjectRef,
@@ -418,14 +422,21 @@ fn drop_unavailable_macs(
     }
 
     // A dry run of the NICs' validation, as for a new VM, finds such an address. It stops at the
-    // first error, so the forwarded ports are left out: an error about one could hide an error
-    // about an address.
+    // first error, so other errors could hide one about an address. It therefore runs without the
+    // forwarded ports, and with the QEMU driver, which supports every kind of network.
     let mut probe = nics.clone();
     for nic in &mut probe {
         nic.ports.clear();
     }
-    let dry_run =
-        ports::resolve_ports(state, &mut Txn::new(), project, Driver::Qemu, &mut probe, None);
+    let no_stored_vm = None;
+    let dry_run = ports::resolve_ports(
+        state,
+        &mut Txn::new(),
+        project,
+        Driver::Qemu,
+        &mut probe,
+        no_stored_vm,
+    );
     // The addresses stay if the dry run succeeds or fails for another reason. The NICs are
     // validated again before the VM is stored.
     let error = dry_run.err()?;

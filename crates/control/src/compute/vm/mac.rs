@@ -48,11 +48,12 @@ pub(super) fn claim(
     // The index has the claims of stored VMs, and `rows` has those of this VM's earlier NICs.
     let claimed = row(MAC, &format!("{}/{address}", network.meta.uid));
     let from_first_key = "";
-    let mut holders = state.indexed(&claimed.0, &claimed.1, from_first_key);
-    holders.retain(|holder| Some(holder.as_str()) != vm_key);
-    if rows.contains(&claimed) || !holders.is_empty() {
-        let holder = if holders.is_empty() { "another NIC".into() } else { display_keys(&holders) };
-        let message = format!("{address} on network \"{name}\" is used by {holder}");
+    let mut other_vms = state.indexed(&claimed.0, &claimed.1, from_first_key);
+    other_vms.retain(|owner| Some(owner.as_str()) != vm_key);
+    if rows.contains(&claimed) || !other_vms.is_empty() {
+        let owner =
+            if other_vms.is_empty() { "another NIC".into() } else { display_keys(&other_vms) };
+        let message = format!("{address} on network \"{name}\" is used by {owner}");
         return Err(Error::conflict(message).hint("leave it out to get a new address"));
     }
 

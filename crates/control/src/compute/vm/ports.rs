@@ -72,15 +72,15 @@ pub(super) fn resolve_ports(
     Ok(rows)
 }
 
-/// Claims a host port for a VM or load balancer, and adds its index rows to `rows`. `vm_key` is the
-/// owner's key, if it already exists. The field of an error is relative to the port.
+/// Claims a host port for its owner, a VM or load balancer, and adds its index rows to `rows`.
+/// `owner_key` is `None` for a new owner. The field of an error is relative to the port.
 pub(crate) fn claim_port(
     state: &Snapshot,
     txn: &mut Txn,
     project: &ProjectRef,
     port: &PortForward,
     rows: &mut Vec<Row>,
-    vm_key: Option<&str>,
+    owner_key: Option<&str>,
 ) -> Result<()> {
     if port.host == 0 || port.guest == 0 {
         let field = if port.host == 0 { ".host" } else { ".guest" };
@@ -91,7 +91,7 @@ pub(crate) fn claim_port(
     check_outside_pools(state, address)?;
 
     // An owner keeps a port that it has, even if the nodes' policy would refuse it now.
-    if !holds_port(state, vm_key, port) {
+    if !holds_port(state, owner_key, port) {
         crate::network::host_ports::check(state, project, port)?;
     }
 
@@ -105,19 +105,20 @@ pub(crate) fn claim_port(
 
         let (name, value) = conflict.clone();
         let from_first_key = "";
-        let mut holders = state.indexed(&name, &value, from_first_key);
-        holders.retain(|holder| Some(holder.as_str()) != vm_key);
-        if !holders.is_empty() {
+        let mut other_owners = state.indexed(&name, &value, from_first_key);
+        other_owners.retain(|owner| Some(owner.as_str()) != owner_key);
+        if !other_owners.is_empty() {
             // Owners in other projects block the port too, but the error must not name them. An
             // object's key contains its project's UID.
-            holders.retain(|holder| holder.as_str().contains(&format!("/{}/", project.uid)));
-            let by = if holders.is_empty() { String::new() } else { " by ".to_owned() };
-            let message = format!("port {host} on {address} is used{by}{}", display_keys(&holders));
+            other_owners.retain(|owner| owner.as_str().contains(&format!("/{}/", project.uid)));
+            let by = if other_owners.is_empty() { String::new() } else { " by ".to_owned() };
+            let message =
+                format!("port {host} on {address} is used{by}{}", display_keys(&other_owners));
             return Err(Error::conflict(message).at("").hint("choose another host port"));
         }
 
         // Another owner may claim the port before this transaction commits.
-        txn.preconditions.push(match vm_key {
+        txn.preconditions.push(match owner_key {
             None => Precondition::NoIndex(name, value),
             Some(object_key) => Precondition::NoIndexBeside(name, value, object_key.into()),
         });

@@ -45,8 +45,8 @@ pub fn restore(
     let with_memory = body.memory.unwrap_or(data.memory.is_some());
 
     let mut new = vm.clone();
-    // Enrolling Secure Boot certificates makes BitLocker ask for its recovery key unless it is
-    // suspended, and the snapshot may be from before it was.
+    // Enrolling Secure Boot certificates makes an active BitLocker ask for its recovery key. The
+    // user may have suspended BitLocker only after the snapshot was taken.
     new.spec.enroll_certificates = false;
     // Saved memory can be loaded only into the hardware that it was saved from.
     if body.hardware || with_memory {
@@ -73,9 +73,10 @@ pub fn restore(
         orders.restore_guest = Some(Box::new(saved_guest(&snapshot, &data, vm)?));
         new.spec.run = Run::Running;
 
-        // A guest whose memory and disks are replaced needs no clean shutdown, but only older nodes
-        // must be told so. Otherwise the option stays unset, because a stop or a restart that
-        // follows a refused restore would inherit it and cut the power.
+        // A guest whose memory and disks are replaced needs no clean shutdown. Nodes that are new
+        // enough to support the undo below know that, and older ones must be told. `POWER_OFF` is
+        // avoided where possible, because a stop or a restart that follows a refused restore would
+        // inherit it and cut the power.
         if !supports_undo {
             orders.stop = POWER_OFF;
         }
@@ -150,13 +151,15 @@ pub(super) fn plan(state: &StateSnapshot, vm: &Object<Vm>, now: Time) -> Result<
             undone.spec.run = before.desired_state;
         }
 
-        // The old spec must pass admission, and dry runs of the quotas and of the commit. If it
-        // does not, the error is dropped and the snapshot's spec stays, like any other pending
-        // change of a live VM. `finalize` gets a copy, because the plan is finalized later and must
-        // be charged only once.
         let owner = object::expect::<Project>(state, None, project.name.as_str())?;
+        // An update draws no new UIDs.
         let mut no_uid = Uuid::nil;
         let mut request = Request::for_controller(CONTROL, state, now, &owner, &mut no_uid);
+
+        // If admission, the quotas (`finalize`) or a dry run of the commit (`after`) refuse the old
+        // spec, the snapshot's spec stays, like any other pending change of a live VM. `finalize`
+        // gets a copy, because it runs on the returned transaction later and must not count it
+        // against the quotas twice.
         if let Ok(admitted) = update_spec(&mut request, vm, undone, HotplugLimits::AsGiven)
             && finalize(state, &mut admitted.txn.clone(), now).is_ok()
             && state.after(&admitted.txn).is_ok()
@@ -197,22 +200,23 @@ fn update_references(
 ) -> Result<()> {
     let project = request.project_ref()?.uid;
     let snapshot_key = key::object::<Snapshot>(Some(project), snapshot.name());
-    let mut saved =
+    let mut references =
         RecordedTargets::read(request.state, project, &snapshot_key, recorded::SECTION)?;
-    saved.update_devices(&mut hardware.nics, &mut hardware.cdroms)?;
+    // This also collects the replacements that it finds in `references.replacements`.
+    references.update_devices(&mut hardware.nics, &mut hardware.cdroms)?;
     keep_network_rules(&mut hardware.nics, vm.spec.nics.as_deref().unwrap_or_default());
 
-    // Only replacements that the restored spec refers to matter. The current rules may have taken
-    // the place of a replaced security group.
+    // Only replacements that the restored spec refers to matter. A NIC that has just been given the
+    // VM's current security groups no longer refers to those in the snapshot.
     let mut restored = vm.spec.clone();
     restored.cdroms.clone_from(&hardware.cdroms);
     restored.revert_to(hardware);
     let needed = RecordedTargets::of_spec(request.state, project, &restored)?.targets;
-    saved.replacements.retain(|replacement| needed.contains(replacement));
+    references.replacements.retain(|replacement| needed.contains(replacement));
 
     let in_use = RecordedTargets::of_vm(request.state, project, vm)?.targets;
     let Some(replacement) =
-        saved.replacements.iter().find(|replacement| !in_use.contains(replacement))
+        references.replacements.iter().find(|replacement| !in_use.contains(replacement))
     else {
         return Ok(());
     };
