@@ -32,24 +32,25 @@ pub fn create(request: &mut Request<'_>, draft: Draft<Vm>) -> Result<Admitted> {
     let mut spec = draft.spec;
     let mut remote = spec.remote.take().unwrap_or_default();
 
-    // `check_settings` compares the settings that cannot be updated with `base`. The firmware can
-    // be chosen at creation, so `base` repeats it. `spec.remote` was taken out, and is checked
-    // below.
-    let base = VmSpec {
+    // `check_settings` requires each setting that remote drivers do not support to equal these
+    // defaults. They repeat the requested driver and firmware, so that any choice of those passes.
+    let defaults = VmSpec {
         driver: spec.driver,
         firmware: spec.firmware,
         nics: Some(Vec::new()),
         ..VmSpec::default()
     };
+    // A remote VM has its NICs in `remote.networks`, so this list must be omitted or empty.
     spec.nics.get_or_insert_default();
+
     // The capability check is told that the firmware is BIOS, so that it does not refuse UEFI:
     // every remote driver can create a VM with UEFI, but cannot change the firmware later.
     super::super::driver::check_spec(&VmSpec { firmware: Firmware::Bios, ..spec.clone() })?;
-    check_settings(&mut spec, &base)?;
+    check_settings(&mut spec, &defaults)?;
 
     let hypervisor = usable_hypervisor(request, &spec, remote.hypervisor.as_ref())?;
-    let name = Name::new(hypervisor.name())?;
-    let template = find_template(request.state, &spec, &name, &remote)?;
+    let hypervisor_name = Name::new(hypervisor.name())?;
+    let template = find_template(request.state, &spec, &hypervisor_name, &remote)?;
     match &template {
         Some(template) => copy_devices(template, &mut spec, &mut remote),
         None => fill_devices(&hypervisor, &mut remote)?,
@@ -61,10 +62,10 @@ pub fn create(request: &mut Request<'_>, draft: Draft<Vm>) -> Result<Admitted> {
         let host = node.status.remote.as_ref().map(|remote| &remote.host.id);
         template.as_ref().is_none_or(|template| host == Some(&template.host))
     };
-    let (host, _) = choose_host(request.state, &name, &spec, holds_template)
-        .or_else(|_| choose_host(request.state, &name, &spec, |_| true))?;
+    let (host, _) = choose_host(request.state, &hypervisor_name, &spec, holds_template)
+        .or_else(|_| choose_host(request.state, &hypervisor_name, &spec, |_| true))?;
 
-    spec.remote = Some(RemoteSpec { hypervisor: Some(name), ..remote });
+    spec.remote = Some(RemoteSpec { hypervisor: Some(hypervisor_name), ..remote });
     let source = template.map(|template| template.id);
     admit(request, &hypervisor, &host, Draft { meta: draft.meta, spec }, source)
 }

@@ -44,8 +44,8 @@ pub(super) enum Revert {
 
 impl ManagedVm<'_> {
     /// Records the result of an operation on the hypervisor. `generation` is that of the spec from
-    /// which the operation was decided. The transaction is empty if the VM's next observation shows
-    /// the result.
+    /// which the operation was decided. Most successes need no record, because the next observation
+    /// of the VM will show them.
     pub fn finish(
         &self,
         operation: &Operation,
@@ -79,11 +79,17 @@ impl ManagedVm<'_> {
             // A deletion cannot be reverted. Its error is shown, and the deletion is tried again.
             (_, Err(error)) if self.vm.meta.deleting.is_some() => {
                 let error = error.clone();
-                update.runtime.failure =
-                    Some(Failure { action: Action::Delete, generation, order: 0, error });
+                let no_request_number = 0;
+                update.runtime.failure = Some(Failure {
+                    action: Action::Delete,
+                    generation,
+                    order: no_request_number,
+                    error,
+                });
             }
             (Operation::Resize { live: true, .. }, Err(error)) => {
-                // The change stays pending until the VM stops.
+                // The change stays pending until the VM stops. Refusals are recorded by device, and
+                // `SIZE` stands for the CPUs and memory together.
                 let device = layout::SIZE.to_owned();
                 let error = error.clone();
                 update.runtime.refused = vec![RefusedChange { device, generation, error }];
@@ -139,15 +145,17 @@ impl ManagedVm<'_> {
         let mut changes = Vec::new();
         let spec = &mut update.spec;
 
-        // If the spec matched the last known run state, no start, stop or pause is pending, so a
-        // new state comes from outside. A pending request keeps its run state, except for a pause
-        // of a VM that has stopped since, which would start the VM again. `must_stop` excludes a
-        // restart or a restore, which stops the VM without a change of the spec.
+        // If the spec matches the last known run state, no start, stop or pause is pending, so a
+        // new run state comes from outside.
         let known_run = run_state(known);
-        let was_settled = known_run == Some(spec.run);
+        let nothing_pending = known_run == Some(spec.run);
+        // A pending request normally wins over an outside change. The exception is a pause of a VM
+        // that has stopped meanwhile, because the VM would have to be started to be paused.
         let stopped_before_pause =
             spec.run == Run::Paused && run == Run::Stopped && known_run != Some(Run::Stopped);
-        if spec.run != run && (was_settled || stopped_before_pause) && !self.must_stop() {
+        // During a restart or a restore (`must_stop`), NovaCron itself stops the VM and leaves the
+        // spec as it is.
+        if spec.run != run && (nothing_pending || stopped_before_pause) && !self.must_stop() {
             spec.run = run;
             changes.push(format!("it is now {}", vm_state(run)));
         }
