@@ -49,10 +49,11 @@ impl Operation {
     /// refused, and those during which it is accepted but may have to wait. It starts during any
     /// other.
     ///
-    /// Each list consists of groups of activities. `WRITING` is a move or backup restore of a
-    /// volume, `NOT_IN_POOL` means that its pool may lack its content, and `COPYING` that a clone
-    /// or template is made from it. `Guest` is a VM that is not stopped, and `Search` the search
-    /// for a volume's data after a restore of the cluster's state.
+    /// Each list consists of groups of activities. `VM_BUSY` is an import, deletion or migration of
+    /// the VM, or an outage of its hypervisor. `WRITING` is a move or backup restore of a volume,
+    /// `NOT_IN_POOL` means that its pool may lack its content, and `COPYING` that a clone or
+    /// template is made from it. `Guest` is a VM that is not stopped, and `Search` the search for a
+    /// volume's data after a restore of the cluster's state.
     fn rule(self) -> Rule {
         match self {
             Self::Start => refused_during(&[VM_BUSY]).waits_for(&[
@@ -72,11 +73,12 @@ impl Operation {
             // there.
             Self::MigrateDisks => refused_during(&[COPYING]),
 
-            // A migration deletes the files that a copy reads.
+            // A migration, which is part of `VM_BUSY`, deletes the files that the clone reads.
             Self::CloneVm => {
                 refused_during(&[VM_BUSY, WRITING, NOT_IN_POOL]).waits_for(&[&[Backup]])
             }
-            // A snapshot restore could come between the copies of two disks.
+            // This row also applies to each disk when a stopped VM is cloned. A snapshot restore
+            // could then come between the copies of two disks.
             Self::CloneVolume => refused_during(&[
                 WRITING,
                 NOT_IN_POOL,
@@ -112,10 +114,12 @@ impl Operation {
                 &[Guest, Backup, SnapshotCreation, SnapshotRestore, VolumeMove, BackupRestore],
             ]),
 
-            // A running guest would write to the volume while a copy reads it.
+            // `VolumeCopy` refuses an attach, because the VM may be running and would write to the
+            // volume while the copy reads it.
             Self::Attach | Self::DeleteVolume => {
                 refused_during(&[&[VolumeDeletion, VolumeMove, VolumeCopy, Attachment]])
             }
+            // A new VM has no guest yet, so its first start can wait for the copy.
             Self::AttachToNewVm => refused_during(&[&[VolumeDeletion, VolumeMove, Attachment]])
                 .waits_for(&[WRITING, &[Search, Archive, VolumeCopy]]),
             Self::Detach => {
