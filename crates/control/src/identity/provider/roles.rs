@@ -37,9 +37,8 @@ pub(super) fn rows(
     mapping: &GroupRole,
 ) -> Result<[Row; 2]> {
     let role = grant::role_row(state, txn, &mapping.role)?;
-    // `scope` is the UID of the project or organization, or a constant for the whole system. The
-    // row's index is the one for grants, so another is chosen below.
-    let (_, scope) =
+    // `scope` is the UID of the project or organization, or a constant for the whole system.
+    let (_grant_index, scope) =
         grant::scope_row(state, txn, mapping.organization.as_ref(), mapping.project.as_ref())?;
 
     // An organization's provider cannot grant roles outside that organization. This also refuses a
@@ -56,6 +55,8 @@ pub(super) fn rows(
         return Err(Error::invalid("spec.roles", message).hint("specify it or one of its projects"));
     }
 
+    // These indexes block the deletion of a project or organization. For a system-wide role,
+    // `scope` is no organization's UID, so its row blocks nothing.
     let scope_index = if mapping.project.is_some() { index::PROJECT } else { index::ORGANIZATION };
     Ok([role, row(scope_index, &scope)])
 }
