@@ -4,7 +4,7 @@ use novacron_model::compute::vm::{Failure, Runtime};
 use novacron_model::task::Action;
 use novacron_model::{Error, Reason};
 
-use super::view::{ActorState, Effect, Unpluggable, View};
+use super::view::{ActorState, Effect, NicAttachFailure, View};
 use super::{hotplug_plan, io_recovery, running, stopped};
 
 /// Returns the VM's runtime status and the actor's in-memory state after `effect`, which failed if
@@ -33,12 +33,13 @@ pub fn after(view: &View<'_>, effect: &Effect, error: Option<&Error>) -> (Runtim
         Effect::Resume if running::stop_wanted(view).is_some() => {
             local_state.woken = Some(view.stop_request());
         }
-        // The hypervisor was not asked, so the guest resumes under the next lease.
+        // Without a lease, the resume never reached the hypervisor. It does not count as an
+        // attempt, so it is repeated under the next lease.
         Effect::Resume if error.is_some_and(|error| error.reason == Some(Reason::LeaseLost)) => {}
         Effect::Pause | Effect::Resume => {
             // A pause or resume is tried once for each generation of the spec. Since the spec
             // requests it, its failure has the order number 0.
-            local_state.tried = Some(view.vm.meta.generation);
+            local_state.pause_or_resume_generation = Some(view.vm.meta.generation);
             local_state.io_retry = io_recovery::attempt(view);
             let verb = if *effect == Effect::Pause { Action::Pause } else { Action::Resume };
             record_failure(&mut runtime, view, verb, 0, error);
@@ -61,8 +62,8 @@ pub fn after(view: &View<'_>, effect: &Effect, error: Option<&Error>) -> (Runtim
         }
         Effect::AttachNics => {
             let since = view.uptime;
-            local_state.unpluggable =
-                error.map(|error| Unpluggable { reason: error.message.clone(), since });
+            local_state.nic_attach_failure =
+                error.map(|error| NicAttachFailure { reason: error.message.clone(), since });
         }
         Effect::StartIncoming | Effect::SendGuest | Effect::SendDiskFiles => {
             local_state.migration.local_error = migration_error();
@@ -74,9 +75,11 @@ pub fn after(view: &View<'_>, effect: &Effect, error: Option<&Error>) -> (Runtim
         Effect::AbortPostCopy(why) => {
             local_state.migration.local_error = task.map(|task| (task, why.clone()));
         }
+        // The switchover is tried once for each migration. Its error does not fail the migration,
+        // because the planner then commits the switchover instead.
         Effect::SwitchOver => local_state.migration.tried = task,
         // A snapshot may have left the guest paused, so another attempt to resume it is allowed.
-        Effect::Snapshot(_) => local_state.tried = None,
+        Effect::Snapshot(_) => local_state.pause_or_resume_generation = None,
         // The next observation shows whether these have worked.
         Effect::Destroy
         | Effect::CleanUp

@@ -78,7 +78,7 @@ pub fn decide(view: &View<'_>, guest: &Guest, mut runtime: Runtime) -> Decision 
 /// The effect that gives the guest the run state of its spec, which is tried once per generation.
 /// After an I/O error, the guest resumes only on a new request or once its pool has recovered.
 fn pause_or_resume(view: &View<'_>, guest: &Guest) -> Option<Effect> {
-    let untried = view.local_state.tried != Some(view.vm.meta.generation);
+    let untried = view.local_state.pause_or_resume_generation != Some(view.vm.meta.generation);
     match (view.vm.spec.run, guest.observed.phase) {
         (Run::Paused, Phase::Running) if untried => Some(Effect::Pause),
         (Run::Running, Phase::Paused) if untried => Some(Effect::Resume),
@@ -118,8 +118,8 @@ fn nic_retry_delay(view: &View<'_>) -> Option<Duration> {
         return None;
     }
 
-    let Some(tried) = &view.local_state.unpluggable else { return Some(Duration::ZERO) };
-    Some(NIC_RETRY_INTERVAL.saturating_sub(view.uptime.saturating_sub(tried.since)))
+    let Some(failure) = &view.local_state.nic_attach_failure else { return Some(Duration::ZERO) };
+    Some(NIC_RETRY_INTERVAL.saturating_sub(view.uptime.saturating_sub(failure.since)))
 }
 
 /// Why the guest must stop, if it must.
@@ -176,7 +176,8 @@ fn record_nics(runtime: &mut Runtime, view: &View<'_>) {
         return;
     }
 
-    let last_error = view.local_state.unpluggable.as_ref().map(|tried| tried.reason.as_str());
+    let last_error =
+        view.local_state.nic_attach_failure.as_ref().map(|failure| failure.reason.as_str());
     let state = |nic: &Nic| NicState {
         mac: nic.mac.clone(),
         bridge: nic.bridge.clone(),

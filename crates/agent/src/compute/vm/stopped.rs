@@ -27,12 +27,16 @@ pub fn decide(view: &View<'_>) -> Decision {
     runtime.agent = None;
     runtime.nics.clear();
     runtime.tuning.clear();
-    // Cleared only now, because the process holds its hardware until it is gone.
+
+    // A process holds its hardware until it is gone, which can be after its exit was recorded. The
+    // hot-plug changes that it had begun or refused end with it.
     runtime.hardware = None;
     runtime.plugging = None;
     runtime.begun.clear();
     runtime.refused.clear();
-    // The next guest starts under the lease, if it needs one.
+
+    // `leased` promises that no process of the VM outlives the node's lease, which permits a
+    // failover. There is no process now, and the next one waits for the lease if it needs one.
     runtime.leased = view.lease.needed;
 
     // Snapshots and restores wait for disks that are still being prepared. They do not wait for a
@@ -221,11 +225,13 @@ fn start(view: &View<'_>, mut runtime: Runtime) -> Decision {
     // This start replaces any pending retry, which each later pass would count as another restart.
     runtime.retry_at = None;
 
-    // A hold is a request to keep all guests of the node shut down. `held` makes the guest start
-    // once the hold or the predecessor is gone, whatever its restart policy.
+    // A VM that is held back by its node or by the start order starts once that ends, whatever its
+    // restart policy.
     runtime.held = view.hold.is_some() || view.predecessor.is_some();
-    if let Some(hold) = view.hold {
-        runtime.done.hold = hold.number;
+
+    if let Some(node_shutdown) = view.hold {
+        // The guest is down as its node has requested, even if its shutdown had failed before.
+        runtime.done.hold = node_shutdown.number;
         runtime.failure = None;
         let reason = format!("node \"{}\" has shut its guests down", view.node);
         enter(&mut runtime, VmState::Stopped, Some(reason), now);
@@ -239,6 +245,7 @@ fn start(view: &View<'_>, mut runtime: Runtime) -> Decision {
 
     // A stopped VM has released its CPUs and memory, and must get them back before it starts.
     let is_released = view.vm.status.placement.as_ref().is_some_and(|placed| placed.released);
+    let lacks_lease = view.lease.needed && view.lease.held.is_none();
     match view.disks() {
         Disks::Waiting(reason) | Disks::Archived(reason) => {
             enter(&mut runtime, VmState::Creating, Some(reason.clone()), now);
@@ -256,7 +263,7 @@ fn start(view: &View<'_>, mut runtime: Runtime) -> Decision {
             enter(&mut runtime, VmState::Stopped, Some(reason), now);
             Decision { runtime, then: Step::Wait(None) }
         }
-        Disks::Ready if view.lease.needed && view.lease.held.is_none() => {
+        Disks::Ready if lacks_lease => {
             let reason = "waiting for a lease from the cluster's leader".to_owned();
             enter(&mut runtime, VmState::Starting, Some(reason), now);
             Decision { runtime, then: Step::Wait(None) }

@@ -29,6 +29,8 @@ pub fn decide(view: &View<'_>, handle: &Handle) -> Decision {
     if is_superseded(view, handle) && !is_serving_memory(view) {
         return unchanged(view, destroy());
     }
+    // Only the VM's own node reports on it or stops it. But the target of a failed migration is
+    // killed, because the source waits until that process is gone.
     if !view.is_placed_here() {
         let then = if is_target_of_rollback(view) { destroy() } else { ASK_AGAIN };
         return unchanged(view, then);
@@ -47,8 +49,7 @@ pub fn decide(view: &View<'_>, handle: &Handle) -> Decision {
 
     // The process gets as long to recover as the guest would get to shut down.
     let options = effective_stop_options(view, why);
-    // No button is pressed here; `first` is when this stop request was first acted on.
-    let waited = view.uptime.saturating_sub(pressed_now(view).first);
+    let waited = time_since_stop_request(view);
     if waited < Duration::from_secs(options.timeout.0) {
         return Decision { runtime, then: ASK_AGAIN };
     }
@@ -66,6 +67,11 @@ pub fn decide(view: &View<'_>, handle: &Handle) -> Decision {
         enter(&mut runtime, VmState::Running, Some(REASON.to_owned()), view.now);
     }
     Decision { runtime, then: ASK_AGAIN }
+}
+
+/// How long ago the actor first acted on the current stop request. [`stop_timer`] keeps that time.
+fn time_since_stop_request(view: &View<'_>) -> Duration {
+    view.uptime.saturating_sub(pressed_now(view).first)
 }
 
 /// The source of a failed migration waits until the target's process is gone.

@@ -156,14 +156,14 @@ pub struct ActorState {
     /// button.
     pub woken: Option<StopRequestId>,
     /// The generation for which pause or resume was tried.
-    pub tried: Option<u64>,
+    pub pause_or_resume_generation: Option<u64>,
     /// The number of the last restore that has passed its check.
     pub checked_restore: u64,
     pub io_retry: Option<IoRetry>,
     /// The live guest's machine type and tuning have been read from its driver.
     pub platform_read: bool,
     /// Why NICs could not be plugged in.
-    pub unpluggable: Option<Unpluggable>,
+    pub nic_attach_failure: Option<NicAttachFailure>,
     /// Refused hot-plug changes since the last successful one, by device.
     pub refused: BTreeMap<String, RejectedChanges>,
     pub migration: MigrationState,
@@ -201,7 +201,7 @@ pub struct MigrationState {
 
 /// NICs could not be plugged in.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Unpluggable {
+pub struct NicAttachFailure {
     pub reason: String,
     /// By [`View::uptime`].
     pub since: Duration,
