@@ -62,8 +62,8 @@ pub(crate) async fn run(node: Arc<Node>) {
         None => Box::pin(futures::stream::pending()),
     };
 
-    let interval = node.config.timing.usage;
-    let mut backoff = Backoff::new(2 * BACKOFF_MIN, interval);
+    let repair_interval = node.config.timing.usage;
+    let mut backoff = Backoff::new(2 * BACKOFF_MIN, repair_interval);
     let mut repair_at = Instant::now();
     let mut inspected = Inspected::default();
 
@@ -78,7 +78,7 @@ pub(crate) async fn run(node: Arc<Node>) {
         // A periodic repair also rewrites what the driver believes to be current, to undo drift.
         let repair = Instant::now() >= repair_at;
         if repair {
-            repair_at = Instant::now() + interval;
+            repair_at = Instant::now() + repair_interval;
         }
         let failures = data_path::apply(&node, repair).await;
         inspected.refresh(&node, repair).await;

@@ -31,18 +31,18 @@ struct Applied {
     revision: Option<Revision>,
     failures: Failures,
     resolved: Resolved,
-    peers: BTreeSet<Ipv4Addr>,
-    partners: BTreeSet<Ipv4Addr>,
+    vxlan_peers: BTreeSet<Ipv4Addr>,
+    handshake_peers: BTreeSet<Ipv4Addr>,
 }
 
 /// See [`encryption::partners`].
 pub(super) async fn partners(node: &Node) -> BTreeSet<Ipv4Addr> {
-    node.data_path.0.lock().await.partners.clone()
+    node.data_path.0.lock().await.handshake_peers.clone()
 }
 
 /// The underlay addresses of the other nodes, as they were last applied.
 pub(super) async fn peers(node: &Node) -> BTreeSet<Ipv4Addr> {
-    node.data_path.0.lock().await.peers.clone()
+    node.data_path.0.lock().await.vxlan_peers.clone()
 }
 
 /// Makes the node's networks, firewall rules and tunnels match the store, and returns the parts
@@ -64,13 +64,19 @@ pub(super) async fn apply(node: &Node, repair: bool) -> Failures {
     let mut wanted = desired::node_networks(&state, &node.config.node, &applied.resolved);
     wanted.replication = replication::ports(&state, &node.config.node, &links, &applied.resolved);
     wanted.encryption = encryption::peers(&state, &node.config.node, &links, &applied.resolved);
-    applied.partners = encryption::partners(&wanted);
+
+    // A missing WireGuard handshake is reported only for the nodes that share a network or a volume
+    // with this one.
+    applied.handshake_peers = encryption::partners(&wanted);
+
     // Only a guest that runs as root could connect to managed networks through a user-mode NIC. The
-    // last test reads every VM of the node.
+    // search for such NICs comes last, because it reads every VM of the node.
     wanted.has_user_mode_guests = wanted.has_managed_networks
         && node.config.network.guests_are_root()
         && desired::has_user_mode_guests(&state, &node.config.node);
-    applied.peers.clone_from(&wanted.peers);
+
+    // The network loop inspects the host again when these change.
+    applied.vxlan_peers.clone_from(&wanted.peers);
 
     // A network that failed here keeps its failure until the next repair, even if this node no
     // longer needs it. Otherwise two nodes that both fail would hand the role of the network's
@@ -129,7 +135,7 @@ pub(crate) async fn protect_replication(node: &Node) -> Result<()> {
 /// Returns once the networks and rules of a machine's NICs are in effect on this node. Call it
 /// before the machine gets those NICs.
 pub(crate) async fn prepare(node: &Node, vm: &Object<Vm>, machine: &Machine) -> Result<()> {
-    // `namespace` is the UID of the NIC's network, if that network has ports.
+    // A NIC has a `namespace`, the UID of its network, if it needs a virtual switch port there.
     let mut needed = Vec::new();
     for (index, nic) in (0_u32..).zip(&machine.nics) {
         if let Some(network) = nic.namespace {
@@ -138,14 +144,14 @@ pub(crate) async fn prepare(node: &Node, vm: &Object<Vm>, machine: &Machine) -> 
     }
 
     // A guest with a user-mode NIC needs the node's rules too: it could forge VXLAN packets, or as
-    // root connect to the ports of managed networks.
+    // root connect to the guests of managed networks.
     let has_user_nic =
         machine.nics.iter().any(|nic| nic.namespace.is_none() && nic.bridge.is_none());
     let state = node.store.snapshot();
     let could_intrude = has_user_nic
         && (desired::has_vxlan_peers(&state)
             || (node.config.network.guests_are_root() && desired::has_managed_networks(&state)));
-    // A confined guest is a tenant's, which rules must keep from the node's loopback addresses.
+    // A tenant's guest is confined: it needs the rules that block the node's loopback addresses.
     if needed.is_empty() && !could_intrude && !desired::is_confined(&vm.meta) {
         return Ok(());
     }
@@ -159,8 +165,9 @@ pub(crate) async fn prepare(node: &Node, vm: &Object<Vm>, machine: &Machine) -> 
         }
     }
 
-    // A forward is a NAT rule, and would take the traffic of a process that listens on its port. A
-    // guest that is migrating here is not refused for that.
+    // A forward is a NAT rule, and would take the traffic of a process that listens on the same TCP
+    // or UDP port of the host. A guest that is migrating here is not refused for that, and a
+    // simulated one takes no traffic.
     if !machine.incoming && !node.config.host.simulated {
         let uid = vm.meta.uid.to_string();
         let ports = object::indexed::<Port>(&node.store.snapshot(), PORT_VM_INDEX, &uid);

@@ -155,8 +155,8 @@ impl Builder<'_> {
         let found = object::by_key::<Network>(state, self.network_key.as_str())?;
         let Some(network) = found.filter(|network| network.spec.has_ports()) else { return Ok(()) };
 
-        // Only a VXLAN overlay has a segment. Its members count as peers even if this node turns
-        // out not to need the network.
+        // Only a VXLAN overlay has a segment. The host's firewall is opened for `desired.peers`,
+        // even if this node turns out not to need the network.
         let members = underlay(state, self.network_key);
         let address_of = |member: &UnderlayNode| self.resolved.get(&member.address).copied();
         if network.status.segment.is_some() {
@@ -170,6 +170,7 @@ impl Builder<'_> {
             routed.iter().flat_map(|other| ports_on(state, other)).collect();
 
         let gateway = network.status.gateway.as_ref().and_then(|gateway| gateway.node.as_ref());
+        // A port counts on both nodes while its VM migrates.
         let is_here = |port: &Object<Port>| port.status.binding.nodes().any(|other| other == node);
         let is_routing = ports.iter().chain(&routed_ports).any(is_here);
         if !is_routing {
@@ -187,6 +188,8 @@ impl Builder<'_> {
         else {
             return Ok(());
         };
+
+        // VXLAN packets are accepted from all members, except those whose guests could forge them.
         desired.members.extend(members.iter().filter_map(address_of));
         let excluded = members.iter().filter(|member| member.is_excluded);
         desired.excluded.extend(excluded.filter_map(address_of));
@@ -196,6 +199,7 @@ impl Builder<'_> {
             let floating = object::indexed::<FloatingIp>(state, ATTACHED_INDEX, &uid);
             desired.floating.extend(floating.iter().flat_map(translations));
         }
+        // The target of a migration gets the forwards only once the port is bound to it.
         let placed = ports.iter().filter(|port| port.status.binding.node.as_ref() == Some(node));
         desired.forwards.extend(placed.flat_map(forwards));
 
@@ -299,6 +303,7 @@ impl Builder<'_> {
             subnet: network.spec.subnet?,
             subnet6: network.spec.subnet6,
             mtu: network.status.effective_mtu(&network.spec),
+            // Member number 0 stands in until the planner has listed this node in `members`.
             node: link_address(self.node).unwrap_or_else(|| addressing::node_address(0)),
             // `None` makes this node translate outbound traffic itself.
             gateway: gateway.filter(|gateway| *gateway != self.node).and_then(link_address),

@@ -46,7 +46,8 @@ pub(super) fn peers(
     let mut peers = BTreeMap::new();
     let mut add = |name: &Name, advertised: &String, key, data_address| {
         let Some(&address) = resolved.get(advertised) else { return };
-        if name != node && !address.is_loopback() {
+        let is_another_host = name != node && !address.is_loopback();
+        if is_another_host {
             peers.insert(name.clone(), TunnelPeer { key, address, data_address });
         }
     };

@@ -59,7 +59,7 @@ pub(super) struct Certificates {
     /// The credentials of an account from before the projects had theirs.
     own_account: Option<String>,
     /// The key of that account until the server has confirmed it.
-    own_key: Option<String>,
+    own_account_key: Option<String>,
     pub challenges: BTreeMap<String, String>,
     /// Why the last order failed.
     pub error: Option<String>,
@@ -181,14 +181,14 @@ impl Certificates {
 
         self.own_account = None;
         if context.node.has_version(SHARED_ACME_KEY) {
-            self.own_key = None;
+            self.own_account_key = None;
             return Ok(project_key(context).await?.map(AccountSecret::Key));
         }
 
-        if self.own_key.is_none() {
-            self.own_key = Some(new_key()?);
+        if self.own_account_key.is_none() {
+            self.own_account_key = Some(new_key()?);
         }
-        Ok(self.own_key.clone().map(AccountSecret::Key))
+        Ok(self.own_account_key.clone().map(AccountSecret::Key))
     }
 
     /// Takes the next step of the ACME order, if there is one. Call it only after the proxy has
@@ -197,9 +197,9 @@ impl Certificates {
         // `take` leaves the stage at `Idle`, where it stays if the order fails.
         let next = match std::mem::take(&mut self.stage) {
             Stage::Starting(task) if task.is_finished() => join(task).await.map(|order| {
-                // The order has registered an account for this load balancer alone, so later orders
-                // need its credentials.
-                if self.own_key.is_some() {
+                // An order that used the load balancer's own account key, and not the project's,
+                // has registered an ACME account for that key. Later orders reuse the account.
+                if self.own_account_key.is_some() {
                     self.own_account = Some(order.credentials.clone());
                 }
                 self.challenges.clone_from(&order.challenges);

@@ -159,10 +159,10 @@ async fn add_forward(
 ) -> Result<TargetForward> {
     let WantedPort { guest, remote } = port;
     // `remote` means that the proxy is on another node. Only then is the port exposed beyond the
-    // loopback address.
-    let is_remote = remote && !node.config.host.simulated;
+    // loopback address, and never for a simulated guest, which takes no traffic.
+    let is_exposed = remote && !node.config.host.simulated;
     let address =
-        if is_remote { cluster_address(node, state).await? } else { Ipv4Addr::LOCALHOST.into() };
+        if is_exposed { cluster_address(node, state).await? } else { Ipv4Addr::LOCALHOST.into() };
 
     let mut attempt = 0;
     loop {
