@@ -51,7 +51,7 @@ struct Actor {
     /// The most that was out of sync during the running resync.
     resync_total: Bytes,
     /// Held from the start of a verification until its result is stored.
-    verification: Option<Verification>,
+    running_verification: Option<Verification>,
     /// See [`View::served_verify_request`].
     served_verify_request: Option<Time>,
     image_end: Bytes,
@@ -112,9 +112,9 @@ async fn changed(changes: Option<&mut watch::Receiver<()>>) -> Option<()> {
 impl Actor {
     /// Reads the store and DRBD's state, and takes at most one step.
     ///
-    /// The placement lists the nodes that are to keep a copy, and the set those whose copy has
-    /// every acknowledged write. The location is the node that is to be the primary. `Next::Leave`
-    /// ends the actor, once this node has no copy to keep or to remove.
+    /// `placement` lists the nodes that are to keep a copy. `set` lists the nodes whose copy has
+    /// every acknowledged write. The volume's location names the node that is to be the primary.
+    /// `Next::Leave` ends the actor, once this node has no copy to keep or to remove.
     async fn reconcile(&mut self, node: &Arc<Node>, key: &Key) -> Result<Next> {
         let state = &node.store.snapshot();
         let here = &node.config.node;
@@ -127,15 +127,15 @@ impl Actor {
             return Ok(Next::Leave);
         }
 
-        // The watch starts before the observation, so that no change is missed.
         let pool = node.pool(state, placement.pool.as_str()).await?;
-        let store = pool.require_replicas()?;
+        let drbd = pool.require_replicas()?;
         let uid = volume.meta.uid;
-        self.changes = Some(store.watch(uid));
-        let copy = &store.observe(uid).await?;
+        // The watch starts before the observation, so that no change is missed.
+        self.changes = Some(drbd.watch(uid));
+        let copy = &drbd.observe(uid).await?;
 
-        // Only the location tracks the connection and measures the qcow2 image. It stops when its
-        // copy is being removed, because measuring opens the device, which would fail each
+        // Only the intended primary tracks the connection and measures the qcow2 image. It stops
+        // when its copy is being removed, because measuring opens the device, which would fail each
         // demotion.
         let is_location = volume.status.location.iter().any(|location| location.node == *here);
         let is_active = is_location && placement.nodes.contains(here);
@@ -148,7 +148,7 @@ impl Actor {
 
         let peer_report =
             placement.peer_of(here).and_then(|peer| volume.status.replica_report(peer));
-        let peer = peer_report.and_then(|report| peer_of(state, here, report));
+        let peer = peer_report.and_then(|report| peer_connection_details(state, here, report));
         let pool_spec = object::expect::<PoolKind>(state, None, placement.pool.as_str())?.spec;
         let view = View {
             node: here,
@@ -168,13 +168,13 @@ impl Actor {
             has_waited_for_peer: self
                 .alone_since
                 .is_some_and(|since| since.elapsed() >= PEER_TIMEOUT),
-            is_verifying: self.verification.is_some(),
+            is_verifying: self.running_verification.is_some(),
             served_verify_request: self.served_verify_request,
             now: node.now(),
         };
 
         self.log.observation(&view);
-        self.advance(Context { node, state, key, volume }, &view, store).await
+        self.advance(Context { node, state, key, volume }, &view, drbd).await
     }
 
     /// Times how long the location has had no connection. `active_resource` is absent elsewhere.
@@ -201,12 +201,12 @@ impl Actor {
     /// short, so that it is not recorded as complete.
     fn track_verification(&mut self, primary: Option<&Resource>) {
         match primary.and_then(activity) {
-            Some(Activity::Verify) if self.verification.is_none() => {
-                self.verification = Some(Verification { _permit: None });
+            Some(Activity::Verify) if self.running_verification.is_none() => {
+                self.running_verification = Some(Verification { _permit: None });
             }
             Some(Activity::Idle | Activity::Verify) => {}
             Some(Activity::Resync) | None => {
-                if self.verification.take().is_some() {
+                if self.running_verification.take().is_some() {
                     info!("the verification of the copies was interrupted");
                 }
             }
@@ -247,7 +247,7 @@ impl Actor {
         &mut self,
         context: Context<'_>,
         view: &View<'_>,
-        store: &dyn ReplicaStore,
+        drbd: &dyn ReplicaStore,
     ) -> Result<Next> {
         let mut steps = due_steps(view);
         self.forget_past_attempts(view, &steps);
@@ -257,6 +257,7 @@ impl Actor {
         }
 
         let own_report = self.build_report(context.node, view);
+        // A VM that is migrating here waits for this copy, but does not watch the volume.
         context.wake_vm_if_incoming(view);
 
         let Some(step) = steps.iter().find(|step| self.throttled_until(step).is_none()) else {
@@ -278,18 +279,19 @@ impl Actor {
 
         // `Commit` and `FencePeer` carry a new replica set, which the commit above has stored.
         match step {
+            // The set also carries the result of the last verification.
             Step::Commit(set) if set.verification != view.set.verification => {
                 let mismatched_bytes = set.verification.map(|result| result.mismatched_bytes.0);
                 info!(mismatched_bytes, "the verification of the copies has finished");
                 self.served_verify_request = view.placement.verify_requested_at;
                 // This releases the node's permit for the next verification.
-                self.verification = None;
+                self.running_verification = None;
             }
             Step::Commit(_) => {}
             Step::FencePeer(_) => {
-                self.perform(context, view, store, &Action::SetPeerFenced(true)).await;
+                self.perform(context, view, drbd, &Action::SetPeerFenced(true)).await;
             }
-            Step::Do(action) => self.perform(context, view, store, action).await,
+            Step::Do(action) => self.perform(context, view, drbd, action).await,
         }
         Ok(Next::Again)
     }
@@ -336,7 +338,7 @@ impl Actor {
         &mut self,
         context: Context<'_>,
         view: &View<'_>,
-        store: &dyn ReplicaStore,
+        drbd: &dyn ReplicaStore,
         action: &Action,
     ) {
         let permit = if *action == Action::Verify {
@@ -349,7 +351,7 @@ impl Actor {
         };
 
         self.log.action(view, action);
-        let result = context.apply(store, action).await;
+        let result = context.apply(drbd, action).await;
 
         // A success delays the next attempt too: if its effect does not last, the action is due
         // again at once.
@@ -357,7 +359,7 @@ impl Actor {
 
         match result {
             Ok(()) if *action == Action::Verify => {
-                self.verification = Some(Verification { _permit: permit });
+                self.running_verification = Some(Verification { _permit: permit });
             }
             Ok(()) => {}
             // The guest or a tool has not closed the device yet.
@@ -382,7 +384,7 @@ fn has_guest(state: &Snapshot, key: &Key, volume: &Object<Volume>) -> Result<boo
 }
 
 /// How to reach the copy that `report` describes; `None` until it has a port and a key.
-fn peer_of(state: &Snapshot, here: &Name, report: &ReplicaReport) -> Option<Peer> {
+fn peer_connection_details(state: &Snapshot, here: &Name, report: &ReplicaReport) -> Option<Peer> {
     let member = |node: &Name| object::get::<Member>(state, None, node.as_str()).ok().flatten();
     let address = |from: &Name, to: &Name| match (member(from), member(to)) {
         (Some(from), Some(to)) => data_endpoint(&from, &to),
@@ -402,11 +404,11 @@ impl Context<'_> {
         key::section(self.key.as_str(), name)
     }
 
-    async fn apply(self, store: &dyn ReplicaStore, action: &Action) -> Result<()> {
+    async fn apply(self, drbd: &dyn ReplicaStore, action: &Action) -> Result<()> {
         if matches!(action, Action::Connect { .. }) {
             data_path::protect_replication(self.node).await?;
         }
-        store.apply(self.volume.meta.uid, action).await
+        drbd.apply(self.volume.meta.uid, action).await
     }
 
     /// Logs a rejected commit, and has the actor decide again soon.
@@ -432,8 +434,10 @@ impl Context<'_> {
     /// one.
     fn txn_before(self, step: &Step, view: &View<'_>, own: &ReplicaReport) -> Result<Option<Txn>> {
         let mut own = own.clone();
-        // A stale primary is one outside the replica set. A rebooted peer connects to it only while
-        // it reports a failed disk, so that report must be withdrawn before the disk is attached.
+        // A stale primary is one outside the replica set. Once it has a disk again, a new
+        // connection makes it complete its suspended writes there, and a rebooted peer would miss
+        // them. That peer connects only while this node reports a failed disk, so the report is
+        // withdrawn before the attach.
         if matches!(step, Step::Do(Action::Attach { .. })) && own.is_primary && view.is_stale() {
             own.disk = ReplicaDisk::Detached;
         }

@@ -513,7 +513,8 @@ fn disconnect(view: &View<'_>, resource: &Resource) -> Option<Step> {
         && view.is_peer_primary()
         && view.peer_disk() == Some(DiskState::Inconsistent);
 
-    // After both disks have failed, attaching the peer's releases no I/O. A new connection does.
+    // After both disks have failed, I/O stays suspended even when the peer attaches its disk again.
+    // Only a new connection resumes it.
     let has_good_disk = resource.connection().is_some_and(|connection| {
         resource.disk == DiskState::UpToDate || connection.peer_disk == DiskState::UpToDate
     });
@@ -624,23 +625,26 @@ fn attach_disk(view: &View<'_>) -> Option<Step> {
         return None;
     }
 
-    // Attaching clears the local record that the disk has failed (`is_behind`). If the peer may
-    // have taken writes since, this copy must first leave the replica set (`is_current`), or it
-    // would seem to have every write.
+    // The peer may have newer writes if it is in the replica set, or if it could have caught up and
+    // written alone without the set recording that.
     let peer_may_be_newer = view.is_peer_current()
         || view.set.doubts_failed_member(view.is_primary(), view.peer_report);
-    if view.is_behind() && view.is_current() && peer_may_be_newer {
+    // Attaching clears the local record that the disk has failed. So this copy must first leave the
+    // set, or it would seem to have those writes too.
+    let is_failed_member = view.is_behind() && view.is_current();
+    if is_failed_member && peer_may_be_newer {
         return None;
     }
 
     // A condition is checked when the action runs, because that takes access to the disk.
     let condition = match view.resource().map(|resource| resource.link) {
-        // A primary that works on its peer's disk does not attach its own: if the link failed
-        // meanwhile, DRBD would wait for the guest's suspended writes forever. The exception is an
-        // unfinished resync, after which DRBD refuses the connection until the disk is attached.
+        // After an unfinished resync, DRBD refuses the connection until the disk is attached.
         Some(Link::StandAlone) if view.depends_on_peer() => Some(AttachCondition::UnfinishedResync),
+        // In any other case, a primary that works on its peer's disk does not attach its own: if
+        // the link failed meanwhile, DRBD would wait for the guest's suspended writes forever.
         _ if view.depends_on_peer() => return None,
-        // The resync starts at once, and would fail the disk again in a full thin pool.
+        // A copy outside the set is resynced at once, which would fail the disk again in a full
+        // thin pool.
         Some(Link::Connected(_)) if view.is_stale() => Some(AttachCondition::FreeSpace),
         _ => None,
     };
