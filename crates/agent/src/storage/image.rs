@@ -92,7 +92,8 @@ async fn reconcile(node: &Arc<Node>, slot: &ActorSlot) -> Result<()> {
         _ if content.is_some() => return Ok(()),
         ImageSource::Url(url) => Some(Source::Url(url.clone())),
         ImageSource::Catalogue(name) => Some(Source::Catalogue(name.clone())),
-        // The import exports the VM itself, so that it can report a failure.
+        // The source is an export of the VM. `import` creates it, so that a failed export is stored
+        // in the image's status like any other failed import.
         ImageSource::Vm(_) => None,
     };
     import(node, slot, pool.as_ref(), &image, source).await

@@ -140,12 +140,16 @@ async fn reconcile(node: &Arc<Node>, slot: &ActorSlot) -> Result<Next> {
     if is_unplaced || readiness::blocker(node, &volume).is_some() {
         return Ok(Next::Idle);
     }
+    // A new volume waits briefly for its second copy, which saves a resync. That wait can expire
+    // without a change of the volume, so it needs a retry.
     if readiness::is_awaiting_peer(node, &volume) {
         return Ok(Next::Retry);
     }
 
     // Work on an archive goes first only if the archive keeps guests from opening the volume.
-    // Otherwise it waits, so that a repository that is down cannot hold up the other work.
+    // Otherwise it waits until the disk matches its spec, so that a repository that is down cannot
+    // hold up that work. A restore, which is also how an archive is recalled, always finishes
+    // first.
     let is_archive_due = volume.status.blocking_archive().is_some() || matches_spec(&volume);
     if archive::pending(&volume).is_some() && is_archive_due && volume.status.restoring.is_none() {
         archive::run(node, slot.object_key(), &volume).await?;
@@ -162,6 +166,7 @@ async fn reconcile(node: &Arc<Node>, slot: &ActorSlot) -> Result<Next> {
         return Ok(Next::Idle);
     }
     // An instant or read-only restore needs a server that supplies the backup's data to the disk.
+    // `apply_spec` has to create and size that disk first.
     if let Some(source) = served::pending(&volume)
         && matches_spec(&volume)
     {
@@ -207,8 +212,9 @@ async fn delete(
     let copies_vm_state =
         volume.spec.source.is_some() || restore.is_some_and(|restore| restore.machine_state);
     if copies_vm_state && let Some(attachment) = &volume.status.attachment {
-        // A clone or a restore also writes the VM's driver state, such as UEFI variables, and may
-        // have done so after that VM was deleted and cleaned up.
+        // An attached volume is deleted only together with its VM. A clone or a restore also writes
+        // that VM's driver state, such as UEFI variables, and may have done so after the VM was
+        // cleaned up.
         node.config.hypervisor.forget(attachment.vm_uid).await?;
     }
 

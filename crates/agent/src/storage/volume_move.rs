@@ -252,8 +252,8 @@ impl Mover<'_> {
             info!(pool = %moving.to, "switched the guest to the new disk");
         }
 
-        // `source` fails if the target is missing, and then the old copy must stay.
         self.node.progress.step(uid, step::CLEAN_UP);
+        // This look-up fails if the new copy is missing, and then the old one must stay.
         self.pool(&moving.to).await?.volumes().source(uid, moving.to_format).await?;
         self.record(&moving.to, Content::Complete).await?;
         // A source pool that is too full for the record must not prevent the deletion that frees

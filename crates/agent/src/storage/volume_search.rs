@@ -90,9 +90,11 @@ fn report_txn(
     result: &SearchResult,
     findings: &[Finding],
 ) -> Result<Txn> {
-    // `freeing` has even a nearly full store accept the result. It is rejected if another search
-    // was requested meanwhile, or the volume was given to another node.
+    // Even the volume's deletion waits for this result. `freeing` lets the transaction use the disk
+    // reserve of a store that is nearly full.
     let mut txn = report::section(state, key, RESULT, result)?.freeing();
+    // The commit fails if another search was requested meanwhile, or the volume was given to
+    // another node.
     for section in [REQUESTED_AT, "location"] {
         txn.preconditions.push(report::unchanged(state, &key::section(key.as_str(), section)));
     }

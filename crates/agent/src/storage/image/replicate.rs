@@ -68,7 +68,7 @@ pub(crate) fn missing(
         };
         // The VM's own image is needed only if it is a bundle or a container image. For a plain
         // disk image, the VM's volume is enough.
-        let is_needed = drive.is_some() || is_booted(&image);
+        let is_needed = drive.is_some() || is_needed_at_boot(&image);
         if is_needed && let Some(absent) = check_missing(node, state, key, &image)? {
             missing.push(Missing { drive, ..absent });
         }
@@ -142,7 +142,7 @@ fn check_missing(
 
 /// Whether a VM that names this image needs its files to boot. For a plain disk image, the VM's
 /// volume is enough.
-fn is_booted(image: &Object<Image>) -> bool {
+fn is_needed_at_boot(image: &Object<Image>) -> bool {
     let kind = image.status.content.as_ref().map(|content| content.kind);
     matches!(kind, Some(ImageKind::Bundle | ImageKind::Container))
 }
@@ -382,5 +382,5 @@ fn needs_image(state: &Snapshot, user: &Key, image: &Object<Image>) -> Result<bo
 
     let is_own = vm.spec.image.as_ref().map(ImageName::as_str) == Some(image.name());
     let mut media = vm.spec.cdroms.iter().filter_map(|drive| drive.image.as_ref());
-    Ok((is_own && is_booted(image)) || media.any(|name| name.as_str() == image.name()))
+    Ok((is_own && is_needed_at_boot(image)) || media.any(|name| name.as_str() == image.name()))
 }

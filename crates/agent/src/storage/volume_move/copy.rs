@@ -133,7 +133,8 @@ impl Mover<'_> {
         let size = grow(node, &state, volume, live, volume.spec.size).await?;
         let to_spec = object::expect::<PoolKind>(&state, None, moving.to.as_str())?.spec;
         if live.is_none() {
-            self.check_bitmaps_move(&source).await?;
+            // A raw target cannot store the dirty bitmaps of backups; only a guest's process can.
+            self.check_keeps_dirty_bitmaps(&source).await?;
         }
         info!(
             from = %moving.from,
@@ -144,12 +145,13 @@ impl Mover<'_> {
             "moving the volume"
         );
 
+        let keeps_backing_image = moving.backed;
         if !is_adopted {
             let request = PoolVolumeRequest {
                 uid,
                 size,
                 format: moving.to_format,
-                image: if moving.backed { image } else { None },
+                image: if keeps_backing_image { image } else { None },
                 key: source.key.clone(),
                 cluster_size: moving.to_cluster_size,
             };
@@ -166,15 +168,16 @@ impl Mover<'_> {
             if keep == Some(ReceiveMode::All) {
                 return self.check_target().await;
             }
-            // The copy cannot pause while the target grows, so its space is reserved. Where that is
-            // not released below, the pool frees the rest once the volume is idle.
+            // The copy cannot pause while the target grows, so its space is reserved. An offline
+            // copy releases the unused part below. After a mirror or a failure, the pool does so
+            // once the volume is idle.
             to.volumes().reserve(uid, self.data_size(&state, &source)?.min(size)).await?;
         }
 
         let target = DiskLayers {
             source: to.volumes().source(uid, moving.to_format).await?,
             format: moving.to_format,
-            backing: if moving.backed { source.backing.clone() } else { None },
+            backing: if keeps_backing_image { source.backing.clone() } else { None },
             key: source.key.clone(),
         };
         let plan = DiskMove {
@@ -272,7 +275,7 @@ impl Mover<'_> {
 
     /// Fails if the move of a stopped disk would lose its dirty bitmaps without the user's consent.
     /// A raw disk keeps them only in its guest's process.
-    async fn check_bitmaps_move(&self, source: &DiskLayers) -> Result<()> {
+    async fn check_keeps_dirty_bitmaps(&self, source: &DiskLayers) -> Result<()> {
         if self.moving.to_format != DiskFormat::Raw || self.moving.reset_change_tracking {
             return Ok(());
         }
