@@ -192,6 +192,7 @@ impl Namespace {
             writer.packs.index_uploaded().await;
         }
         let maps = maps?;
+        // The commit checks the chunks that incremental disks take over from their parents.
         let inherited = inherited_parts(plans, &maps);
 
         statistics.stored_bytes = writer.packs.stored_bytes;

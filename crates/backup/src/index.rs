@@ -156,7 +156,8 @@ impl PackScan {
     /// if a pack is deleted meanwhile: its chunks may have moved to a pack that was not listed, so
     /// the caller must start again.
     async fn read_listed(namespace: &Namespace, filter: Option<&Filter>) -> Result<Option<Self>> {
-        // Prune's marks are listed before the packs, because it deletes a pack before its mark.
+        // Prune marks a pack for deletion, later deletes the pack, and then removes the mark. If
+        // the marks were listed after the packs, a pack that was just deleted could look usable.
         let mut index = Index::with_markers(namespace).await?;
         let listed = list_packs(namespace).await?;
 

@@ -320,6 +320,7 @@ impl Namespace {
         if self.is_pinned(id).await? {
             return Err(Error::Pinned(id.to_owned()));
         }
+        // The conversion cannot fail, because the storage has parsed the time as a `Timestamp`.
         if let Some(until) = self.locked_until(id).await?
             && until > SystemTime::now()
             && let Ok(until) = jiff::Timestamp::try_from(until)
