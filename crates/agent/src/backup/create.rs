@@ -34,11 +34,12 @@ pub(super) async fn run(node: &Node, key: &Key, backup: &Object<Backup>) -> Resu
     info!(vm = %backup.spec.vm, repository = %backup.spec.repository, "starting a backup");
     node.progress.step(uid, step::OPEN_REPOSITORY);
 
-    // An earlier daemon may have died in the middle of a capture.
-    release_guest(node, backup).await?;
+    // A capture is the point-in-time view of the disks in the guest's process. An earlier daemon
+    // may have died and left one behind.
+    release_capture(node, backup).await?;
     let result = Box::pin(create(node, key, backup)).await;
-    // The VM may be migrated after the report, so its guest must be as before.
-    release_guest(node, backup).await?;
+    // The VM may be migrated after the report, so the capture must be gone by then.
+    release_capture(node, backup).await?;
 
     let state = node.store.snapshot();
     let is_wanted = current::<Backup>(node, &state, key, uid).is_some();
@@ -89,7 +90,7 @@ fn completion_txn(
 }
 
 /// Removes what this backup has added to its guest, also under an earlier daemon.
-pub(super) async fn release_guest(node: &Node, backup: &Object<Backup>) -> Result<()> {
+pub(super) async fn release_capture(node: &Node, backup: &Object<Backup>) -> Result<()> {
     match (node.config.hypervisor.backups(), &backup.status.source) {
         (Some(driver), Some(source)) => driver.release(source.vm_uid).await,
         _ => Ok(()),

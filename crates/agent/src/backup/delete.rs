@@ -25,7 +25,7 @@ pub(super) async fn run(node: &Node, key: &Key, backup: &Object<Backup>) -> Resu
     }
     // An interrupted backup may have left its capture in the guest's process.
     if backup.status.is_unfinished() {
-        create::release_guest(node, backup).await?;
+        create::release_capture(node, backup).await?;
     }
 
     let is_wanted = |state: &Snapshot| is_assigned(node, state, key);

@@ -42,10 +42,10 @@ pub(super) async fn of_vm(
         }
 
         let is_ready = status.data.as_ref().is_some_and(|data| data.ready.is_some());
-        // A search is pending from a restore of the cluster's state until the volume is found.
-        let may_lack_data =
-            status.unfinished_restore().is_some() || status.search_requested_at.is_some();
-        if !is_ready || may_lack_data {
+        let is_partly_restored = status.unfinished_restore().is_some();
+        // After a recovery of the cluster's state, the volume's data must first be found again.
+        let is_location_unknown = status.search_requested_at.is_some();
+        if !is_ready || is_partly_restored || is_location_unknown {
             return Err(Error::conflict(format!("volume \"{}\" is not ready", volume.name())));
         }
 

@@ -83,8 +83,8 @@ pub(crate) async fn download(
         return Err(reader_failed());
     };
 
-    let bytes = futures::stream::try_unfold((reader, size), async |(mut reader, left)| {
-        if left == 0 {
+    let bytes = futures::stream::try_unfold((reader, size), async |(mut reader, remaining)| {
+        if remaining == 0 {
             return Ok(None);
         }
 
@@ -92,10 +92,10 @@ pub(crate) async fn download(
         // progress, and stay within the size that it announced.
         let (_, bytes) = reader.next().await?;
         let length = bytes.len() as u64;
-        if length == 0 || length > left {
+        if length == 0 || length > remaining {
             return Err(reader_failed());
         }
-        Ok(Some((bytes.into(), (reader, left - length))))
+        Ok(Some((bytes.into(), (reader, remaining - length))))
     });
 
     // A response that has begun cannot carry an error, so a failure is also stored as an event.

@@ -91,12 +91,14 @@ impl JobRun<'_> {
                 for (key, namespace) in &namespaces {
                     self.prune(key, namespace).await?;
                 }
+                // A prune reports no list. It refuses to run if a known backup is missing, and
+                // leaves it to a scan to mark that backup as lost.
                 return Ok(());
             }
         }
 
-        // A job on the whole repository also lists its backups. The controller takes a backup that
-        // the list lacks for lost, so a list that is too long to store is omitted, not truncated.
+        // Any other job on the whole repository also lists its backups. The controller considers an
+        // unlisted backup lost, so a list that is too long to store is omitted, not truncated.
         if self.job.spec.backup.is_none() {
             let mut ids = Vec::new();
             for (_, namespace) in &namespaces {

@@ -60,13 +60,12 @@ fn was_checked_recently(node: &Node, repository: &Object<RepositoryKind>) -> boo
 }
 
 /// Builds the report of a repository's check. After a failure, it keeps the ID, the format and the
-/// time of success from earlier checks. `is_periodic` says that the cluster's version has periodic
-/// checks.
+/// time of success from earlier checks. `has_periodic_checks` depends on the cluster's version.
 fn build_check(
     node: &Node,
     repository: &Object<RepositoryKind>,
     result: Result<ProbeResult>,
-    is_periodic: bool,
+    has_periodic_checks: bool,
 ) -> RepositoryCheck {
     let last = repository.status.check.as_ref();
     let succeeded_at = if result.is_ok() { Some(node.now()) } else { last_success(repository) };
@@ -84,7 +83,7 @@ fn build_check(
     };
 
     // A field is stored only once the cluster's version has it.
-    if !is_periodic {
+    if !has_periodic_checks {
         check.write_error = None;
         check.succeeded_at = None;
     }
@@ -150,6 +149,7 @@ async fn probe(node: &Node, key: &Key, repository: &Object<RepositoryKind>) -> R
     if may_assign_id && let Err(error) = opened.assign_id(repository.expected_id()).await {
         tracing::debug!(%error, "cannot store the ID of a repository");
     }
+    // The status shows only an error's message as its reason, so the hint becomes part of it.
     let mut opened =
         check_id(opened, repository).map_err(|error| Error::new(error.code, error.with_hint()))?;
 

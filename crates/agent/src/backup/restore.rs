@@ -116,8 +116,9 @@ impl Restore<'_> {
             // After this report the disk may have changed, so the restore is never abandoned.
             self.report(RestorePhase::Writing, None).await?;
         } else if has_failed && self.is_first() && self.has_waiting_volumes()? {
-            // The error may be that of the verification, and the waiting volumes would take a
-            // successful write for proof that the whole backup is intact.
+            // This is a retry, and the stored error does not tell whether the verification or the
+            // write has failed. The waiting volumes start writing once this one reports no error,
+            // so the backup must be verified before that.
             self.verify().await?;
         }
 

@@ -111,7 +111,8 @@ impl Served<'_> {
 
         if source.skip_damaged && !salvage::is_reported(self.node, self.key, source) {
             // The damage has not been searched for yet, so a running server is from an earlier
-            // attempt. It would fail at the damage instead of returning zeros.
+            // attempt, and would fail at the damage instead of returning zeros. Removing its files
+            // hides it from `find_server`, so that a new one is started.
             driver.forget_server(uid).await?;
         }
         if let Some(server) = driver.find_server(uid, vm).await? {
@@ -122,16 +123,16 @@ impl Served<'_> {
             repository::open_namespace(self.node, self.key, &source.repository, &source.key)
                 .await?;
         let lost = salvage::find_lost(self.node, self.key, self.volume, &namespace, source).await?;
-        let (location, key) =
+        let (location, encryption_key) =
             repository::decrypt(self.node, self.key, &source.repository, &source.key).await?;
 
         // The server may drop root, and can then only read the cache of the repository's index.
         namespace.update_cache().await.map_err(engine_error)?;
-        let cache_dir = repository::cache_dir(self.node, &source.repository, &key)?;
+        let cache_dir = repository::cache_dir(self.node, &source.repository, &encryption_key)?;
 
         let config = DiskServerConfig {
             location,
-            key: key.export(),
+            key: encryption_key.export(),
             backup: source.id.to_string(),
             disk: source.disk.to_string(),
             lost,
