@@ -133,6 +133,7 @@ fn verdict(node: &Name, vm: &Object<Vm>, volumes: &[Object<Volume>], guest: &Han
     // The location of a replicated volume is the node with its primary copy.
     let has_other_primary = |volume: &Object<Volume>| {
         let replication = volume.status.replication();
+        // During a move between pools, the copies may be in a pool that the guest does not use.
         let is_replicated =
             replication.is_some_and(|(replicas, _)| replicas.pool == volume.spec.pool);
         is_replicated && volume.status.location.iter().any(|location| location.node != *node)
@@ -205,7 +206,8 @@ impl FrozenGuest {
     /// Thaws or kills the guest if either is safe now. Returns whether it is no longer frozen.
     async fn step(&mut self) -> Result<bool> {
         let node = self.node.clone();
-        // Read the lease before the state; the `lease` module explains why.
+        // The lease is read before the state. The guest runs only under this lease, so it cannot
+        // run if the lease expires and the VM fails over after the checks below.
         let lease_number = match node.leases.now() {
             LeaseState::Leased(lease) => Some(lease.number),
             // A node without peers gives its watchdogs a lease with the number 0.

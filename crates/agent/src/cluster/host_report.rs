@@ -339,6 +339,7 @@ async fn report_pool(
 
     // A pool that fails keeps its last known sizes.
     let mut usage = usage.unwrap_or_else(|error| PoolUsage {
+        // Only a text is stored. A SAN's hint says what to check on the array, so it is included.
         error: Some(if is_san { error.with_hint() } else { error.message }),
         paths,
         ..old.cloned().unwrap_or_default()

@@ -60,28 +60,31 @@ impl LeaseWriter<'_> {
         announced.map_err(|_| Error::unavailable("the commit timed out"))?
     }
 
-    /// Stores an absence, which tells the leader how long not to mark this node as lost, and then
-    /// extends the local lease by that time. In this order, no guest outlasts the leader's wait.
-    /// Does nothing without a lease.
+    /// Extends the lease over an absence: a restart of the daemon, or a suspension of HA. Does
+    /// nothing without a lease.
+    ///
+    /// The stored absence tells the leader how long not to mark this node as lost. It is committed
+    /// before the local lease is extended, so that no guest outlasts the leader's wait.
     async fn extend(&self, absence: PlannedRestart) -> Result<()> {
         let LeaseState::Leased(lease) = self.node.leases.now() else { return Ok(()) };
         let now = self.leasing.watchdog.now();
         let needed_until = now + Duration::from_secs(absence.seconds.0);
 
-        // A restart is recorded even if the lease is long enough, since it suspends power fencing.
-        let mut parts = self.parts.lock().await;
+        let mut lease_parts = self.parts.lock().await;
         // An extension of an earlier lease does not count.
-        let current = parts.extension.filter(|current| current.number == lease.number);
-        let is_covered = current.is_some() && needed_until <= parts.needed_until + TOLERANCE;
+        let current = lease_parts.extension.filter(|current| current.number == lease.number);
+        let is_covered = current.is_some() && needed_until <= lease_parts.needed_until + TOLERANCE;
+        // A restart is stored even if it is covered, because its record prevents power fencing.
         if is_covered && absence.is_suspension {
-            // Remember if the suspension was cut short, so that prolonging it is stored again.
-            parts.needed_until = parts.needed_until.min(needed_until);
+            // The suspension may have been shortened. If it is prolonged again later, that must not
+            // count as covered: the cluster takes the stored absence as this node's confirmation.
+            lease_parts.needed_until = lease_parts.needed_until.min(needed_until);
             return Ok(());
         }
-        drop(parts);
+        drop(lease_parts);
 
-        // The new absence confirms a prolonged suspension. It replaces the stored one, so it must
-        // also cover what is left of the current extension, rounded up.
+        // The new absence replaces the stored one, so it must also cover what is left of the
+        // current extension, rounded up.
         let remaining_seconds =
             current.map_or(0, |current| current.until.saturating_sub(now).as_secs() + 1);
         let seconds = absence.seconds.max(Seconds(remaining_seconds));
@@ -89,12 +92,12 @@ impl LeaseWriter<'_> {
         self.commit_absence(PlannedRestart { seconds, ..absence }).await?;
 
         // A lease that has expired meanwhile must be renewed, not revived.
-        let mut parts = self.parts.lock().await;
+        let mut lease_parts = self.parts.lock().await;
         self.node.leases.check(lease.number)?;
-        parts.extension = Some(extension);
-        parts.needed_until = needed_until;
-        self.publish(&parts).await?;
-        drop(parts);
+        lease_parts.extension = Some(extension);
+        lease_parts.needed_until = needed_until;
+        self.publish(&lease_parts).await?;
+        drop(lease_parts);
 
         let reason = if absence.is_suspension { "HA is suspended" } else { "the daemon stops" };
         tracing::info!(seconds = seconds.0, reason, "announced the node's absence");
@@ -125,10 +128,10 @@ impl LeaseWriter<'_> {
             return Ok(());
         }
 
-        let mut parts = self.parts.lock().await;
-        parts.extension = None;
-        self.publish(&parts).await?;
-        drop(parts);
+        let mut lease_parts = self.parts.lock().await;
+        lease_parts.extension = None;
+        self.publish(&lease_parts).await?;
+        drop(lease_parts);
 
         // A delayed commit must not delete a later absence.
         let txn = Txn::new().require(report::unchanged(&state, &absence)).delete(absence);
