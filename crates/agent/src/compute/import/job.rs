@@ -180,13 +180,15 @@ impl Job {
                 other => return other,
             };
 
-            // A changed checkpoint of a disk is progress.
+            // Any change to a disk's checkpoint restarts the back-off and the timeout.
             if self.report.disks != before {
                 backoff.reset();
                 failing_since = None;
             }
-            // Each snapshot stuns the source, so those that bring no progress are limited too. A
-            // snapshot alone gives the complete disks a new change ID, so only lengths count here.
+
+            // An attempt may take a snapshot, which stuns the source, so their number is limited
+            // too. Only copied bytes restart that count: every snapshot changes the checkpoint of a
+            // fully copied disk, even while another disk keeps failing.
             if copied_bytes(&self.report.disks) != copied_bytes(&before) {
                 self.snapshots_taken = 0;
             }

@@ -46,14 +46,14 @@ const RATE_SAMPLE_MIN: u64 = 16 << 20;
 pub(super) async fn while_running(job: &mut Job, connection: &Connection) -> Result<Findings> {
     clean_up(job, connection).await?;
     job.show(step::PREPARE_SOURCE);
-    let export = connection.export()?;
+    let source_api = connection.export()?;
     let mut source = inspect(job, connection).await?;
 
     // The plan's check may be weeks old, and a snapshot or the shutdown comes next.
-    source.access = export.check_access(&source).await;
-    let cutover = job.entry.step == ImportStep::Prepare;
+    source.access = source_api.check_access(&source).await;
+    let precedes_shutdown = job.entry.step == ImportStep::Prepare;
     let warm = !job.entry.cold;
-    let errors = source.access_errors(warm, job.entry.export_snapshot, cutover);
+    let errors = source.access_errors(warm, job.entry.export_snapshot, precedes_shutdown);
     if let Some(error) = errors.into_iter().next() {
         return Err(error);
     }
@@ -65,6 +65,8 @@ pub(super) async fn while_running(job: &mut Job, connection: &Connection) -> Res
     }
     let volumes = lock_volumes(job).await?;
 
+    // A vSphere export streams whole disks, instead of reading ranges of their files. The option
+    // `export_snapshot` chooses it for datastores that lock the files of a running VM.
     job.report.uses_export = job.entry.export_snapshot || source.needs_export();
     if job.entry.cold {
         // A cold copy must not depend on the tracking that earlier warm passes used.
@@ -76,16 +78,16 @@ pub(super) async fn while_running(job: &mut Job, connection: &Connection) -> Res
         return Ok(Findings::default());
     }
     if job.entry.export_snapshot {
-        snapshot_export::check_space(job, export, &source).await?;
+        snapshot_export::check_space(job, source_api, &source).await?;
     }
 
-    let snapshot = take_snapshot(job, export, &source).await?;
-    let mut pass = Pass::open(job, export, &source, Some(&snapshot), &volumes).await?;
+    let snapshot = take_snapshot(job, source_api, &source).await?;
+    let mut pass = Pass::open(job, source_api, &source, Some(&snapshot), &volumes).await?;
 
     if job.entry.export_snapshot {
         Box::pin(snapshot_export::copy(job, &mut pass)).await?;
     } else {
-        copy_unless_locked(job, connection, &mut pass).await?;
+        copy_flat_files(job, connection, &mut pass).await?;
     }
 
     clean_up(job, connection).await?;
@@ -117,7 +119,7 @@ async fn take_snapshot(
 }
 
 /// Copies ranges of the flat files under a snapshot, if their datastores allow it.
-async fn copy_unless_locked(
+async fn copy_flat_files(
     job: &mut Job,
     connection: &Connection,
     pass: &mut Pass<'_>,
@@ -235,8 +237,8 @@ async fn inspect(job: &mut Job, connection: &Connection) -> Result<SourceVm> {
     let source = match connection.export()?.inspect(&job.entry.source_id).await {
         Ok(source) if source.uuid == job.entry.source_uuid => source,
         inspected => {
-            // The inspection has failed, or another VM has got the source's ID. A source that is
-            // gone explains either best, so that error goes first.
+            // The inspection has failed, or the ID now names another VM. Both happen if the source
+            // was deleted, so it is looked up first, which gives the clearest error for that case.
             job.source(connection).await?;
             inspected?;
             return Err(source_changed_error());
@@ -244,9 +246,11 @@ async fn inspect(job: &mut Job, connection: &Connection) -> Result<SourceVm> {
     };
 
     let warm = !job.entry.cold;
+    // The source must have no snapshot at this point, not even one from an earlier pass.
     let allowed_snapshot = None;
-    if let Some(obstacle) = source.obstacles(warm, allowed_snapshot).into_iter().next() {
-        return Err(obstacle);
+    let disk_read_errors = source.obstacles(warm, allowed_snapshot);
+    if let Some(error) = disk_read_errors.into_iter().next() {
+        return Err(error);
     }
 
     let is_known = |disk: &SourceDisk| job.entry.disks.iter().any(|known| known.key == disk.key);

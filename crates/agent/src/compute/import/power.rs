@@ -68,18 +68,18 @@ pub(super) async fn shut_down(job: &mut Job, connection: &Connection) -> Result<
 }
 
 /// Starts the source VM again if a cutover has shut it down, or if a rollback undoes a cutover
-/// whose copy may have run. A template is never started.
+/// whose copy (the imported VM) may have run. A template is never started.
 pub(super) async fn start_source(job: &mut Job, connection: &Connection) -> Result<()> {
     job.show(step::START_SOURCE);
     if job.entry.start_failed {
-        // A guest may have written to the copy before its start failed.
+        // The copy has failed to start, but its guest may already have written to its disks.
         discard_checkpoints(job);
     }
 
     let is_rollback = job.entry.request(BulkImportAction::Rollback).is_some();
-    let is_replaced = job.entry.may_have_run && is_rollback;
+    let takes_over_from_copy = job.entry.may_have_run && is_rollback;
     let source = job.source(connection).await?;
-    let should_run = (job.report.stopped_source || is_replaced) && !source.template;
+    let should_run = (job.report.stopped_source || takes_over_from_copy) && !source.template;
     if should_run && source.power != PowerState::Running {
         // This fails if the job has been withdrawn, and the source then stays off.
         job.save().await?;
@@ -87,10 +87,11 @@ pub(super) async fn start_source(job: &mut Job, connection: &Connection) -> Resu
         connection.0.power(&source.id, PowerAction::On).await?;
     }
 
-    // A guest that was too slow to shut down may still do so, and a later rollback must then start
-    // it. Only in that case does `stopped_source` stay set.
-    let may_stop = source.power == PowerState::Running && job.entry.source_stopped_at.is_none();
-    job.report.stopped_source &= may_stop && !is_rollback;
+    // A source that the cutover never saw powered off may still be shutting down. `stopped_source`
+    // then stays set, so that a later rollback starts it, unless this job is that rollback.
+    let is_shutdown_pending =
+        source.power == PowerState::Running && job.entry.source_stopped_at.is_none();
+    job.report.stopped_source &= is_shutdown_pending && !is_rollback;
 
     // This does not fail the job: the controller asks again to remove a snapshot that is left.
     if let Err(error) = pass::clean_up(job, connection).await {
