@@ -246,10 +246,11 @@ pub(super) async fn receive_file(
     let content = content.map(move |chunk| chunk.map_err(broken)).boxed();
 
     let receive = async {
-        // Once the source has reported the files as sent, the incoming process may open them, and a
-        // late stream must not overwrite one. That process never starts during a transfer, so the
-        // report is read again now that this one is registered.
+        // A late stream must not overwrite a file that the incoming process has open. That process
+        // starts only after the source has reported the files as sent, and never while a transfer
+        // is registered. This one is registered now, so a fresh read of the report settles it.
         let departure = expected_vm(node, from, request).await?.status.departure;
+        // The source's report stays at `Ready` for as long as it sends files.
         let is_reported_sent = departure
             .is_some_and(|report| report.task == request.task && report.state != SideState::Ready);
         if is_reported_sent {

@@ -144,8 +144,9 @@ fn source(view: &View<'_>, migration: &Migration) -> Decision {
     let reporter = Reporter::new(view, migration, Side::Source);
 
     // A guest that has halted for post-copy never resumes here, whatever has failed.
-    let has_halted = view.guest.is_none_or(|guest| guest.observed.phase == Phase::PostCopySource);
-    if migration.step == MigrationStep::PostCopy && has_halted {
+    let is_halted_or_gone =
+        view.guest.is_none_or(|guest| guest.observed.phase == Phase::PostCopySource);
+    if migration.step == MigrationStep::PostCopy && is_halted_or_gone {
         return post_copy::source(&reporter);
     }
 
@@ -157,9 +158,11 @@ fn source(view: &View<'_>, migration: &Migration) -> Decision {
         return offline::source(view, &reporter);
     }
 
+    let has_entered_post_copy = migration.split;
     match (migration.step, view.guest) {
         (step, None) if step.is_in_progress() => reporter.report_failure(guest_exited()),
         (MigrationStep::Prepare, Some(guest)) => prepare_source(view, guest, &reporter),
+        // Disk files with snapshots are sent ahead of the guest, and then reported as `Seeded`.
         (MigrationStep::Snapshots, _) => offline::send_files(&reporter, SideState::Seeded),
         (MigrationStep::Copy | MigrationStep::PostCopy, Some(guest)) => {
             send(view, guest, &reporter)
@@ -172,7 +175,7 @@ fn source(view: &View<'_>, migration: &Migration) -> Decision {
             roll_back(view, guest)
         }
         // The post-copy has lost the guest, so the rollback ends with an error.
-        (MigrationStep::Release, None) if migration.split => {
+        (MigrationStep::Release, None) if has_entered_post_copy => {
             reporter.report_with(SideState::Back, Some(guest_exited()), None)
         }
         (MigrationStep::Release, _) => reporter.report_state(SideState::Back),
@@ -278,6 +281,7 @@ fn target(view: &View<'_>, migration: &Migration) -> Decision {
         reporter.peer_report().is_some_and(|source| source.state == SideState::Seeded);
     let awaits_files = view.local_state.migration.transferring || !source_has_sent;
     match (migration.step, view.guest) {
+        // `Resume` follows the switchover, so there is nothing left to receive or to roll back.
         (MigrationStep::Resume, _) => unchanged(view, Step::Wait(None)),
         // `Back` lets the source resume its guest, so the process here must be gone first.
         (MigrationStep::Undo | MigrationStep::Release, Some(_)) => {
@@ -313,16 +317,18 @@ fn receive(view: &View<'_>, guest: &Guest, reporter: &Reporter<'_>) -> Decision 
 
     if guest.observed.phase == Phase::Incoming {
         let ready = reporter.report_state(SideState::Ready);
-        // No event signals that the device state of a post-copy has arrived, so poll.
         let interval = if source_has_halted && migration_state.transferring {
             FAST_POLL_INTERVAL
         } else {
             POLL_INTERVAL
         };
-        return if guest.observed.partial { cap_wait(ready, interval) } else { ready };
+        // No event signals that the device state of a post-copy has arrived, so poll.
+        let is_post_copy = guest.observed.partial;
+        return if is_post_copy { cap_wait(ready, interval) } else { ready };
     }
 
-    // Committing the prepared switchover here gives the shortest downtime. It is tried once.
+    // The planner has stored the switchover's transaction in advance. Committing it from this node
+    // gives the shortest downtime. It is tried once.
     if source_has_halted && migration_state.tried != Some(task) {
         // The switchover resumes the guest, so it waits for a lease if the guest needs one.
         let may_run = !view.lease.needed || view.lease.held.is_some();

@@ -150,6 +150,7 @@ pub(super) async fn send(context: EffectContext<'_>) -> Result<()> {
     let EffectContext { node, state, key, vm, .. } = context;
     let migration = migration(vm)?;
     let files = storage_migration::files(node, state, key, migration).await?;
+    // Fail now, not in the background, if the driver cannot migrate.
     migration_capability(node)?;
 
     let mut disks = Vec::with_capacity(files.len());
@@ -158,12 +159,13 @@ pub(super) async fn send(context: EffectContext<'_>) -> Result<()> {
     }
 
     // The commit of the switchover takes its share of the downtime that the user allows.
-    let max_pause_ms = migration.max_downtime_ms.saturating_sub(SWITCHOVER_MS).max(1);
-    let pause = migration.pause_ms.map_or(max_pause_ms, |pause| pause.clamp(1, max_pause_ms));
+    let limit_ms = migration.max_downtime_ms.saturating_sub(SWITCHOVER_MS).max(1);
+    // The driver aims for the planner's target, and goes up to the limit only for a busy guest.
+    let target_ms = migration.pause_ms.map_or(limit_ms, |pause| pause.clamp(1, limit_ms));
     let params = MigrationParams {
         id: migration.task,
-        downtime: Duration::from_millis(pause),
-        max_downtime: Duration::from_millis(max_pause_ms),
+        downtime: Duration::from_millis(target_ms),
+        max_downtime: Duration::from_millis(limit_ms),
         // Throttling is needless if the copy converges by itself (`calm`), or ends in a post-copy.
         auto_converge: !migration.calm && !migration.method.post_copy,
         method: migration.method,

@@ -49,10 +49,13 @@ pub(super) fn before_halt(reporter: &Reporter<'_>, statistics: MigrationStats) -
 pub(super) fn source(reporter: &Reporter<'_>) -> Decision {
     let Reporter { view, migration, .. } = *reporter;
     let Some(guest) = view.guest else {
+        // The target may have received everything before this process exited, so `Done` still
+        // allows the switchover. The error tells the planner that no more memory is served.
         return reporter.report_with(SideState::Done, Some(guest_exited()), None);
     };
 
     let timed_out = reporter.failure().is_some_and(|error| error.code == Code::Timeout);
+    let is_placed_on_target = migration.step == MigrationStep::Resume;
     let run_effect = |effect| unchanged(view, Step::Do(effect));
     match transfer(guest, migration).map(|transfer| (&transfer.state, transfer.passage)) {
         // The process no longer serves memory, and may have reactivated its disks.
@@ -67,7 +70,7 @@ pub(super) fn source(reporter: &Reporter<'_>) -> Decision {
         Some((TransferState::PostCopy { .. }, _)) if !view.local_state.migration.transferring => {
             run_effect(Effect::ResumePostCopy)
         }
-        Some((TransferState::Done, statistics)) if migration.step == MigrationStep::Resume => {
+        Some((TransferState::Done, statistics)) if is_placed_on_target => {
             reporter.report_with(SideState::Whole, None, Some(statistics))
         }
         _ => cap_wait(reporter.report_state(SideState::Done), POLL_INTERVAL),
