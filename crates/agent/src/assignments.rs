@@ -168,6 +168,8 @@ fn wake_if_needed(node: &Arc<Node>, object_key: &Key, records: &[&Record]) {
             if vm.is_some_and(|vm| !vm::is_idle(&vm)) {
                 wake(node, object_key);
             } else {
+                // A VM's actor may be sleeping with no time limit, waiting for its guest. It
+                // must wake up to see that it can exit.
                 node.actors.wake(object_key);
             }
         }),

@@ -139,7 +139,7 @@ enum Next {
     Wait(Option<Duration>),
     /// Back off after a failure.
     BackOff,
-    Leave,
+    Exit,
 }
 
 /// Reconciles one VM until it needs no more attention, or the agent shuts down.
@@ -180,8 +180,8 @@ pub(crate) async fn run(node: Arc<Node>, slot: ActorSlot) {
                 actor.wait(Some(delay)).await;
             }
             // The release fails if a wake-up has arrived during this pass.
-            Next::Leave if actor.slot.try_release() => return,
-            Next::Leave | Next::Again => {}
+            Next::Exit if actor.slot.try_release() => return,
+            Next::Exit | Next::Again => {}
         }
     }
 }
@@ -190,7 +190,8 @@ impl Actor {
     /// Makes one pass: observes the guest, decides, reports, and performs at most one effect.
     async fn reconcile(&mut self) -> Result<Next> {
         let node = self.node.clone();
-        // Read the lease before the state; the `lease` module explains why.
+        // The lease is read before the state. A guest that this pass starts runs only under this
+        // lease, so it cannot run if the lease expires and the VM fails over during the pass.
         let lease_state = node.leases.now();
         let state = node.store.snapshot();
 
@@ -201,7 +202,7 @@ impl Actor {
             if let Some(uid) = self.uid {
                 forget_log_unless_renamed(&node, &state, uid);
             }
-            return Ok(Next::Leave);
+            return Ok(Next::Exit);
         };
         self.load_runtime(&vm);
 
@@ -218,6 +219,7 @@ impl Actor {
 
         let before = self.runtime.clone();
         let local_state = self.local_state.clone();
+        // A hold is a request to keep the node's guests shut down.
         let hold = stop_guests::hold_on_vm(&node, &state, &vm);
         let mut view =
             Self::view(&node, self.started_at.elapsed(), &vm, &observations, &before, &local_state);
@@ -230,13 +232,15 @@ impl Actor {
             return Ok(Next::Wait(Some(time)));
         }
         let Decision { runtime, then } = decide(&view);
-        // A stop's timeout must also run for a process that cannot take the power button's press.
+        // A stop's timeout runs from the press of the power button. An unresponsive process cannot
+        // receive one, so for it the stop request is recorded as the press.
         self.local_state.pressed = unresponsive::stop_timer(&view);
 
-        // Only the node that owns the VM reports its status. The report precedes the effect, so
-        // that a daemon that dies in between has announced what it may have done.
-        let is_leaving = matches!(then, Step::Leave | Step::Do(Effect::CleanUp));
-        if view.is_placed_here() && !is_leaving && vm.meta.deleting.is_none() {
+        // The status is reported only while this node is responsible for the VM, and the VM is not
+        // being deleted. The report precedes the effect, so that a daemon that dies in between has
+        // announced what it may have done.
+        let is_last_pass = matches!(then, Step::Leave | Step::Do(Effect::CleanUp));
+        if view.is_placed_here() && !is_last_pass && vm.meta.deleting.is_none() {
             if let Err(error) = self.report(&state, &vm, &runtime, &then).await {
                 report::warn(&key, &error);
                 return Ok(Next::BackOff);
@@ -296,23 +300,24 @@ impl Actor {
         match step {
             Step::Wait(_) if has_predecessor => Next::Wait(Some(POLL_INTERVAL)),
             // Keep the progress entry: a later actor continues from it.
-            Step::Wait(None) if !awaits_local_event => Next::Leave,
+            Step::Wait(None) if !awaits_local_event => Next::Exit,
             Step::Wait(time) => Next::Wait(*time),
             Step::Leave | Step::Do(_) => {
                 self.clear_progress();
-                Next::Leave
+                Next::Exit
             }
         }
     }
 
-    /// Gathers the inputs of a decision. It also brings up to date what follows the process without
-    /// a decision: its registration with the watchdogs, its firmware state and its hardware.
+    /// Gathers the inputs of a decision. As side effects, it unregisters an exited process from the
+    /// watchdogs, synchronizes the firmware state, and records the guest's hardware.
     async fn observe(
         &mut self,
         state: &Snapshot,
         vm: &Object<Vm>,
         lease_state: LeaseState,
     ) -> Result<Observations> {
+        // The actor has an epoch only while the VM is placed on this node.
         let is_placed_here = self.epoch.is_some();
         let has_just_started = self.started_handle.is_some();
 
@@ -333,9 +338,10 @@ impl Actor {
             ProcessState::Gone { exit_message } => (None, exit_message),
         };
 
+        // A process of an earlier placement may still be registered, so any stored handle counts.
+        let exited = if guest.is_none() { known.or(stored) } else { None };
         // The watchdog knows better than the driver why a process that it killed has exited. It
         // kills only after the lease has expired, and may leave the reason empty.
-        let exited = if guest.is_none() { known.or(stored) } else { None };
         let kill_reason = self.unregister(exited).await?;
         let lease_expired = kill_reason.is_some();
         let exit_message = match kill_reason {
@@ -365,7 +371,8 @@ impl Actor {
         };
 
         let may_start = is_placed_here && guest.is_none();
-        let (cpu, platform) = if may_start { self.baseline(state, vm) } else { (None, None) };
+        let (cpu, platform) =
+            if may_start { self.cpu_and_platform(state, vm) } else { (None, None) };
         if is_placed_here && let Some(guest) = &guest {
             self.record_hardware(vm, guest).await;
         }
@@ -466,7 +473,11 @@ impl Actor {
     }
 
     /// The CPU and the machine type of a guest that starts now.
-    fn baseline(&self, state: &Snapshot, vm: &Object<Vm>) -> (Option<Cpu>, Option<Platform>) {
+    fn cpu_and_platform(
+        &self,
+        state: &Snapshot,
+        vm: &Object<Vm>,
+    ) -> (Option<Cpu>, Option<Platform>) {
         if !vm.spec.driver.is_qemu() {
             return (None, None);
         }
@@ -623,7 +634,8 @@ impl Actor {
         then: &Step,
     ) -> Result<(), CommitError> {
         // Before a risky step, an unchanged status is committed too: its preconditions prove that
-        // the step does not rest on outdated state. A kill does not wait for such a commit.
+        // the step does not rest on outdated state. A kill with an unchanged status is exempt, so
+        // it works even while the cluster cannot commit.
         let risk = StepRisk::of_step(then, runtime);
         let must_commit = risk.is_some_and(|risk| risk != StepRisk::Kill);
         let stored = vm.status.runtime.as_ref();
@@ -644,7 +656,7 @@ impl Actor {
                 .map_err(unwritable)?;
         }
         // A stable state ends the work that tasks wait for, so they get its log.
-        if step_of(runtime.state).is_none() {
+        if progress_label(runtime.state).is_none() {
             report::add_log(&mut txn, node, state, key, vm.meta.uid).map_err(unwritable)?;
         }
 
@@ -726,7 +738,7 @@ impl Actor {
 
         let current_step = match vm.meta.deleting {
             Some(_) => Some(step::CLEAN_UP),
-            None => step_of(self.runtime.state),
+            None => progress_label(self.runtime.state),
         };
         match current_step {
             Some(step) => progress.step(uid, step),
@@ -744,7 +756,7 @@ impl Actor {
     /// Logs the failure of an effect, if any, and chooses whether the next pass waits.
     fn next_after_effect(&self, effect: &Effect, error: Option<&Error>) -> Next {
         let Some(error) = error else {
-            return if *effect == Effect::CleanUp { Next::Leave } else { Next::Again };
+            return if *effect == Effect::CleanUp { Next::Exit } else { Next::Again };
         };
         // The migration can end before a side has reported, which is no failure.
         if matches!((effect, error.code), (Effect::ReportMigration(..), Code::Conflict)) {
@@ -811,7 +823,7 @@ fn forget_log_unless_renamed(node: &Node, state: &Snapshot, uid: Uuid) {
 }
 
 /// The progress step of a VM in this state; `None` if the state is stable.
-fn step_of(state: VmState) -> Option<&'static str> {
+fn progress_label(state: VmState) -> Option<&'static str> {
     match state {
         VmState::Creating => Some(step::WAIT_FOR_DISKS),
         VmState::Starting => Some(step::START),

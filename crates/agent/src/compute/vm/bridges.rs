@@ -69,12 +69,12 @@ async fn observe_nics(
         _ => vec![NicLink::Attached; ports.len()],
     };
 
-    let nic = |(port, plug): (NicPort, NicLink)| Nic {
+    let nic = |(port, link): (NicPort, NicLink)| Nic {
         mac: port.mac.map(|byte| format!("{byte:02x}")).join(":"),
         bridge: port.bridge,
-        plug: match plug {
+        plug: match link {
             NicLink::Unavailable(reason) => NicLink::Unavailable(with_node_name(node, &reason)),
-            plug => plug,
+            link => link,
         },
     };
     Ok(ports.into_iter().zip(links).map(nic).collect())

@@ -77,17 +77,17 @@ pub fn is_idle(vm: &Object<Vm>) -> bool {
 /// Decides for a VM that is placed here and has a live process.
 pub(super) fn with_guest(view: &View<'_>, guest: &Guest) -> Decision {
     let stored = view.runtime.handle.as_ref();
-    let is_reported = stored.is_some_and(|stored| Some(stored) == handle_value(guest).as_ref());
+    let is_in_status = stored.is_some_and(|stored| Some(stored) == handle_value(guest).as_ref());
 
     // The end of this run was reported, so only its process is left to remove.
     let run_is_over = view.runtime.started.is_none();
-    if is_reported && run_is_over {
+    if is_in_status && run_is_over {
         return unchanged(view, destroy());
     }
 
     // The status does not name this process yet, for example because it has just started.
     let mut runtime = view.runtime.clone();
-    if !is_reported {
+    if !is_in_status {
         adopt(&mut runtime, guest, view.now);
     }
 
@@ -96,9 +96,11 @@ pub(super) fn with_guest(view: &View<'_>, guest: &Guest) -> Decision {
             let cause = exit_cause(view, guest.observed.phase);
             let detail =
                 if cause == ExitCause::Crash { guest.observed.reason.clone() } else { None };
-            if !is_reported && runtime.state == VmState::Starting && cause != ExitCause::Requested {
-                // The guest exited before it was seen running. Its run still counts as the start
-                // that this generation of the spec has requested.
+            if !is_in_status && runtime.state == VmState::Starting && cause != ExitCause::Requested
+            {
+                // The guest exited by itself before it was seen running. Its run still counts as
+                // the start that this generation of the spec has requested. After a requested exit,
+                // the generation may be that of the stop, which is not complete yet.
                 runtime.observed_generation = view.vm.meta.generation;
             }
             end_run(&mut runtime, view, cause, detail);

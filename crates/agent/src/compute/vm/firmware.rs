@@ -48,9 +48,9 @@ impl Firmware<'_> {
         }
 
         let saved = self.saved(self.key.as_str())?;
-        // A copy from an earlier placement overrides files that the VM may have left here before.
         let is_inherited = saved.as_ref().is_some_and(|saved| !self.owns_epoch(saved.epoch));
         let Some(guest) = guest else {
+            // A copy from an earlier placement overrides files that the VM has left here before.
             if is_inherited || self.read_files().await?.is_none() {
                 self.install(saved.as_ref()).await?;
             }
@@ -59,9 +59,14 @@ impl Firmware<'_> {
         };
 
         let migration = vm.status.migration.as_ref();
-        let is_leaving = migration.is_some_and(|migration| migration.from == self.node.config.node);
+        let is_migrating_away =
+            migration.is_some_and(|migration| migration.from == self.node.config.node);
+        // A live guest's files are the newest state. An inherited copy is replaced at once, or it
+        // would overwrite them when the guest stops.
         let is_due = is_inherited || Instant::now() >= *due;
-        if is_due && !is_leaving && self.owns_epoch(guest.handle.epoch) {
+        // A guest that is migrating away, or is left from another placement, may already have a
+        // successor with newer state.
+        if is_due && !is_migrating_away && self.owns_epoch(guest.handle.epoch) {
             let written = self.save().await.unwrap_or_else(|error| {
                 tracing::warn!(vm = %self.key, %error, "cannot save the firmware state");
                 0

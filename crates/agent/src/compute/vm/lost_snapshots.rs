@@ -79,9 +79,10 @@ async fn is_lost(
         return Ok(false);
     }
 
-    let is_busy = status.state != VolumeState::Ready
-        || status.moving.is_some()
-        || status.search_requested_at.is_some();
+    // After a recovery of the cluster's state, the volume's data must first be found again.
+    let is_location_unknown = status.search_requested_at.is_some();
+    let is_busy =
+        status.state != VolumeState::Ready || status.moving.is_some() || is_location_unknown;
     if is_busy {
         return Err(Error::unavailable("its volume is busy"));
     }
@@ -89,6 +90,7 @@ async fn is_lost(
     // The lock keeps other snapshots from changing the file's snapshot table meanwhile.
     let _lock = node.volume_locks.try_lock_briefly(vec![volume.meta.uid]).await?;
     let pool = node.pool(state, pool).await?;
+    // qcow2 does not encrypt its snapshot table.
     let encryption_key = None;
     let info = pool.volumes().inspect(volume.meta.uid, volume.spec.format, encryption_key).await?;
     Ok(!info.snapshots.contains(&snapshot.meta.uid))
