@@ -83,7 +83,7 @@ impl Connector {
         let disk = source.disks.get(position).cloned();
         let disk = disk.ok_or_else(|| Error::conflict(format!("the VM has no disk {position}")))?;
         source.disks = vec![disk.clone()];
-        if let Some(obstacle) = source.obstacles(false, None).into_iter().next() {
+        if let Some(obstacle) = source.disk_read_errors(false, None).into_iter().next() {
             return Err(obstacle);
         }
 

@@ -115,7 +115,7 @@ fn obstacle(source: &SourceVm) -> Option<Error> {
         Error::conflict(format!("VM \"{}\" is not powered off", source.name))
             .hint("shut it down first, or copy it while it runs with an import plan")
     };
-    let first = source.obstacles(false, None).into_iter().next();
+    let first = source.disk_read_errors(false, None).into_iter().next();
     first.or_else(|| (source.power != PowerState::Stopped).then(running))
 }
 

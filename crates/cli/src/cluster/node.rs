@@ -222,7 +222,7 @@ fn system(node: &Object<Node>) -> Option<&HostSystem> {
 }
 
 fn guest_hold(node: &Object<Node>) -> String {
-    match node.status.held() {
+    match node.status.active_hold() {
         Some(hold) => format!("held stopped since {}", hold.since),
         None => "may run".to_owned(),
     }

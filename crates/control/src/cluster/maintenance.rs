@@ -150,7 +150,7 @@ pub(crate) fn plan(state: &Snapshot, node_key: &str, now: Time) -> Result<Plan> 
     let Some(desired) = &node.status.maintenance else { return Ok(Plan::default()) };
 
     // No VM can move or start while the cluster shuts down.
-    if node.status.held().is_some_and(Hold::is_cluster_wide) {
+    if node.status.active_hold().is_some_and(Hold::is_cluster_wide) {
         return Ok(Plan::default());
     }
 

@@ -90,7 +90,7 @@ pub fn stop_guests(
 
 /// Lets the guests start again after [`stop_guests`].
 pub fn start_guests(request: &mut Request<'_>, node: &Object<Node>) -> Result<Admitted> {
-    let Some(hold) = node.status.held() else { return Ok(Admitted::done(Txn::new())) };
+    let Some(hold) = node.status.active_hold() else { return Ok(Admitted::done(Txn::new())) };
     let hold = Hold { released: true, ..hold.clone() };
     put_hold(request, node, &hold, "node.start_guests", "may start its guests again")
 }

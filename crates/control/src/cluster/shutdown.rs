@@ -91,7 +91,7 @@ fn stop_guests_until_next_boot(
         for guest in guests_of(state, node) {
             // A guest that an earlier hold has told to stop is not given more time.
             let uid = guest.meta.uid;
-            let is_stopping = node.status.held().is_some_and(|hold| hold.covers(uid));
+            let is_stopping = node.status.active_hold().is_some_and(|hold| hold.covers(uid));
             if waiting.contains(&uid) && !is_stopping {
                 deferred.push(uid);
             }
@@ -138,7 +138,7 @@ pub(super) fn plan(state: &Snapshot, operation: HostOperation, now: Time) -> Res
     let is_power_back = now > deadline.plus(EXPIRY) || most_have_booted(&nodes);
 
     // A host without a hold has booted or was released, and takes no further part.
-    nodes.retain(|node| node.status.held().is_some());
+    nodes.retain(|node| node.status.active_hold().is_some());
     let guests = guests_on(state, &nodes);
     let waiting =
         if now < before.order_ends_at { waiting_guests(&guests) } else { BTreeSet::new() };
@@ -146,7 +146,7 @@ pub(super) fn plan(state: &Snapshot, operation: HostOperation, now: Time) -> Res
     // A node stops a guest as soon as its hold no longer defers it.
     let mut txn = Txn::new();
     for node in &nodes {
-        let Some(old) = node.status.held() else { continue };
+        let Some(old) = node.status.active_hold() else { continue };
         let mut hold = Hold { released: is_power_back, ..old.clone() };
         if let Some(deferred) = &mut hold.deferred_vms {
             deferred.retain(|vm| waiting.contains(vm));
@@ -260,7 +260,7 @@ fn power_off(
             continue;
         }
         // The hold that kept its guests stopped is gone if the host has booted or was released.
-        let Some(hold) = node.status.held() else {
+        let Some(hold) = node.status.active_hold() else {
             staying_on.push(format!("node \"{name}\" has started its guests again"));
             continue;
         };

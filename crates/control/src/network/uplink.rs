@@ -111,7 +111,7 @@ impl Resource for Uplink {
         let is_awaited = |node: &Object<Node>| {
             host_operation::is_responding(node) && status.on(node.name()).is_none()
         };
-        let is_rolled_back = status.undone(uplink.meta.generation).is_some();
+        let is_rolled_back = status.rolled_back_node(uplink.meta.generation).is_some();
         if !is_rolled_back && host_operation::hosts(state).iter().any(is_awaited) {
             status.state = UplinkState::Changing;
         }
@@ -175,7 +175,7 @@ pub fn retry(request: &mut Request<'_>, uplink: &Object<Uplink>) -> Result<Admit
 
     // Nodes take turns to change their links. The node that has rolled the current spec back gets
     // the first turn, before the change reaches any other.
-    if let Some(rolled_back) = uplink.status.undone(uplink.meta.generation) {
+    if let Some(rolled_back) = uplink.status.rolled_back_node(uplink.meta.generation) {
         if !require_no_rollout(&mut txn, request.state) {
             return Err(
                 Error::conflict("a node is changing an uplink").hint("try again in a minute")
@@ -244,7 +244,7 @@ fn plan(state: &Snapshot, uplink_key: &str) -> Result<Plan> {
     }
 
     // A change that one node had to roll back must not reach the others.
-    if status.undone(generation).is_some() {
+    if status.rolled_back_node(generation).is_some() {
         return Ok(Plan::default());
     }
 

@@ -388,7 +388,9 @@ pub(super) fn awaits_pool_copy_deletion(state: &Snapshot, volume: &Object<Volume
     let is_member = |location: &Location| {
         state.get(&key::object::<Node>(None, location.node.as_str())).is_some()
     };
-    status.is_archived() && !status.is_released() && status.location.as_ref().is_some_and(is_member)
+    status.is_archived()
+        && !status.is_only_in_archive()
+        && status.location.as_ref().is_some_and(is_member)
 }
 
 /// Assigns a released volume to the node that will recall it.

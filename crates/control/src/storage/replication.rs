@@ -323,7 +323,7 @@ fn confirm_set(state: &Snapshot, replicated: &ReplicatedVolume, now: Time) -> Re
     // because DRBD then checks it.
     let peer_report = placement.peer_of(member).and_then(|peer| volume.status.replica_report(peer));
     let may_be_behind =
-        report.has_failed() && set.doubts_failed_member(report.is_primary, peer_report);
+        report.has_failed() && set.becomes_unknown_if_member_fails(report.is_primary, peer_report);
 
     let mut next = replicated.clone();
     if report.disk == ReplicaDisk::Consistent && set.is_unconfirmed {

@@ -413,7 +413,7 @@ pub(crate) fn assign_to_vm_node(
     }
 
     // The data of a released volume is only in its archive, which another node can recall.
-    if volume.status.is_released() {
+    if volume.status.is_only_in_archive() {
         return super::archive::relocate(txn, state, volume_key, node);
     }
 
@@ -551,7 +551,7 @@ fn reassign(
             Ok(txn)
         }
         // A volume in a local pool can change nodes only if its data is in the archive alone.
-        None if volume.status.attachment.is_none() && volume.status.is_released() => {
+        None if volume.status.attachment.is_none() && volume.status.is_only_in_archive() => {
             super::archive::reassign(state, volume, volume_key, location)
         }
         _ => Ok(None),

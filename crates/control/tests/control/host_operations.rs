@@ -266,7 +266,7 @@ fn an_expired_shutdown_lets_the_guests_run_again() {
     site.world.advance_clock(3600);
     site.run(1);
     assert!(site.world.outcome(task).ends_with("the power is back"));
-    assert_eq!(site.world.get::<Node>("b").status.held(), None);
+    assert_eq!(site.world.get::<Node>("b").status.active_hold(), None);
 }
 
 #[test]

@@ -350,7 +350,7 @@ impl NodeStatus {
     }
 
     /// The hold that is in force.
-    pub fn held(&self) -> Option<&Hold> {
+    pub fn active_hold(&self) -> Option<&Hold> {
         let boot_id = &self.report.as_ref()?.boot_id;
         self.hold.as_ref().filter(|hold| hold.holds(boot_id))
     }

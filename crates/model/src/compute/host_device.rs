@@ -122,7 +122,10 @@ pub fn requested(requests: &[DeviceRequest], class: &Name) -> u32 {
 }
 
 /// The assigned devices that serve these requests: the oldest of each class.
-pub fn serving(assigned: &[AssignedDevice], requests: &[DeviceRequest]) -> Vec<AssignedDevice> {
+pub fn still_requested(
+    assigned: &[AssignedDevice],
+    requests: &[DeviceRequest],
+) -> Vec<AssignedDevice> {
     let mut serving: Vec<AssignedDevice> = Vec::new();
     for device in assigned {
         let found = serving.iter().filter(|other| other.class == device.class).count();

@@ -49,13 +49,13 @@ impl Kind for Uplink {
 
     fn summarize(meta: &Meta, _spec: &UplinkSpec, status: &mut UplinkStatus) {
         let mut used = status.nodes.iter().filter(|node| node.link != UplinkLink::Unused);
-        let undone = status.undone(meta.generation);
+        let rolled_back = status.rolled_back_node(meta.generation);
         let impaired = used.clone().find(|node| node.reason.is_some());
-        let reason = undone.or(impaired).and_then(|node| node.reason.clone());
+        let reason = rolled_back.or(impaired).and_then(|node| node.reason.clone());
 
         let is_changing =
             |node: &UplinkNode| node.generation < meta.generation || node.phase.is_unfinished();
-        status.state = if undone.is_some() {
+        status.state = if rolled_back.is_some() {
             UplinkState::Failed
         } else if status.nodes.is_empty() || status.nodes.iter().any(is_changing) {
             UplinkState::Changing
@@ -210,7 +210,7 @@ impl UplinkStatus {
     }
 
     /// A node that has rolled this generation back.
-    pub fn undone(&self, generation: u64) -> Option<&UplinkNode> {
+    pub fn rolled_back_node(&self, generation: u64) -> Option<&UplinkNode> {
         let mut current = self.nodes.iter().filter(|node| node.generation == generation);
         current.find(|node| node.phase == UplinkPhase::RolledBack)
     }

@@ -167,7 +167,7 @@ impl VolumeStatus {
     }
 
     /// Whether the volume is archived and its pool holds nothing of it, so any node can recall it.
-    pub fn is_released(&self) -> bool {
+    pub fn is_only_in_archive(&self) -> bool {
         let step = self.archive_report().map(|progress| progress.step);
         self.is_archived() && step == Some(ArchiveStep::Released)
     }

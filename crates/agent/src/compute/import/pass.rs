@@ -248,7 +248,7 @@ async fn inspect(job: &mut Job, connection: &Connection) -> Result<SourceVm> {
     let warm = !job.entry.cold;
     // The source must have no snapshot at this point, not even one from an earlier pass.
     let allowed_snapshot = None;
-    let disk_read_errors = source.obstacles(warm, allowed_snapshot);
+    let disk_read_errors = source.disk_read_errors(warm, allowed_snapshot);
     if let Some(error) = disk_read_errors.into_iter().next() {
         return Err(error);
     }

@@ -203,7 +203,7 @@ pub(super) fn without_storage(
         platform: None,
         tuning: vm.spec.tuning,
         huge_pages: placement.huge_pages,
-        devices: host_device::serving(&placement.devices, &vm.spec.devices),
+        devices: host_device::still_requested(&placement.devices, &vm.spec.devices),
         memory: vm.spec.memory,
         cells: affinity::cells(&node.config.host.cells, vm),
         affinity: affinity::for_new_guest(node, state, vm),

@@ -628,7 +628,7 @@ fn attach_disk(view: &View<'_>) -> Option<Step> {
     // The peer may have newer writes if it is in the replica set, or if it could have caught up and
     // written alone without the set recording that.
     let peer_may_be_newer = view.is_peer_current()
-        || view.set.doubts_failed_member(view.is_primary(), view.peer_report);
+        || view.set.becomes_unknown_if_member_fails(view.is_primary(), view.peer_report);
     // Attaching clears the local record that the disk has failed. So this copy must first leave the
     // set, or it would seem to have those writes too.
     let is_failed_member = view.is_behind() && view.is_current();

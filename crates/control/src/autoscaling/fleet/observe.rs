@@ -150,7 +150,7 @@ impl Context<'_> {
     /// Whether the VM waits for others that start before it, after its host has booted.
     fn waits_for_start_order(&self, vm: &Object<Vm>) -> bool {
         let is_held = vm.status.runtime.as_ref().is_some_and(|runtime| runtime.held);
-        is_held && self.node_of(vm).is_some_and(|node| node.status.held().is_none())
+        is_held && self.node_of(vm).is_some_and(|node| node.status.active_hold().is_none())
     }
 
     /// Whether a starting member has booted, passes its health check and has warmed up. If it only

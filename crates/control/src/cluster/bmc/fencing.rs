@@ -54,7 +54,7 @@ pub(super) fn suspension(
 fn planned_outage(node: &Object<Node>) -> Option<&'static str> {
     if node.status.is_restarting() {
         Some("the node's daemon was stopped or is restarting")
-    } else if node.status.held().is_some() {
+    } else if node.status.active_hold().is_some() {
         Some("the node's guests were stopped for a reboot")
     } else if node.status.is_in_maintenance() {
         Some("the node is in maintenance")

@@ -300,5 +300,5 @@ pub(super) fn is_lost(state: &Snapshot, node: &Name) -> bool {
 
 fn is_stopping_guests(state: &Snapshot, node: &Name) -> bool {
     let node = object::get::<Node>(state, None, node.as_str()).ok().flatten();
-    node.is_some_and(|node| node.status.held().is_some())
+    node.is_some_and(|node| node.status.active_hold().is_some())
 }

@@ -104,7 +104,7 @@ pub(super) fn release_unused(
     vm: &Object<Vm>,
 ) -> Result<Option<Txn>> {
     let Some(placement) = &vm.status.placement else { return Ok(None) };
-    let still_requested = host_device::serving(&placement.devices, &vm.spec.devices);
+    let still_requested = host_device::still_requested(&placement.devices, &vm.spec.devices);
     if still_requested == placement.devices {
         return Ok(None);
     }

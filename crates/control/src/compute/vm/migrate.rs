@@ -177,7 +177,7 @@ fn ineligible_nodes(
         let name = Name::new(node.name())?;
         let reason = if name == *from {
             Some("it is there already".to_owned())
-        } else if node.status.held().is_some() {
+        } else if node.status.active_hold().is_some() {
             // After `stop-guests`, the node keeps all its guests stopped for a host shutdown.
             Some("it has shut its guests down".to_owned())
         } else if needs_post_copy && !supports_post_copy(&node) {

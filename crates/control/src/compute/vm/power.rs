@@ -211,7 +211,7 @@ pub(super) fn check_node_allows_start(request: &Request<'_>, vm: &Object<Vm>) ->
         return Err(Error::conflict(format!("node \"{name}\" is in maintenance")).hint(hint));
     }
 
-    if node.status.held().is_none() {
+    if node.status.active_hold().is_none() {
         return Ok(());
     }
     let hint = format!("`novacron node start-guests {name}` lets them start");

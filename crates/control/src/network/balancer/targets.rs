@@ -317,7 +317,7 @@ fn drain_reason(state: &Snapshot, vm: &Object<Vm>) -> Option<&'static str> {
             // may have no health check.
             return Some("its node was removed");
         };
-        if node.status.held().is_some() {
+        if node.status.active_hold().is_some() {
             return Some("its node is stopping all guests");
         }
     }

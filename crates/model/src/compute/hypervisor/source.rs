@@ -92,7 +92,7 @@ pub enum DiskAccess {
 impl SourceVm {
     /// Why its disks cannot be read. `own_snapshot` is the name of the import's snapshot, which it
     /// removes before it reads. A `warm` copy reads while the VM runs.
-    pub fn obstacles(&self, warm: bool, own_snapshot: Option<&str>) -> Vec<Error> {
+    pub fn disk_read_errors(&self, warm: bool, own_snapshot: Option<&str>) -> Vec<Error> {
         let mut errors = Vec::new();
         match self.power {
             PowerState::Running | PowerState::Stopped => {}

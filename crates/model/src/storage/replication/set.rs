@@ -69,7 +69,11 @@ impl ReplicaSet {
     /// Whether the set becomes unknown when its only member fails. The other copy may have caught
     /// up unrecorded, and then taken writes alone. DRBD checks that itself for as long as the member
     /// stays the primary.
-    pub fn doubts_failed_member(&self, is_primary: bool, peer: Option<&ReplicaReport>) -> bool {
+    pub fn becomes_unknown_if_member_fails(
+        &self,
+        is_primary: bool,
+        peer: Option<&ReplicaReport>,
+    ) -> bool {
         self.is_unconfirmed || !is_primary && peer.is_some_and(|report| report.was_created)
     }
 

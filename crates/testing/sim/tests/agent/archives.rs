@@ -64,6 +64,6 @@ async fn a_partitioned_node_keeps_the_file_of_an_archived_volume() {
 
     fixture.start_agent();
     let volume = |it: &Fixture| it.user.get::<Volume>("web-root").unwrap().unwrap().status;
-    fixture.wait_until("the release", |it| volume(it).is_released()).await;
+    fixture.wait_until("the release", |it| volume(it).is_only_in_archive()).await;
     assert_eq!((fixture.machine.pools.volumes().len(), volume(&fixture).data), (0, None));
 }

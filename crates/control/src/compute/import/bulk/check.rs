@@ -231,7 +231,7 @@ impl Checker<'_> {
 
         // Any snapshot on the source is an obstacle, except the one that this import has taken.
         let own_snapshot = known.and_then(|entry| entry.vm_uid).map(snapshot_name);
-        checked.errors = source.obstacles(is_warm, own_snapshot.as_deref());
+        checked.errors = source.disk_read_errors(is_warm, own_snapshot.as_deref());
         let at_cutover = false;
         checked.errors.extend(source.access_errors(is_warm, exports_snapshot, at_cutover));
 
