@@ -356,7 +356,7 @@ pub(crate) fn plan(state: &Snapshot, backup_key: &str, now: novacron_model::Time
 
     // The node writes this section when it has finished a deletion, so only the object is left.
     if state.get(&store_key::section(backup_key, store_key::CLEANED)).is_some() {
-        let mut txn = Txn::new().freeing();
+        let mut txn = Txn::new().allow_when_store_full();
         object::remove(&mut txn, state, Some(project.uid), &backup);
         return Ok(Plan::commit(txn));
     }

@@ -227,7 +227,7 @@ async fn authorize(session: &Session, key: &str, vm: &ManagedVm<'_>) -> Result<b
     }
 
     let unchanged = Precondition::At(Key::new(key), vm.vm.meta.revision);
-    session.try_commit(Txn::new().freeing().require(unchanged)).await
+    session.try_commit(Txn::new().allow_when_store_full().require(unchanged)).await
 }
 
 async fn record(

@@ -110,7 +110,7 @@ impl Txn {
     }
 
     /// Marks the transaction as a step of a deletion; see [`Txn::frees`].
-    pub fn freeing(mut self) -> Self {
+    pub fn allow_when_store_full(mut self) -> Self {
         self.frees = true;
         self
     }

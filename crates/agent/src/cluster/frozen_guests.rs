@@ -330,8 +330,10 @@ impl FrozenGuest {
             }
         }
 
-        // `freeing` admits the commit on a full disk, which must not keep a guest frozen.
-        let mut txn = Txn::new().freeing().require(rejoin::unfenced(self.node.name(), state));
+        // `allow_when_store_full` admits the commit on a full disk, which must not keep a guest
+        // frozen.
+        let mut txn =
+            Txn::new().allow_when_store_full().require(rejoin::unfenced(self.node.name(), state));
         txn.preconditions.extend(records.iter().map(|record| report::unchanged(state, record)));
 
         let node = self.node.name();

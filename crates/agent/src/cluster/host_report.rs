@@ -361,9 +361,9 @@ async fn report_pool(
     let section = format!("{}/{}", pool::NODES, node.name());
     let section_value = PoolNode { node: node.config.node.clone(), usage };
 
-    // The scheduler learns from this report that the node's disk is full, so `freeing` admits the
-    // commit on a full disk.
-    let txn = report::section(state, &key, &section, &section_value)?.freeing();
+    // The scheduler learns from this report that the node's disk is full, so
+    // `allow_when_store_full` admits the commit on a full disk.
+    let txn = report::section(state, &key, &section, &section_value)?.allow_when_store_full();
     commit(node, &key, txn).await?;
 
     let was_failing = old.is_some_and(|old| old.error.is_some());

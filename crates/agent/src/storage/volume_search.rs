@@ -90,9 +90,9 @@ fn report_txn(
     result: &SearchResult,
     findings: &[Finding],
 ) -> Result<Txn> {
-    // Even the volume's deletion waits for this result. `freeing` lets the transaction use the disk
-    // reserve of a store that is nearly full.
-    let mut txn = report::section(state, key, RESULT, result)?.freeing();
+    // Even the volume's deletion waits for this result. `allow_when_store_full` lets the
+    // transaction use the disk reserve of a store that is nearly full.
+    let mut txn = report::section(state, key, RESULT, result)?.allow_when_store_full();
     // The commit fails if another search was requested meanwhile, or the volume was given to
     // another node.
     for section in [REQUESTED_AT, "location"] {

@@ -260,7 +260,7 @@ impl<'a> Context<'a> {
     fn remove_group(mut self) -> Result<Txn> {
         let state = self.state;
         let project = Some(self.project.meta.uid);
-        let mut txn = Txn::new().freeing();
+        let mut txn = Txn::new().allow_when_store_full();
         require_unchanged_record(&mut txn, state, &key::section(self.group_key, FLEET));
         object::remove(&mut txn, state, project, self.group);
 

@@ -152,7 +152,7 @@ pub(crate) fn plan(state: &Snapshot, job_key: &str, now: Time) -> Result<Plan> {
 
     let expiry = job.status.result.as_ref().map(|result| result.finished.plus(KEEP_FINISHED));
     if job.meta.deleting.is_some() || expiry.is_some_and(|expiry| expiry <= now) {
-        let mut txn = Txn::new().freeing();
+        let mut txn = Txn::new().allow_when_store_full();
         object::remove(&mut txn, state, Some(project.uid), &job);
         return Ok(Plan::commit(txn));
     }

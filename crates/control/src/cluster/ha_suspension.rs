@@ -127,7 +127,7 @@ pub fn suspend(request: &Request<'_>, body: SuspendHaRequest) -> Result<Admitted
 
 /// Ends all suspensions.
 pub fn resume(request: &Request<'_>) -> Result<Admitted> {
-    let mut txn = Txn::new().freeing();
+    let mut txn = Txn::new().allow_when_store_full();
     for record in request.state.scan(PREFIX, PREFIX) {
         require_unchanged_record(&mut txn, request.state, record.key.as_str());
         txn.deletes.push(record.key.clone());
@@ -156,7 +156,7 @@ pub fn resume_after_restart(state: &Snapshot, node: &str, now: Time) -> Result<T
         return Ok(Txn::new());
     }
 
-    let mut txn = Txn::new().freeing().delete(key);
+    let mut txn = Txn::new().allow_when_store_full().delete(key);
     let text = format!("node \"{node}\" has restarted, which ends its suspension of HA");
     add_event(&mut txn, &format!("node {node}"), "cluster.ha_resumed", text, now)?;
     Ok(txn)
@@ -174,7 +174,7 @@ fn put(key: &str, requested_by: &str, remaining: Seconds, now: Time) -> Result<T
     };
 
     // Guests depend on it, so it is allowed on a full disk.
-    let mut txn = Txn::new().freeing();
+    let mut txn = Txn::new().allow_when_store_full();
     txn.puts.push(Put::json(Key::new(key), &suspension)?);
     Ok(txn)
 }
@@ -215,8 +215,8 @@ impl Countdown {
     pub fn checkpoint(&mut self, state: &Snapshot, now: Duration, time: Time) -> Result<Txn> {
         self.observe(state, now);
 
-        // `freeing` lets a suspension end even if the store's disk is full.
-        let mut txn = Txn::new().freeing();
+        // `allow_when_store_full` lets a suspension end even if the store's disk is full.
+        let mut txn = Txn::new().allow_when_store_full();
         for (key, observed) in &self.0 {
             let mut remaining = observed.remaining(now);
             let has_run_out = remaining == Seconds(0);

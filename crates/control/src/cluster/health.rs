@@ -312,10 +312,10 @@ impl LeaseTable {
     ) -> Result<Txn> {
         let node_key = key::object::<Node>(None, node.name());
 
-        // `freeing` lets this commit on a full disk, because a node that is marked as lost gets no
-        // lease until its return is stored.
+        // `allow_when_store_full` lets this commit on a full disk, because a node that is marked as
+        // lost gets no lease until its return is stored.
         let mut txn = Txn::new()
-            .freeing()
+            .allow_when_store_full()
             .require(Precondition::At(Key::new(tenure::KEY), self.tenure))
             .require(Precondition::Present(Key::new(&node_key)));
 

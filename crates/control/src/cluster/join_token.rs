@@ -57,7 +57,7 @@ pub(crate) fn plan(state: &Snapshot, token: &Object<JoinToken>, now: Time) -> Pl
         return Plan::wake(expires);
     }
 
-    let mut txn = Txn::new().freeing();
+    let mut txn = Txn::new().allow_when_store_full();
     object::remove(&mut txn, state, None, token);
     Plan::commit(txn)
 }

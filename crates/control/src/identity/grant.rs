@@ -55,7 +55,7 @@ impl Resource for Grant {
         old: &Object<Self>,
         _options: DeleteOptions,
     ) -> Result<Admitted> {
-        let mut txn = Txn::new().freeing();
+        let mut txn = Txn::new().allow_when_store_full();
         object::remove(&mut txn, request.state, None, old);
         let text = format!("grant revoked: {}", describe_grant(&old.spec));
         request.record_event(&mut txn, "grant.deleted", &old.reference(), text)?;

@@ -269,8 +269,7 @@ fn forget_deleted_copies(
     next.set.stale.retain(|stale| stale.node != *node);
 
     let report = key::section(key, &format!("{REPORTS}/{node}"));
-    // `freeing` lets this commit even if the store is full.
-    let mut txn = next.to_txn(state)?.freeing();
+    let mut txn = next.to_txn(state)?.allow_when_store_full();
     require_unchanged_record(&mut txn, state, &report);
     txn.deletes.push(Key::from(report));
     Ok(Some(txn))
@@ -283,7 +282,7 @@ fn remove_all(state: &Snapshot, mut replicated: ReplicatedVolume) -> Result<Txn>
         placement.removing.append(&mut placement.nodes);
         placement.migration_target = None;
         replicated.set.generation += 1;
-        let mut txn = replicated.to_txn(state)?.freeing();
+        let mut txn = replicated.to_txn(state)?.allow_when_store_full();
         require_unchanged_record(&mut txn, state, &key::section(&replicated.key, "moving"));
         return Ok(txn);
     }
@@ -292,7 +291,7 @@ fn remove_all(state: &Snapshot, mut replicated: ReplicatedVolume) -> Result<Txn>
         return Ok(Txn::new());
     }
 
-    let mut txn = replicated.to_txn(state)?.freeing();
+    let mut txn = replicated.to_txn(state)?.allow_when_store_full();
     for section in [PLACEMENT, SET] {
         txn = txn.delete(key::section(&replicated.key, section));
     }

@@ -88,8 +88,7 @@ pub(crate) fn plan(state: &Snapshot, pool_key: &str) -> Result<Plan> {
             continue;
         }
 
-        // `freeing` lets this commit even if the store is full.
-        let mut txn = Txn::new().freeing();
+        let mut txn = Txn::new().allow_when_store_full();
         // A node that returns meanwhile may write to the LUN again, and must stay listed.
         require_unchanged_record(&mut txn, state, &SanLock::key(pool));
         require_unchanged_record(&mut txn, state, &key::object::<Node>(None, name));

@@ -203,7 +203,7 @@ pub(crate) fn plan(state: &StateSnapshot, object_key: &str, now: Time) -> Result
         return Ok(Plan::default());
     }
 
-    let mut txn = Txn::new().freeing();
+    let mut txn = Txn::new().allow_when_store_full();
     memory::delete_volume(state, &mut txn, &project, &snapshot, now)?;
     object::remove(&mut txn, state, Some(project.uid), &snapshot);
     Ok(Plan::commit(txn))

@@ -191,7 +191,7 @@ pub(crate) fn finalise<K: Kind>(
         return Ok(None);
     }
 
-    let mut txn = Txn::new().freeing();
+    let mut txn = Txn::new().allow_when_store_full();
     let scope = crate::admission::ProjectRef::of(state, object)?.uid;
     object::remove(&mut txn, state, Some(scope), object);
     if location.is_none() {

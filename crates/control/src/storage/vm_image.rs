@@ -57,7 +57,7 @@ pub(crate) fn plan(state: &StateSnapshot, image_key: &str, now: Time) -> Result<
         if rows.iter().any(|(name, _)| name == index::COPIES) {
             rows.retain(|(name, _)| name != index::COPIES);
             object::update(&mut txn, state, Some(project.uid), &image, &image, rows)?;
-            return Ok(Some(Plan::commit(txn.freeing())));
+            return Ok(Some(Plan::commit(txn.allow_when_store_full())));
         }
 
         // With the row gone, the snapshot is deleted, unless a volume is being copied from it.
@@ -69,7 +69,7 @@ pub(crate) fn plan(state: &StateSnapshot, image_key: &str, now: Time) -> Result<
         }
         let marked = object::mark_deleting(&snapshot, now);
         rewrite(&mut txn, state, Some(project.uid), &snapshot, &marked, None)?;
-        return Ok(Some(Plan::commit(txn.freeing())));
+        return Ok(Some(Plan::commit(txn.allow_when_store_full())));
     }
 
     if image.status.location.is_some() {

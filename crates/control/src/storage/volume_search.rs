@@ -80,8 +80,7 @@ pub(super) fn plan(
     volume: &Object<Volume>,
     now: Time,
 ) -> Result<Plan> {
-    // `freeing` lets this commit even if the store is full.
-    let mut txn = Txn::new().freeing();
+    let mut txn = Txn::new().allow_when_store_full();
     require_unchanged_record(&mut txn, state, volume_key);
     require_unchanged_record(&mut txn, state, &key::section(volume_key, RESULT));
 

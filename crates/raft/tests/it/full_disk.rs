@@ -28,7 +28,7 @@ async fn open(disk: &SimDisk) -> Arc<RaftStore> {
 fn deletion(n: u64) -> Txn {
     // A step of a deletion that writes first, as marking an object for deletion does.
     if n.is_multiple_of(2) {
-        set_writer(0, n + 1).freeing()
+        set_writer(0, n + 1).allow_when_store_full()
     } else {
         Txn::new().delete("writer/none")
     }

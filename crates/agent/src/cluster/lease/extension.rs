@@ -142,7 +142,7 @@ impl LeaseWriter<'_> {
 
     /// Guests depend on these commits, so they are allowed on a full disk.
     async fn commit(&self, txn: Txn) -> Result<()> {
-        let committed = self.node.commit(txn.freeing()).await;
+        let committed = self.node.commit(txn.allow_when_store_full()).await;
         committed.map_err(|error| Error::unavailable(error.to_string()))
     }
 }

@@ -61,7 +61,8 @@ impl StoreCoordinator {
 
         lock.boot_ids.insert(self.node.clone(), Some(self.boot_id.clone()));
         let lock_key = SanLock::key(&self.pool);
-        let mut txn = Txn::new().freeing().require(report::unchanged(state, &lock_key));
+        let mut txn =
+            Txn::new().allow_when_store_full().require(report::unchanged(state, &lock_key));
         txn.preconditions.push(rejoin::unfenced(node, state));
         txn.puts.push(Put::json(Key::from(lock_key), &lock)?);
 

@@ -421,7 +421,7 @@ impl Context<'_> {
     fn report_txn(self, own: &ReplicaReport) -> Result<Txn> {
         let name = format!("{REPORTS}/{}", own.node);
         // A full store must not keep a primary from fencing its peer.
-        let txn = report::section(self.state, self.key, &name, own)?.freeing();
+        let txn = report::section(self.state, self.key, &name, own)?.allow_when_store_full();
         Ok(txn
             .require(report::unchanged(self.state, &self.section(&name)))
             .require(report::unchanged(self.state, &self.section(PLACEMENT))))

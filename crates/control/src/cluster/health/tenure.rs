@@ -53,7 +53,7 @@ pub fn start_tenure(state: &Snapshot, leader: &str, now: Time, has_waited: bool)
     let tenure = Tenure { leader: leader.to_owned(), since: now, leases };
 
     // Without a tenure no lease is granted, so it is allowed on a full disk.
-    let mut txn = Txn::new().freeing();
+    let mut txn = Txn::new().allow_when_store_full();
     require_unchanged_record(&mut txn, state, KEY);
     txn.puts.push(Put::json(Key::new(KEY), &tenure)?);
     Ok(txn)

@@ -29,7 +29,7 @@ pub(super) fn remove(
     let name = member.name();
     check_other_voters(state, member, "name")?;
 
-    let mut txn = Txn::new().freeing();
+    let mut txn = Txn::new().allow_when_store_full();
     if options.force {
         check_no_shared_writes(state, &mut txn, member)?;
     } else {

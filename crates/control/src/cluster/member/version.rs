@@ -62,7 +62,8 @@ pub fn report_version(state: &Snapshot, node: &Name, supported: u32) -> Result<T
 
     let member_key = key::object::<Member>(None, node.as_str());
     // Allow this on a full disk: the node must start before anything can be deleted.
-    let mut txn = Txn::new().require(Precondition::Present(Key::new(&member_key))).freeing();
+    let mut txn =
+        Txn::new().require(Precondition::Present(Key::new(&member_key))).allow_when_store_full();
     require_unchanged_record(&mut txn, state, ACTIVE);
     object::put_section(&mut txn, state, &member_key, VERSION, &supported, Vec::new())?;
     Ok(txn)

@@ -77,7 +77,7 @@ pub(super) fn plan(state: &Snapshot, vm_key: &str, vm: &Object<Vm>, now: Time) -
     let mut txn = Txn::new();
     require_unchanged(&mut txn, Some(ProjectRef::of(state, vm)?.uid), vm);
     require_unchanged_record(&mut txn, state, &key::section(vm_key, PLACEMENT));
-    let mut release_only = txn.clone().freeing();
+    let mut release_only = txn.clone().allow_when_store_full();
     release_reservation(&mut release_only, state, vm_key, vm);
     let Some((peer, reservation)) = wanted else { return Ok(Plan::commit(release_only)) };
 

@@ -51,7 +51,7 @@ pub(crate) fn delete_if_unused(
     snapshot: &Object<Snapshot>,
     now: Time,
 ) -> Result<Option<Txn>> {
-    let mut txn = Txn::new().freeing();
+    let mut txn = Txn::new().allow_when_store_full();
     if snapshot.status.taken_for.is_none() || require_no_copies(state, &mut txn, snapshot).is_err()
     {
         return Ok(None);

@@ -176,7 +176,7 @@ pub fn release(request: &Request<'_>, hypervisor: &str, body: &ReleaseRequest) -
         return Err(Error::invalid("vm", message));
     }
 
-    let mut txn = Txn::new().freeing();
+    let mut txn = Txn::new().allow_when_store_full();
     let vm_key = key::object::<Vm>(scope, vm.name());
     require_unchanged_record(&mut txn, state, &key::section(&vm_key, PLACEMENT));
     object::remove(&mut txn, state, scope, &vm);

@@ -257,7 +257,7 @@ impl ManagedVm<'_> {
 
     /// Lets the planner remove a deleted VM.
     pub(super) fn report_cleaned(&self) -> Result<Step> {
-        let mut txn = Txn::new().freeing();
+        let mut txn = Txn::new().allow_when_store_full();
         require_unchanged(&mut txn, Some(self.project), &self.vm);
         object::put_section(&mut txn, self.state, self.key, key::CLEANED, &true, Vec::new())?;
         Ok(Step::Commit(txn))
@@ -278,7 +278,7 @@ impl ManagedVm<'_> {
     }
 
     pub(super) fn snapshot_deleted(&self, uid: Uuid) -> Result<Txn> {
-        self.put_snapshot_section(uid, key::CLEANED, &true.into()).map(Txn::freeing)
+        self.put_snapshot_section(uid, key::CLEANED, &true.into()).map(Txn::allow_when_store_full)
     }
 
     fn put_snapshot_section(
