@@ -106,9 +106,9 @@ pub struct MigrationProgress {
     /// The id of the [`MigrationParams`].
     pub id: Uuid,
     pub state: TransferState,
-    pub passage: MigrationStats,
+    pub statistics: MigrationStats,
     /// Estimated bytes remaining.
-    pub left: Bytes,
+    pub remaining: Bytes,
     /// The number of active disk mirrors.
     pub mirrors: usize,
 }

@@ -430,8 +430,8 @@ pub(super) fn transfer_progress(
         let done: u64 = mirrors.iter().map(|job| job.done.0).sum();
         let total: u64 = mirrors.iter().map(|job| job.total.0).sum();
         let statistics = MigrationStats { bytes: Bytes(done), ..MigrationStats::default() };
-        let left = Bytes(total.saturating_sub(done));
-        return MigrationProgress { id, state, passage: statistics, left, mirrors: mirrors.len() };
+        let remaining = Bytes(total.saturating_sub(done));
+        return MigrationProgress { id, state, statistics, remaining, mirrors: mirrors.len() };
     }
 
     let number = |value: &Value| value.as_u64().unwrap_or(0);
@@ -442,8 +442,8 @@ pub(super) fn transfer_progress(
         bytes: Bytes(number(&ram["transferred"])),
         passes: number(&ram["dirty-sync-count"]),
     };
-    let left = Bytes(number(&ram["remaining"]));
-    MigrationProgress { id, state, passage: statistics, left, mirrors: mirrors.len() }
+    let remaining = Bytes(number(&ram["remaining"]));
+    MigrationProgress { id, state, statistics, remaining, mirrors: mirrors.len() }
 }
 
 #[cfg(test)]

@@ -104,9 +104,10 @@ impl SimWorld {
 
             guest.mirrors.insert(path.to_owned(), (id, MirrorState::Copying));
             let state = TransferState::Disks { in_sync: false };
-            let left = Bytes(0);
-            let passage = MigrationStats::default();
-            guest.transfer = Some(MigrationProgress { id, state, passage, left, mirrors: 0 });
+            let remaining = Bytes(0);
+            let statistics = MigrationStats::default();
+            guest.transfer =
+                Some(MigrationProgress { id, state, statistics, remaining, mirrors: 0 });
             Ok(())
         })?;
 

@@ -88,9 +88,10 @@ impl Migration for SimHypervisor {
             }
 
             let state = TransferState::Active;
-            let left = guest.memory;
-            let passage = MigrationStats { passes: 1, ..MigrationStats::default() };
-            guest.transfer = Some(MigrationProgress { id, state, passage, left, mirrors: 0 });
+            let remaining = guest.memory;
+            let statistics = MigrationStats { passes: 1, ..MigrationStats::default() };
+            guest.transfer =
+                Some(MigrationProgress { id, state, statistics, remaining, mirrors: 0 });
             Ok(guest.phase)
         })?;
 
@@ -130,7 +131,7 @@ impl Migration for SimHypervisor {
         self.latency().await;
         self.world.change(handle, "STOP", |guest| {
             let is_active = |transfer: &MigrationProgress| {
-                transfer.state == TransferState::Active && transfer.left > Bytes(0)
+                transfer.state == TransferState::Active && transfer.remaining > Bytes(0)
             };
             let switches = guest.transfer.as_ref().is_some_and(is_active);
             if switches {
@@ -220,7 +221,7 @@ impl Outgoing {
         let limited = self.bandwidth.map_or(0, |limit| part / FILLED * 1000 / limit.0.max(1));
         let millis = (PART_MS * (memory / Bytes::GIB).max(1)).max(limited);
 
-        while self.change(|_, transfer| transfer.left > Bytes(0))? {
+        while self.change(|_, transfer| transfer.remaining > Bytes(0))? {
             sleep(Duration::from_millis(millis)).await;
             if self.change(|phase, _| *phase == Phase::PostCopySource)?
                 && let Some(guest_state) = self.pack().await?
@@ -234,9 +235,9 @@ impl Outgoing {
 
             StreamMessage::Part.write(&mut to).await?;
             self.change(|_, transfer| {
-                transfer.left.0 = transfer.left.0.saturating_sub(part);
-                transfer.passage.bytes.0 = memory - transfer.left.0;
-                transfer.passage.total_ms += millis;
+                transfer.remaining.0 = transfer.remaining.0.saturating_sub(part);
+                transfer.statistics.bytes.0 = memory - transfer.remaining.0;
+                transfer.statistics.total_ms += millis;
             })?;
         }
 
@@ -250,7 +251,7 @@ impl Outgoing {
             if *phase == Phase::Running {
                 *phase = Phase::Paused;
             }
-            transfer.passage.downtime_ms = 1;
+            transfer.statistics.downtime_ms = 1;
             transfer.state == TransferState::Active
         })?;
         if !state_pending {
@@ -269,7 +270,8 @@ impl Outgoing {
     /// a new stream. As in QEMU, a stream that breaks after its last byte is not recovered.
     fn record_outcome(&self, error: Option<Error>) {
         let settled = self.change(|phase, transfer| {
-            let in_post_copy = transfer.state != TransferState::Active && transfer.left > Bytes(0);
+            let in_post_copy =
+                transfer.state != TransferState::Active && transfer.remaining > Bytes(0);
             if *phase == Phase::Paused {
                 *phase = if error.is_some() { self.was } else { Phase::Migrated };
             }

@@ -93,7 +93,7 @@ impl Mirrors {
         let in_sync = async {
             loop {
                 let transfer = hypervisor.observe(handle).await?.transfer;
-                match transfer.map(|transfer| (transfer.state, transfer.passage)) {
+                match transfer.map(|transfer| (transfer.state, transfer.statistics)) {
                     Some((TransferState::Disks { in_sync: true }, statistics)) => {
                         info!(bytes = statistics.bytes.0, "the disk mirrors are in sync");
                         return Ok(MigrationStats {

@@ -205,8 +205,8 @@ impl GuestSender {
         let mut transfer = self.wait_for_change(&mut control, TransferState::Active).await?;
         // For a post-copy, this daemon starts counting the downtime earlier than the hypervisor.
         let halted_ms = self.halted_at().map_or(0, millis_since);
-        transfer.passage.downtime_ms = transfer.passage.downtime_ms.max(halted_ms);
-        write_json(&mut control, &transfer.passage.after(disk_stats))
+        transfer.statistics.downtime_ms = transfer.statistics.downtime_ms.max(halted_ms);
+        write_json(&mut control, &transfer.statistics.after(disk_stats))
             .await
             .map_err(transfer_error)?;
         info!(peer = %self.target.to, "the guest has halted for the switchover");
@@ -221,7 +221,7 @@ impl GuestSender {
         while transfer.state != TransferState::Done {
             transfer = self.wait_for_change(&mut control, transfer.state).await?;
         }
-        let statistics = transfer.passage.after(disk_stats);
+        let statistics = transfer.statistics.after(disk_stats);
         write_json(&mut control, &statistics).await.map_err(transfer_error)?;
 
         control.shutdown().await.map_err(transfer_error)?;
@@ -245,8 +245,8 @@ impl GuestSender {
 
         loop {
             let transfer = self.transfer().await?;
-            if sent != Some(transfer.passage.bytes) {
-                sent = Some(transfer.passage.bytes);
+            if sent != Some(transfer.statistics.bytes) {
+                sent = Some(transfer.statistics.bytes);
                 last_progress = Instant::now();
             }
 

@@ -113,8 +113,8 @@ pub fn is_part_of_migration(node: &Name, vm: &Object<Vm>, process: &Handle) -> b
 /// total.
 pub fn progress(migration: &Migration, guest: Option<&Guest>, file_progress: (u64, u64)) -> Live {
     let transfer = guest.and_then(|guest| transfer(guest, migration));
-    let sent = transfer.map_or(0, |transfer| transfer.passage.bytes.0);
-    let left = transfer.map_or(0, |transfer| transfer.left.0);
+    let sent = transfer.map_or(0, |transfer| transfer.statistics.bytes.0);
+    let left = transfer.map_or(0, |transfer| transfer.remaining.0);
     let so_far = |step| Live::at(step, sent, sent + left);
     let (files_sent, files_total) = file_progress;
 
@@ -213,7 +213,8 @@ fn send(view: &View<'_>, guest: &Guest, reporter: &Reporter<'_>) -> Decision {
     let is_transferring = view.local_state.migration.transferring;
     let to = &reporter.migration.to;
 
-    match transfer(guest, reporter.migration).map(|transfer| (&transfer.state, transfer.passage)) {
+    match transfer(guest, reporter.migration).map(|transfer| (&transfer.state, transfer.statistics))
+    {
         Some((TransferState::Done, statistics)) => {
             reporter.report_with(SideState::Done, None, Some(statistics))
         }

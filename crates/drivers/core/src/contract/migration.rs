@@ -57,7 +57,7 @@ pub async fn migrated_guest_resumes_on_target(fixture: &dyn Fixture) {
     wait_for_phase(&*target, &waiting, Phase::Paused).await;
     let transfer = observe(&*source, &handle).await.transfer.expect("the migration progress");
     assert_eq!((transfer.id, transfer.state), (id, TransferState::Done));
-    assert!(transfer.passage.bytes.0 > 0, "{:?}", transfer.passage);
+    assert!(transfer.statistics.bytes.0 > 0, "{:?}", transfer.statistics);
     let refused = control(&*source).resume(&handle).await.expect_err("resumed on both sides");
     assert_eq!(refused.code, Code::Conflict, "{refused}");
 

@@ -57,7 +57,7 @@ pub(super) fn source(reporter: &Reporter<'_>) -> Decision {
     let timed_out = reporter.failure().is_some_and(|error| error.code == Code::Timeout);
     let is_placed_on_target = migration.step == MigrationStep::Resume;
     let run_effect = |effect| unchanged(view, Step::Do(effect));
-    match transfer(guest, migration).map(|transfer| (&transfer.state, transfer.passage)) {
+    match transfer(guest, migration).map(|transfer| (&transfer.state, transfer.statistics)) {
         // The process no longer serves memory, and may have reactivated its disks.
         None | Some((TransferState::Failed(_), _)) => run_effect(Effect::Destroy),
         // The process has not released its disks yet.

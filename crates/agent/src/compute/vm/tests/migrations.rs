@@ -54,9 +54,10 @@ fn on_target(step: MigrationStep, phase: Option<Phase>) -> Fixture {
 
 fn sent(state: TransferState, phase: Phase) -> Guest {
     let mut guest = guest(phase);
-    let (passage, left) = (MigrationStats::default(), Bytes(0));
+    let statistics = MigrationStats::default();
+    let remaining = Bytes(0);
     guest.observed.transfer =
-        Some(MigrationProgress { id: TASK, state, passage, left, mirrors: 0 });
+        Some(MigrationProgress { id: TASK, state, statistics, remaining, mirrors: 0 });
     guest
 }
 
@@ -249,7 +250,7 @@ fn post_copy_starts_after_one_pass_once_the_switchover_is_prepared() {
         [(1, None), (2, Some((Side::Source, SideState::Behind, false)))]
     {
         let mut guest = sent(TransferState::Active, Phase::Running);
-        guest.observed.transfer.as_mut().unwrap().passage.passes = passes;
+        guest.observed.transfer.as_mut().unwrap().statistics.passes = passes;
         fixture.guest = Some(guest);
         assert_eq!(reported(&fixture), expected_report);
     }
