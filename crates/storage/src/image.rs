@@ -83,7 +83,7 @@ const CD: &str = "cd.iso";
 const CONTAINER: &str = "container.tar";
 
 /// Where an image comes from.
-pub enum Source {
+pub enum ImageInput {
     /// `http` or `https`.
     Url(String),
     Published(Published),
@@ -160,7 +160,7 @@ impl Importer {
     pub async fn import(
         &self,
         image: Uuid,
-        source: Source,
+        source: ImageInput,
         sha256: Option<&str>,
         progress: Progress<'_>,
     ) -> Result<ImageFiles> {
@@ -172,13 +172,13 @@ impl Importer {
         self.finish(image, progress).await
     }
 
-    /// Receives the source and returns once it is durable. For a [`Source::File`] it returns once
-    /// the data is copied; the copy becomes durable with the image. Fails if the checksum is not
-    /// `sha256`.
+    /// Receives the source and returns once it is durable. For an [`ImageInput::File`] it returns
+    /// once the data is copied; the copy becomes durable with the image. Fails if the checksum is
+    /// not `sha256`.
     pub async fn receive(
         &self,
         image: Uuid,
-        source: Source,
+        source: ImageInput,
         sha256: Option<&str>,
         progress: Progress<'_>,
     ) -> Result<ReceivedSource> {

@@ -20,7 +20,7 @@ use super::checksum::hex;
 use super::fetch::FetchError;
 use super::sink::Sink;
 use super::{
-    Checksum, Progress, Published, SOURCE, Source, boot, fetch, file_set, local_file, report,
+    Checksum, ImageInput, Progress, Published, SOURCE, boot, fetch, file_set, local_file, report,
 };
 use crate::catalogue::{both_failed, cannot_reach, fetch_sum};
 use crate::dir::ARRIVED;
@@ -51,14 +51,14 @@ impl ReceivedSource {
 /// `sha256` is the checksum that the user expects. After an error, the caller removes `staging`.
 pub async fn receive(
     staging: &Path,
-    source: Source,
+    source: ImageInput,
     sha256: Option<&str>,
     limit: Bytes,
     progress: Progress<'_>,
 ) -> Result<ReceivedSource> {
     let create_sink = || Sink::create(&staging.join(PART), limit);
     let received = match source {
-        Source::Url(url) => {
+        ImageInput::Url(url) => {
             let mut sink = create_sink()?;
             fetch::fetch(&url, &mut sink, progress).await.map_err(FetchError::into_error)?;
             let received = sink.finish().await?;
@@ -69,17 +69,19 @@ pub async fn receive(
             file_set::download_referenced(&url, &source, staging, remaining, progress).await?;
             received
         }
-        Source::Published(published) => {
+        ImageInput::Published(published) => {
             let (received, sum) = download_published(staging, published, limit, progress).await?;
             check_published(&staging.join(PART), &received, sum).await?;
             received
         }
-        Source::Upload { length, content } => {
+        ImageInput::Upload { length, content } => {
             let mut sink = create_sink()?;
             write_upload(length, content, &mut sink, progress).await?;
             sink.finish().await?
         }
-        Source::File(file) => local_file::receive(staging, file, sha256, limit, progress).await?,
+        ImageInput::File(file) => {
+            local_file::receive(staging, file, sha256, limit, progress).await?
+        }
     };
 
     accept(staging, &received, sha256).await?;

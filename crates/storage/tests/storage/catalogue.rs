@@ -2,7 +2,7 @@
 
 use novacron_model::{Code, Error};
 use novacron_storage::catalogue::Catalogue;
-use novacron_storage::image::{Checksum, Published, Source};
+use novacron_storage::image::{Checksum, ImageInput, Published};
 use sha2::{Digest, Sha512};
 use uuid::Uuid;
 
@@ -33,7 +33,7 @@ async fn a_published_image_has_its_publishers_checksum() {
     for sum in [sha256(&noise(8192)), sha512(&noise(8192))] {
         let catalogue = catalogue(&fixture, &image, format!("{sum}  image\n")).await;
         let published = catalogue.resolve("a/1").await.unwrap();
-        let source = Source::Published(published);
+        let source = ImageInput::Published(published);
         let files = importer(&fixture).import(Uuid::now_v7(), source, None, &quiet).await.unwrap();
         assert!(content(&fixture, &files) == noise(8192));
     }
@@ -45,7 +45,7 @@ async fn checksum_mismatch_leaves_no_files() {
     let image = Web::start(State::new(noise(8192))).await;
     for sum in [sha256(b"other"), sha512(b"other")] {
         let catalogue = catalogue(&fixture, &image, format!("{sum}  image\n")).await;
-        let source = Source::Published(catalogue.resolve("a/1").await.unwrap());
+        let source = ImageInput::Published(catalogue.resolve("a/1").await.unwrap());
         let failed = importer(&fixture).import(Uuid::now_v7(), source, None, &quiet).await;
         let error = failed.unwrap_err();
         assert!(error.message.contains("its publisher lists"), "{error}");
@@ -79,7 +79,7 @@ async fn unreachable_publisher_error_suggests_file_import() {
     // The checksum is known, but the image is unreachable.
     let (name, sum) = ("a/1".to_owned(), Checksum::Sha256(sha256(b"")));
     let source =
-        Source::Published(Published { name, url: format!("{nowhere}/x"), sum, fallback: None });
+        ImageInput::Published(Published { name, url: format!("{nowhere}/x"), sum, fallback: None });
     let failed = importer(&fixture).import(Uuid::now_v7(), source, None, &quiet).await;
     assert_unreachable(failed.unwrap_err());
     assert_untouched(&fixture);
@@ -112,7 +112,7 @@ async fn an_archived_release_comes_from_the_fallback_url() {
         let text = format!("format = 1\n[[image]]\nname = 'a/1'\n{urls}\n{checksum}\n");
         std::fs::write(&path, text).unwrap();
         let published = Catalogue::at(path.to_str().unwrap()).resolve("a/1").await.unwrap();
-        let source = Source::Published(published);
+        let source = ImageInput::Published(published);
         let files = importer(&fixture).import(Uuid::now_v7(), source, None, &quiet).await.unwrap();
         assert!(content(&fixture, &files) == noise(8192));
     }

@@ -36,7 +36,7 @@ async fn full_pool_returns_storage_full() {
     let chunks = noise(9 << 20).chunks(64 << 10).map(|part| Ok(part.to_vec().into())).collect();
     let chunks: Vec<Result<bytes::Bytes>> = chunks;
     let content = Box::pin(futures::stream::iter(chunks));
-    let source = novacron_storage::image::Source::Upload { length: None, content };
+    let source = novacron_storage::image::ImageInput::Upload { length: None, content };
     assert_full(importer.import(Uuid::now_v7(), source, None, &quiet).await);
     assert_clean(&path);
     // A resumable upload whose space is taken by another writer after the check.

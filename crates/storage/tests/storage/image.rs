@@ -15,7 +15,7 @@ use novacron_model::task::Live;
 use novacron_model::units::Bytes;
 use novacron_model::{Code, Error};
 use novacron_storage::cloud_init::iso;
-use novacron_storage::image::{ImageFiles, Importer, Limits, Source};
+use novacron_storage::image::{ImageFiles, ImageInput, Importer, Limits};
 use novacron_storage::{DirPool, QemuImg, VolumeRequest};
 use sha2::{Digest, Sha256};
 use uuid::Uuid;
@@ -27,11 +27,11 @@ pub fn importer(fixture: &TestPool) -> Importer {
     Importer::new(fixture.pool.clone(), QemuImg::default(), Limits::default())
 }
 
-pub fn upload(content: impl Into<Vec<u8>>) -> Source {
+pub fn upload(content: impl Into<Vec<u8>>) -> ImageInput {
     let content = content.into();
     let length = Some(content.len() as u64);
     let chunks: Vec<_> = content.chunks(64 << 10).map(|part| Ok(part.to_vec().into())).collect();
-    Source::Upload { length, content: futures::stream::iter(chunks).boxed() }
+    ImageInput::Upload { length, content: futures::stream::iter(chunks).boxed() }
 }
 
 pub fn quiet(_: Live) {}
@@ -229,8 +229,8 @@ async fn an_upload_that_ends_early_or_fails_leaves_nothing() {
         Err(Error::unavailable("the client disconnected")),
     ]);
     let cases = [
-        (Source::Upload { length: Some(8), content: short }, Code::Invalid),
-        (Source::Upload { length: None, content: cut.boxed() }, Code::Unavailable),
+        (ImageInput::Upload { length: Some(8), content: short }, Code::Invalid),
+        (ImageInput::Upload { length: None, content: cut.boxed() }, Code::Unavailable),
         (upload([]), Code::Invalid),
     ];
     for (source, code) in cases {
@@ -266,7 +266,7 @@ async fn a_dropped_upload_leaves_nothing() {
         tokio::task::yield_now().await;
         chunk
     });
-    let source = Source::Upload { length: None, content: paced.boxed() };
+    let source = ImageInput::Upload { length: None, content: paced.boxed() };
     let (importer, image) = (importer(&fixture), Uuid::now_v7());
     let begun = tokio::sync::Notify::new();
     let progress = |_| begun.notify_one();
@@ -283,7 +283,7 @@ async fn a_dropped_upload_leaves_nothing() {
 async fn concurrent_imports_of_one_image_conflict() {
     let fixture = fixture().await;
     let (importer, image) = (importer(&fixture), Uuid::now_v7());
-    let never = Source::Upload { length: None, content: futures::stream::pending().boxed() };
+    let never = ImageInput::Upload { length: None, content: futures::stream::pending().boxed() };
     let first = importer.import(image, never, None, &quiet);
     let second = importer.import(image, upload(noise(512)), None, &quiet);
     let both = async { tokio::join!(first, second).1 };
@@ -303,7 +303,7 @@ async fn a_broken_download_is_resumed() {
     let web = Web::start(state).await;
     let seen = Mutex::new(Vec::new());
     let progress = |live: Live| seen.lock().unwrap().push(live);
-    let source = Source::Url(web.url("/away"));
+    let source = ImageInput::Url(web.url("/away"));
     let sum = sha256(&file);
     let files =
         importer(&fixture).import(Uuid::now_v7(), source, Some(&sum), &progress).await.unwrap();
@@ -329,7 +329,7 @@ async fn download_restarts_if_changed_or_not_resumable() {
         State { cut, etag: false, ..State::new(raw.clone()) },
     ] {
         let web = Web::start(state).await;
-        let source = Source::Url(web.url("/image"));
+        let source = ImageInput::Url(web.url("/image"));
         let import = importer(&fixture);
         let import = import.import(Uuid::now_v7(), source, None, &quiet);
         let few = async {
@@ -347,7 +347,7 @@ async fn download_restarts_if_changed_or_not_resumable() {
     // The file changes before the reconnect; the two versions must not be mixed.
     let state = State { cut, change_at: Some(1), ..State::new(raw) };
     let web = Web::start(state).await;
-    let source = Source::Url(web.url("/image"));
+    let source = ImageInput::Url(web.url("/image"));
     let files = importer(&fixture).import(Uuid::now_v7(), source, None, &quiet).await.unwrap();
     assert_eq!(files.sha256, sha256(&changed));
     assert!(content(&fixture, &files) == changed);
@@ -357,12 +357,12 @@ async fn download_restarts_if_changed_or_not_resumable() {
 async fn download_retries_503_but_not_404() {
     let fixture = fixture().await;
     let web = Web::start(State { busy: 2, ..State::new(noise(512)) }).await;
-    let source = Source::Url(web.url("/image"));
+    let source = ImageInput::Url(web.url("/image"));
     importer(&fixture).import(Uuid::now_v7(), source, None, &quiet).await.unwrap();
     assert_eq!(web.requests(), 3);
 
     let web = Web::start(State::new(noise(512))).await;
-    let source = Source::Url(web.url("/secret-token"));
+    let source = ImageInput::Url(web.url("/secret-token"));
     let error = importer(&fixture).import(Uuid::now_v7(), source, None, &quiet).await.unwrap_err();
     assert_eq!((error.code, web.requests()), (Code::Unavailable, 1));
     assert!(error.message.contains("404") && !error.message.contains("secret-token"), "{error}");
@@ -373,7 +373,7 @@ async fn redirect_loops_and_file_redirects_fail() {
     let fixture = fixture().await;
     let web = Web::start(State::new(noise(512))).await;
     for path in ["/loop", "/file"] {
-        let source = Source::Url(web.url(path));
+        let source = ImageInput::Url(web.url(path));
         let error =
             importer(&fixture).import(Uuid::now_v7(), source, None, &quiet).await.unwrap_err();
         assert_eq!(error.code, Code::Unavailable, "{path}: {error}");
@@ -386,7 +386,7 @@ async fn redirect_loops_and_file_redirects_fail() {
 async fn only_http_urls_are_fetched() {
     let fixture = fixture().await;
     for url in ["file:///etc/passwd", "ftp://host/x", "/etc/passwd", "http://", "nbd:unix:/x"] {
-        let source = Source::Url(url.into());
+        let source = ImageInput::Url(url.into());
         let error =
             importer(&fixture).import(Uuid::now_v7(), source, None, &quiet).await.unwrap_err();
         assert_eq!(error.field.as_deref(), Some("spec.source.url"), "{url}: {error}");
@@ -402,9 +402,9 @@ async fn an_image_that_is_too_large_is_refused_early() {
     let web = Web::start(State::new(noise(2000))).await;
     let endless = futures::stream::repeat_with(|| Ok(Chunk::from_static(&[7; 100]))).boxed();
     for source in [
-        Source::Url(web.url("/image")),
+        ImageInput::Url(web.url("/image")),
         upload(noise(2000)),
-        Source::Upload { length: None, content: endless },
+        ImageInput::Upload { length: None, content: endless },
     ] {
         let error = importer.import(Uuid::now_v7(), source, None, &quiet).await.unwrap_err();
         assert_eq!(error.code, Code::TooLarge);
@@ -422,7 +422,7 @@ async fn a_descriptor_and_its_files_share_the_size_limit() {
     let limits = Limits { size: Bytes(descriptor.len() as u64 + 1), ..Limits::default() };
     let importer = Importer::new(fixture.pool.clone(), QemuImg::default(), limits);
 
-    let source = Source::Url(web.url("/image"));
+    let source = ImageInput::Url(web.url("/image"));
     let error = importer.import(Uuid::now_v7(), source, None, &quiet).await.unwrap_err();
     assert_eq!(error.code, Code::TooLarge, "{error}");
     assert_untouched(&fixture);

@@ -6,17 +6,17 @@ use std::sync::Arc;
 use novacron_model::Code;
 use novacron_model::storage::image::ImageKind;
 use novacron_model::units::Bytes;
-use novacron_storage::image::{ImageFiles, Source};
+use novacron_storage::image::{ImageFiles, ImageInput};
 use novacron_storage::{DirPool, QemuImg};
 use uuid::Uuid;
 
 use crate::image::{assert_untouched, cd, content, importer, qcow2, quiet, sha256, upload};
 use crate::tool::{TestPool, fixture, names, noise, qemu_img};
 
-fn local_file(fixture: &TestPool, bytes: &[u8]) -> Source {
+fn local_file(fixture: &TestPool, bytes: &[u8]) -> ImageInput {
     let path = fixture.dir.path().join("handed");
     fs::write(&path, bytes).unwrap();
-    Source::File(File::open(path).unwrap())
+    ImageInput::File(File::open(path).unwrap())
 }
 
 fn vmdk(fixture: &TestPool) -> Vec<u8> {
@@ -93,7 +93,7 @@ async fn only_readable_regular_files_are_accepted() {
     let socket = std::os::unix::net::UnixStream::pair().unwrap().0;
     let socket = File::from(std::os::fd::OwnedFd::from(socket));
     for file in [fifo, zero, folder, socket, write_only] {
-        let source = Source::File(file);
+        let source = ImageInput::File(file);
         let refused = importer(&fixture).import(Uuid::now_v7(), source, None, &quiet).await;
         assert_eq!(refused.unwrap_err().field.as_deref(), Some("spec.source"));
     }

@@ -37,7 +37,7 @@ async fn chunks(source: &TestPool, image: Uuid) -> Vec<Chunk> {
     files.map(|chunk| chunk.unwrap()).collect().await
 }
 
-fn of(chunks: Vec<Chunk>) -> Files {
+fn stream_chunks(chunks: Vec<Chunk>) -> Files {
     stream::iter(chunks.into_iter().map(Ok)).boxed()
 }
 
@@ -57,7 +57,7 @@ async fn an_image_is_the_same_in_the_other_pool() {
     assert!(new.stored < Bytes::mib(3), "the hole uses no space: {}", new.stored);
     assert_eq!(names(&target.path.join("incoming")), Vec::<String>::new());
     // Receiving is idempotent.
-    receive_image(&target, image, None, of(Vec::new())).await.unwrap();
+    receive_image(&target, image, None, stream_chunks(Vec::new())).await.unwrap();
 }
 
 #[tokio::test]
@@ -66,8 +66,9 @@ async fn corrupted_or_truncated_transfer_leaves_no_files() {
     let (image, _) = imported(&source).await;
     let all_chunks = chunks(&source, image).await;
     for cut in [0, 1, all_chunks.len() / 2, all_chunks.len() - 1] {
-        let error =
-            receive_image(&target, image, None, of(all_chunks[..cut].to_vec())).await.unwrap_err();
+        let error = receive_image(&target, image, None, stream_chunks(all_chunks[..cut].to_vec()))
+            .await
+            .unwrap_err();
         assert!(error.message.ends_with("ended early"), "{cut}: {error}");
         assert_untouched(&target);
     }
@@ -75,7 +76,7 @@ async fn corrupted_or_truncated_transfer_leaves_no_files() {
     let mut piece = damaged[0].to_vec();
     *piece.last_mut().unwrap() ^= 1;
     damaged[0] = piece.into();
-    let error = receive_image(&target, image, None, of(damaged)).await.unwrap_err();
+    let error = receive_image(&target, image, None, stream_chunks(damaged)).await.unwrap_err();
     assert!(error.message.contains("damaged in transit"), "{error}");
     assert_untouched(&target);
     let lost = Error::unavailable("the connection broke: reset");
@@ -104,7 +105,9 @@ async fn file_names_cannot_escape_directory() {
         piece.extend(name.as_bytes());
         piece.extend([0; 12]);
         assert!(
-            receive_image(&target, Uuid::now_v7(), None, of(vec![piece.into()])).await.is_err()
+            receive_image(&target, Uuid::now_v7(), None, stream_chunks(vec![piece.into()]))
+                .await
+                .is_err()
         );
         assert_untouched(&target);
     }

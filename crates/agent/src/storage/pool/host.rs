@@ -328,12 +328,12 @@ impl ImageStore for Dir {
         progress: Progress,
     ) -> Result<()> {
         let source = match source {
-            Source::Url(url) => image::Source::Url(url),
+            Source::Url(url) => image::ImageInput::Url(url),
             Source::Catalogue(name) => {
-                image::Source::Published(self.catalogue.resolve(&name).await?)
+                image::ImageInput::Published(self.catalogue.resolve(&name).await?)
             }
-            Source::Upload { length, content } => image::Source::Upload { length, content },
-            Source::File(file) => image::Source::File(file),
+            Source::Upload { length, content } => image::ImageInput::Upload { length, content },
+            Source::File(file) => image::ImageInput::File(file),
         };
 
         let sha256 = image.sha256.as_deref();
