@@ -53,7 +53,7 @@ impl Failure {
     }
 }
 
-type Outcome = Result<Reply, Failure>;
+type ReplyResult = Result<Reply, Failure>;
 
 struct Pending {
     request: Request,
@@ -61,7 +61,7 @@ struct Pending {
     /// The parts of `reply.data` that the server has sent.
     covered: Vec<Range<usize>>,
     error: Option<Failure>,
-    done: oneshot::Sender<Outcome>,
+    done: oneshot::Sender<ReplyResult>,
 }
 
 #[derive(Default)]
@@ -77,7 +77,7 @@ pub struct Outstanding(Mutex<State>);
 
 impl Outstanding {
     /// Assigns the request's cookie. The receiver fails if the connection closes.
-    pub fn register(&self, request: &mut Request) -> oneshot::Receiver<Outcome> {
+    pub fn register(&self, request: &mut Request) -> oneshot::Receiver<ReplyResult> {
         let (done, receiver) = oneshot::channel();
         let mut reply = Reply::default();
         if request.command == command::READ {
