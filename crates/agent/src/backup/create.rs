@@ -15,7 +15,7 @@ use novacron_store::{Key, Snapshot, Txn, object};
 use tracing::{info, warn};
 use uuid::Uuid;
 
-use self::attempt::{Attempt, Outcome};
+use self::attempt::{Attempt, AttemptOutcome};
 use super::metadata::{self, Metadata};
 use super::{POLL_INTERVAL, commit, current, driver, engine_error, repository, run_while};
 use crate::compute::vm::machine;
@@ -141,16 +141,16 @@ async fn create(
         };
 
         match Box::pin(attempt.run()).await? {
-            Outcome::Stored(stored) => {
+            AttemptOutcome::Stored(stored) => {
                 return describe(&namespace, &stored.manifest).await.map(Some);
             }
             _ if node.shutdown.is_cancelled() || !is_wanted(&node.store.snapshot()) => {
                 return Ok(None);
             }
-            Outcome::ParentUnusable => {
+            AttemptOutcome::ParentUnusable => {
                 rescan_reason = Some("the previous backup is damaged or was deleted");
             }
-            Outcome::Interrupted => {
+            AttemptOutcome::Interrupted => {
                 info!("the VM started, stopped or changed; starting the backup over");
                 node.progress
                     .write(uid, "the VM started, stopped or changed; starting over".into());

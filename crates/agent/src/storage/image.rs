@@ -22,7 +22,7 @@ use uuid::Uuid;
 use crate::actors::ActorSlot;
 use crate::node::Node;
 use crate::report;
-use crate::storage::pool::{ImageRequest, Pool, Progress, Source};
+use crate::storage::pool::{ImageRequest, Pool, PoolImageSource, Progress};
 
 const SECTION: &str = "content";
 const RETRY_MAX: Duration = Duration::from_secs(30);
@@ -90,8 +90,8 @@ async fn reconcile(node: &Arc<Node>, slot: &ActorSlot) -> Result<()> {
         ImageSource::Upload {} => return pool.require_images()?.drop_stale(image.meta.uid).await,
         // Content that is not ready reports a failed import, which is not repeated.
         _ if content.is_some() => return Ok(()),
-        ImageSource::Url(url) => Some(Source::Url(url.clone())),
-        ImageSource::Catalogue(name) => Some(Source::Catalogue(name.clone())),
+        ImageSource::Url(url) => Some(PoolImageSource::Url(url.clone())),
+        ImageSource::Catalogue(name) => Some(PoolImageSource::Catalogue(name.clone())),
         // The source is an export of the VM. `import` creates it, so that a failed export is stored
         // in the image's status like any other failed import.
         ImageSource::Vm(_) => None,
@@ -128,7 +128,7 @@ async fn import(
     slot: &ActorSlot,
     pool: &dyn Pool,
     image: &Object<Image>,
-    source: Option<Source>,
+    source: Option<PoolImageSource>,
 ) -> Result<()> {
     let uid = image.meta.uid;
     info!(pool = %image.spec.pool, "importing the image");
@@ -204,7 +204,7 @@ async fn fetch_and_build(
     node: &Arc<Node>,
     pool: &dyn Pool,
     image: &Object<Image>,
-    source: Option<Source>,
+    source: Option<PoolImageSource>,
 ) -> Result<ImageContent> {
     let uid = image.meta.uid;
     let source = match &image.spec.source {

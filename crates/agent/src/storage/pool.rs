@@ -173,7 +173,7 @@ pub struct ImageRequest {
 }
 
 /// Where an image's bytes come from.
-pub enum Source {
+pub enum PoolImageSource {
     Url(String),
     /// The name of a catalogue entry.
     Catalogue(String),

@@ -22,12 +22,12 @@ use crate::node::Node;
 pub(crate) struct Replicas {
     actors: Arc<Actors>,
     /// A verification reads a whole volume, so a node starts one at a time.
-    verification: Arc<Semaphore>,
+    verification_permits: Arc<Semaphore>,
 }
 
 impl Default for Replicas {
     fn default() -> Self {
-        Self { actors: Arc::default(), verification: Arc::new(Semaphore::new(1)) }
+        Self { actors: Arc::default(), verification_permits: Arc::new(Semaphore::new(1)) }
     }
 }
 

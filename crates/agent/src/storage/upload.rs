@@ -23,7 +23,7 @@ use uuid::Uuid;
 use crate::assignments;
 use crate::node::{Node, object_key_of};
 use crate::storage::image::{image_request, is_deleted, progress};
-use crate::storage::pool::{ByteStream, Part, Source};
+use crate::storage::pool::{ByteStream, Part, PoolImageSource};
 
 /// How long a replaced connection may take to stop.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -82,7 +82,7 @@ pub(crate) async fn whole(
 
     let pool = node.pool(&state, image.spec.pool.as_str()).await?;
     let request = image_request(image);
-    let source = Source::Upload { length, content };
+    let source = PoolImageSource::Upload { length, content };
     let receiving =
         pool.require_images()?.receive(&request, source, progress(node, image.meta.uid));
     guard.unless_cancelled(&key, image, receiving).await?;
@@ -115,7 +115,7 @@ pub(crate) async fn file(node: &Arc<Node>, image: &Object<Image>, file: File) ->
     // The file may have arrived before a daemon crash, and its import may be running.
     if !pool.require_images()?.arrived(image.meta.uid).await? {
         let request = image_request(image);
-        let source = Source::File(file);
+        let source = PoolImageSource::File(file);
         let receiving =
             pool.require_images()?.receive(&request, source, progress(node, image.meta.uid));
         guard.unless_cancelled(&key, image, receiving).await?;

@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use futures::StreamExt;
 use novacron_agent::storage::pool::{
     ByteStream, Claim, Content, CopySource, ImageFiles, ImageRequest, ImageStore, Opening, Part,
-    PoolExportRequest, PoolVolumeRequest, Progress, ReplicaStore, Source, VolumeClones,
+    PoolExportRequest, PoolImageSource, PoolVolumeRequest, Progress, ReplicaStore, VolumeClones,
     VolumeExports, VolumeStore, VolumeTransfers,
 };
 use novacron_agent::{Pool, Pools};
@@ -580,12 +580,14 @@ impl ImageStore for SimPool {
     async fn receive(
         &self,
         image: &ImageRequest,
-        source: Source,
+        source: PoolImageSource,
         progress: Progress,
     ) -> Result<()> {
         let (kind, size) = match source {
-            Source::Url(url) | Source::Catalogue(url) => fetch(&url, &progress).await?,
-            Source::File(mut file) => {
+            PoolImageSource::Url(url) | PoolImageSource::Catalogue(url) => {
+                fetch(&url, &progress).await?
+            }
+            PoolImageSource::File(mut file) => {
                 let mut content = Vec::new();
                 let read = file.read_to_end(&mut content);
                 read.map_err(|error| Error::invalid("spec.source", error.to_string()))?;
@@ -595,7 +597,7 @@ impl ImageStore for SimPool {
                 self.all.arrive_uploaded(image, Bytes(content.len() as u64));
                 return Ok(());
             }
-            Source::Upload { length, mut content } => {
+            PoolImageSource::Upload { length, mut content } => {
                 let mut size = 0;
                 self.all.lock().heads.remove(&image.uid);
                 while let Some(chunk) = content.next().await {

@@ -26,7 +26,7 @@ use crate::node::Node;
 /// How long after its NBD server has closed a guest's process may still exist.
 const EXIT_DELAY: Duration = Duration::from_secs(1);
 
-pub(super) enum Outcome {
+pub(super) enum AttemptOutcome {
     Stored(Box<BackupOutcome>),
     /// The backup was cancelled, or the guest started or exited.
     Interrupted,
@@ -58,7 +58,7 @@ struct Captured {
 
 impl Attempt<'_> {
     /// Stores the VM's disks as they are at one instant, and cleans up whatever the outcome.
-    pub async fn run(&self) -> Result<Outcome> {
+    pub async fn run(&self) -> Result<AttemptOutcome> {
         let node = self.node;
         let state = node.store.snapshot();
         let excluded = &self.backup.spec.exclude_disks;
@@ -77,7 +77,7 @@ impl Attempt<'_> {
         // A failed clean-up does not fail the backup: the caller releases the guest again, and a
         // bitmap that is left over is trusted only if it matches a stored attempt.
         let is_stored_by_this_attempt =
-            matches!(&result, Ok(Outcome::Stored(outcome)) if outcome.created);
+            matches!(&result, Ok(AttemptOutcome::Stored(outcome)) if outcome.created);
         if let Err(error) = self.clean_up(&bitmaps, &disks, is_stored_by_this_attempt).await {
             warn!(%error, "cannot clean up after a backup attempt");
         }
@@ -91,7 +91,7 @@ impl Attempt<'_> {
                 tokio::time::sleep(EXIT_DELAY).await;
                 let has_exited =
                     node.config.hypervisor.find(self.vm.meta.uid).await? != self.handle;
-                if has_exited { Ok(Outcome::Interrupted) } else { Err(error) }
+                if has_exited { Ok(AttemptOutcome::Interrupted) } else { Err(error) }
             }
         }
     }
@@ -134,13 +134,13 @@ impl Attempt<'_> {
         bitmaps: &Bitmaps<'_>,
         disks: &[SourceDisk],
         closers: &mut Vec<BoxFuture<'static, ()>>,
-    ) -> Result<Outcome> {
+    ) -> Result<AttemptOutcome> {
         let is_wanted = |state: &Snapshot| self.is_wanted(state);
         let mut bases = Vec::new();
         for disk in disks {
             let base = bitmaps.choose_base(self.namespace, self.backup, disk, self.rescan_reason);
             let Some(base) = run_while(self.node, is_wanted, base).await else {
-                return Ok(Outcome::Interrupted);
+                return Ok(AttemptOutcome::Interrupted);
             };
             let base = base?;
             log_base(disk, base);
@@ -172,7 +172,7 @@ impl Attempt<'_> {
 
             self.upload(bitmaps.new.attempt, &captured, disks, bases, inputs).await
         };
-        run_while(self.node, is_wanted, upload).await.unwrap_or(Ok(Outcome::Interrupted))
+        run_while(self.node, is_wanted, upload).await.unwrap_or(Ok(AttemptOutcome::Interrupted))
     }
 
     fn capture_request(&self, new: BitmapName, disks: &[SourceDisk], bases: &[Base]) -> Capture {
@@ -241,7 +241,7 @@ impl Attempt<'_> {
         disks: &[SourceDisk],
         bases: Vec<Base>,
         inputs: Vec<DiskInput>,
-    ) -> Result<Outcome> {
+    ) -> Result<AttemptOutcome> {
         let parts = disks.iter().zip(bases).zip(&inputs);
         let described = parts.map(|((disk, base), input)| describe(disk, base, input)).collect();
         let request = self.request(attempt, captured, described, inputs).await?;
@@ -250,8 +250,10 @@ impl Attempt<'_> {
         let work = self.namespace.backup(request, &transfer);
         let uid = self.backup.meta.uid;
         match with_transfer_progress(self.node, uid, step::BACK_UP, &transfer, work).await {
-            Ok(outcome) => Ok(Outcome::Stored(Box::new(outcome))),
-            Err(novacron_backup::Error::ParentUnusable { .. }) => Ok(Outcome::ParentUnusable),
+            Ok(outcome) => Ok(AttemptOutcome::Stored(Box::new(outcome))),
+            Err(novacron_backup::Error::ParentUnusable { .. }) => {
+                Ok(AttemptOutcome::ParentUnusable)
+            }
             Err(error) => Err(self.upload_error(error)),
         }
     }

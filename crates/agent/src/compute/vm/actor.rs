@@ -234,7 +234,7 @@ impl Actor {
         let Decision { runtime, then } = decide(&view);
         // A stop's timeout runs from the press of the power button. An unresponsive process cannot
         // receive one, so for it the stop request is recorded as the press.
-        self.local_state.pressed = unresponsive::stop_timer(&view);
+        self.local_state.power_button_press = unresponsive::stop_timer(&view);
 
         // The status is reported only while this node is responsible for the VM, and the VM is not
         // being deleted. The report precedes the effect, so that a daemon that dies in between has

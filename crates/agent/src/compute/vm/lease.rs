@@ -20,7 +20,10 @@ pub(super) fn for_guest(lease_state: LeaseState, fails_over: bool, guarded: bool
 }
 
 /// Binds a live guest to the lease, or releases it.
-pub(super) fn bind(lease: GuestLease, runtime: &mut Runtime) -> Option<Effect> {
+pub(super) fn sync_watchdog_registration(
+    lease: GuestLease,
+    runtime: &mut Runtime,
+) -> Option<Effect> {
     match (lease.needed, lease.guarded) {
         (true, false) => lease.held.map(|_| Effect::RegisterWithWatchdog),
         (false, true) => {

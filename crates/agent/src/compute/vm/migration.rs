@@ -330,7 +330,7 @@ fn receive(view: &View<'_>, guest: &Guest, reporter: &Reporter<'_>) -> Decision 
 
     // The planner has stored the switchover's transaction in advance. Committing it from this node
     // gives the shortest downtime. It is tried once.
-    if source_has_halted && migration_state.tried != Some(task) {
+    if source_has_halted && migration_state.handover_attempted_for != Some(task) {
         // The switchover resumes the guest, so it waits for a lease if the guest needs one.
         let may_run = !view.lease.needed || view.lease.held.is_some();
         let then =

@@ -28,7 +28,9 @@ pub fn after(view: &View<'_>, effect: &Effect, error: Option<&Error>) -> (Runtim
             }
         }
         // A failed press counts too, so that the shutdown timeout starts.
-        Effect::PressPowerButton(_) => local_state.pressed = Some(running::pressed_now(view)),
+        Effect::PressPowerButton(_) => {
+            local_state.power_button_press = Some(running::pressed_now(view));
+        }
         // The guest was resumed only so that it can react to the power button.
         Effect::Resume if running::stop_wanted(view).is_some() => {
             local_state.woken = Some(view.stop_request());
@@ -69,7 +71,7 @@ pub fn after(view: &View<'_>, effect: &Effect, error: Option<&Error>) -> (Runtim
             local_state.migration.local_error = migration_error();
         }
         Effect::StartPostCopy => {
-            local_state.migration.tried = task;
+            local_state.migration.handover_attempted_for = task;
             local_state.migration.local_error = migration_error();
         }
         Effect::AbortPostCopy(why) => {
@@ -77,7 +79,7 @@ pub fn after(view: &View<'_>, effect: &Effect, error: Option<&Error>) -> (Runtim
         }
         // The switchover is tried once for each migration. Its error does not fail the migration,
         // because the planner then commits the switchover instead.
-        Effect::SwitchOver => local_state.migration.tried = task,
+        Effect::SwitchOver => local_state.migration.handover_attempted_for = task,
         // A snapshot may have left the guest paused, so another attempt to resume it is allowed.
         Effect::Snapshot(_) => local_state.pause_or_resume_generation = None,
         // The next observation shows whether these have worked.

@@ -47,7 +47,7 @@ pub fn decide(view: &View<'_>, guest: &Guest, mut runtime: Runtime) -> Decision 
         return stop(view, guest, runtime, why);
     }
 
-    if let Some(effect) = lease::bind(view.lease, &mut runtime) {
+    if let Some(effect) = lease::sync_watchdog_registration(view.lease, &mut runtime) {
         return Decision { runtime, then: Step::Do(effect) };
     }
 
@@ -139,7 +139,7 @@ pub fn stop_wanted(view: &View<'_>) -> Option<StopReason> {
 /// Whether the power button was pressed recently and the stop has not timed out. A guest that
 /// complies after the timeout counts as having shut itself down.
 pub fn pressed_recently(view: &View<'_>) -> bool {
-    let Some(pressed) = view.local_state.pressed else { return false };
+    let Some(pressed) = view.local_state.power_button_press else { return false };
     let failure = view.runtime.failure.as_ref();
     let given_up =
         failure.is_some_and(|failure| failure.generation >= pressed.stop_request.generation);
@@ -212,7 +212,8 @@ fn stop(view: &View<'_>, guest: &Guest, mut runtime: Runtime, why: StopReason) -
 
     // The timeout runs from the first press for this request. Earlier requests do not count.
     let stop_request = view.stop_request();
-    let pressed = view.local_state.pressed.filter(|pressed| pressed.stop_request == stop_request);
+    let pressed =
+        view.local_state.power_button_press.filter(|pressed| pressed.stop_request == stop_request);
     let time_left = match pressed {
         Some(pressed) => (pressed.first + timeout).saturating_sub(view.uptime),
         None => timeout,
@@ -316,7 +317,8 @@ pub fn fail(runtime: &mut Runtime, view: &View<'_>, why: StopReason, error: Erro
 /// The record of a power button press made now.
 pub fn pressed_now(view: &View<'_>) -> PowerButtonPress {
     let stop_request = view.stop_request();
-    let first = view.local_state.pressed.filter(|pressed| pressed.stop_request == stop_request);
+    let first =
+        view.local_state.power_button_press.filter(|pressed| pressed.stop_request == stop_request);
     let first = first.map_or(view.uptime, |pressed| pressed.first);
     PowerButtonPress { stop_request, first, last: view.uptime }
 }

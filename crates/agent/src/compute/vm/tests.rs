@@ -181,7 +181,7 @@ fn to_stop(timeout: u64, force: bool) -> Fixture {
 fn pressed(fixture: &mut Fixture, first: u64, last: u64) {
     let stop_request = fixture.view().stop_request();
     let ago = |seconds| fixture.uptime.saturating_sub(Duration::from_secs(seconds));
-    fixture.local_state.pressed =
+    fixture.local_state.power_button_press =
         Some(PowerButtonPress { stop_request, first: ago(first), last: ago(last) });
 }
 
@@ -319,7 +319,7 @@ fn new_stop_request_presses_the_button_again() {
     let mut fixture = to_stop(60, false);
     let stop_request = StopRequestId { generation: 1, ..fixture.view().stop_request() };
     let long_ago = Duration::ZERO;
-    fixture.local_state.pressed =
+    fixture.local_state.power_button_press =
         Some(PowerButtonPress { stop_request, first: long_ago, last: long_ago });
     assert_eq!(fixture.step(), Step::Do(Effect::PressPowerButton(Stop::PowerButton)));
 }
@@ -676,7 +676,7 @@ fn stop_guests_leaves_an_unresponsive_guest_running_unless_forced() {
         })
     };
     let mut unresponsive = Fixture { hold: Some(hold(1, false)), ..running() };
-    unresponsive.local_state.pressed = pressed(&unresponsive);
+    unresponsive.local_state.power_button_press = pressed(&unresponsive);
     let Decision { runtime, then } = unresponsive.decide();
     assert_eq!((runtime.state, runtime.done.hold, then), (VmState::Running, 1, Step::Wait(None)));
     unresponsive.runtime = runtime;
@@ -695,7 +695,7 @@ fn stop_guests_leaves_an_unresponsive_guest_running_unless_forced() {
         Step::Do(Effect::PressPowerButton(Stop::PowerButton)),
         "a new request"
     );
-    unresponsive.local_state.pressed = pressed(&unresponsive);
+    unresponsive.local_state.power_button_press = pressed(&unresponsive);
     assert_eq!(unresponsive.step(), destroy());
 }
 
@@ -726,7 +726,7 @@ fn nothing_starts_during_stop_guests() {
 #[test]
 fn long_stop_timeout_does_not_delay_a_host_shutdown() {
     let mut fixture = Fixture { hold: Some(hold(1, true)), ..to_stop(3600, false) };
-    fixture.local_state.pressed = Some(PowerButtonPress {
+    fixture.local_state.power_button_press = Some(PowerButtonPress {
         stop_request: fixture.view().stop_request(),
         first: Duration::from_mins(15),
         last: Duration::from_secs(985),

@@ -88,6 +88,6 @@ pub fn stop_timer(view: &View<'_>) -> Option<PowerButtonPress> {
     if view.unresponsive.is_some() && stop_wanted(view).is_some() {
         Some(pressed_now(view))
     } else {
-        view.local_state.pressed
+        view.local_state.power_button_press
     }
 }

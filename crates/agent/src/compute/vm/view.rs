@@ -151,7 +151,7 @@ pub struct SnapshotWork {
 /// An actor's in-memory record of its own actions. Losing it in a daemon restart is harmless.
 #[derive(Debug, Clone, Default)]
 pub struct ActorState {
-    pub pressed: Option<PowerButtonPress>,
+    pub power_button_press: Option<PowerButtonPress>,
     /// The stop request for which a paused guest was resumed, so that it can react to the power
     /// button.
     pub woken: Option<StopRequestId>,
@@ -194,7 +194,7 @@ pub struct MigrationState {
     /// The switchover transaction is prepared.
     pub prepared: bool,
     /// The migration whose switchover, or on the source whose post-copy start, was attempted.
-    pub tried: Option<Uuid>,
+    pub handover_attempted_for: Option<Uuid>,
     /// A local failure, with the migration's task uid.
     pub local_error: Option<(Uuid, Error)>,
 }

@@ -19,7 +19,7 @@ use super::{
 };
 use crate::compute::vm::{firmware, machine};
 use crate::node::{Node, object_key_of, project_of};
-use crate::storage::pool::{Content, Source};
+use crate::storage::pool::{Content, PoolImageSource};
 
 /// Whether a bundle has what distinguishes its VM from others with the same disks.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -43,13 +43,13 @@ pub(crate) async fn as_image_source(
     node: &Arc<Node>,
     image: &Object<Image>,
     copy: &VmCopy,
-) -> Result<Source> {
+) -> Result<PoolImageSource> {
     let state = node.store.snapshot();
     let project = project_of(&object_key_of(&state, image)?)?;
     let vm = object::expect::<Vm>(&state, Some(project), copy.vm.as_str())?;
     let snapshot = copy.snapshot.as_ref().map(Name::as_str);
     let Content { size, bytes } = export_bundle(node, &vm, snapshot, Identity::Remove).await?;
-    Ok(Source::Upload { length: Some(size.0), content: bytes })
+    Ok(PoolImageSource::Upload { length: Some(size.0), content: bytes })
 }
 
 /// Builds the bundle, after waiting for an export slot and for the locks of the VM's volumes.

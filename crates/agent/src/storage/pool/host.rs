@@ -25,7 +25,7 @@ use uuid::Uuid;
 use super::san::SanPools;
 use super::{
     ByteStream, Claim, Content, CopySource, ImageFiles, ImageRequest, ImageStore, Opening, Part,
-    Pool, PoolExportRequest, PoolVolumeRequest, Pools, Progress, Source, VolumeClones,
+    Pool, PoolExportRequest, PoolImageSource, PoolVolumeRequest, Pools, Progress, VolumeClones,
     VolumeExports, VolumeStore, VolumeTransfers,
 };
 
@@ -324,16 +324,18 @@ impl ImageStore for Dir {
     async fn receive(
         &self,
         image: &ImageRequest,
-        source: Source,
+        source: PoolImageSource,
         progress: Progress,
     ) -> Result<()> {
         let source = match source {
-            Source::Url(url) => image::ImageInput::Url(url),
-            Source::Catalogue(name) => {
+            PoolImageSource::Url(url) => image::ImageInput::Url(url),
+            PoolImageSource::Catalogue(name) => {
                 image::ImageInput::Published(self.catalogue.resolve(&name).await?)
             }
-            Source::Upload { length, content } => image::ImageInput::Upload { length, content },
-            Source::File(file) => image::ImageInput::File(file),
+            PoolImageSource::Upload { length, content } => {
+                image::ImageInput::Upload { length, content }
+            }
+            PoolImageSource::File(file) => image::ImageInput::File(file),
         };
 
         let sha256 = image.sha256.as_deref();

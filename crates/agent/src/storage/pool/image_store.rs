@@ -7,15 +7,19 @@ use novacron_model::storage::image::{ImageContent, Uploaded};
 use novacron_model::{Bytes, Result};
 use uuid::Uuid;
 
-use super::{ByteStream, Content, ImageFiles, ImageRequest, Part, Progress, Source};
+use super::{ByteStream, Content, ImageFiles, ImageRequest, Part, PoolImageSource, Progress};
 
 /// Stores images by uid. Deletion is idempotent.
 #[async_trait]
 pub trait ImageStore: Send + Sync {
     /// Receives an image's bytes and returns once they are durable; the bytes of an open file
     /// become durable only with the finished image. Cancellation leaves nothing behind.
-    async fn receive(&self, image: &ImageRequest, source: Source, progress: Progress)
-    -> Result<()>;
+    async fn receive(
+        &self,
+        image: &ImageRequest,
+        source: PoolImageSource,
+        progress: Progress,
+    ) -> Result<()>;
 
     /// Receives a part of an upload. Received bytes are kept on cancellation or disconnect.
     async fn receive_part(

@@ -252,7 +252,7 @@ impl Actor {
         let mut steps = due_steps(view);
         self.forget_past_attempts(view, &steps);
         // A verification reads a whole volume, so it waits while the node runs another.
-        if context.node.replicas.verification.available_permits() == 0 {
+        if context.node.replicas.verification_permits.available_permits() == 0 {
             steps.retain(|step| *step != Step::Do(Action::Verify));
         }
 
@@ -343,7 +343,7 @@ impl Actor {
     ) {
         let permit = if *action == Action::Verify {
             // Another volume may have taken the node's permit since this step was chosen.
-            let semaphore = context.node.replicas.verification.clone();
+            let semaphore = context.node.replicas.verification_permits.clone();
             let Ok(permit) = semaphore.try_acquire_owned() else { return };
             Some(permit)
         } else {

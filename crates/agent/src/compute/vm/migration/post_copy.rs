@@ -33,7 +33,8 @@ pub(super) fn before_halt(reporter: &Reporter<'_>, statistics: MigrationStats) -
             cap_wait(reporter.report_state(SideState::Behind), POLL_INTERVAL)
         }
         MigrationStep::PostCopy
-            if migration_state.prepared && migration_state.tried != Some(migration.task) =>
+            if migration_state.prepared
+                && migration_state.handover_attempted_for != Some(migration.task) =>
         {
             unchanged(view, Step::Do(Effect::StartPostCopy))
         }

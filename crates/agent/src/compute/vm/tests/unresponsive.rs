@@ -6,7 +6,7 @@ use crate::compute::vm::unresponsive::stop_timer;
 /// The decision once the process has been silent for `seconds`.
 fn after_silence(mut fixture: Fixture, seconds: u64) -> Decision {
     let handle = fixture.guest.take().unwrap().handle;
-    fixture.local_state.pressed =
+    fixture.local_state.power_button_press =
         stop_timer(&View { unresponsive: Some(&handle), ..fixture.view() });
 
     fixture.uptime += Duration::from_secs(seconds);
