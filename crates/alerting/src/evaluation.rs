@@ -10,7 +10,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use novacron_control::monitoring::Finding;
 use novacron_control::monitoring::built_in::{self, Check};
-use novacron_control::monitoring::evaluate::{self, ALERTS_MAX, Outcome};
+use novacron_control::monitoring::evaluate::{self, ALERTS_MAX, RuleOutcome};
 use novacron_model::monitoring::alert::AlertScope;
 use novacron_model::monitoring::query::{PROJECT_LABEL, Query, Series};
 use novacron_model::{AlertRule, Error, Object, ProjectName, Result};
@@ -119,11 +119,15 @@ impl Evaluator<'_> {
                         next.partial_since = Some(since);
                         partial = since.elapsed() < PARTIAL_GRACE;
                     }
-                    Outcome { findings, partial: partial || self.is_warming_up(rule), error: None }
+                    RuleOutcome {
+                        findings,
+                        partial: partial || self.is_warming_up(rule),
+                        error: None,
+                    }
                 }
                 Err(error) => {
                     // A partial outcome ends no alert: a failure does not show that they are over.
-                    Outcome { findings: Vec::new(), partial: true, error: Some(error.message) }
+                    RuleOutcome { findings: Vec::new(), partial: true, error: Some(error.message) }
                 }
             };
 

@@ -36,7 +36,7 @@ impl Cluster for ReplicaClusterApi {
             MemberView { disk_full: full.contains(&number), ..view }
         });
 
-        let version = Some(version::of(&state, &listed));
+        let version = Some(version::cluster_version(&state, &listed));
         ClusterView { version, ..ClusterView::of(None, store.term(), members.collect()) }
     }
 

@@ -129,7 +129,13 @@ impl Resource for Backup {
             let leaves_data = old.status.data.is_some() && old.status.missing_at.is_none();
             if leaves_data {
                 // The key is still needed to read that data, which a deletion of the key must know.
-                key::mark_data_kept(request.state, &mut txn, scope, &old.spec.key, request.now)?;
+                key::mark_key_still_needed(
+                    request.state,
+                    &mut txn,
+                    scope,
+                    &old.spec.key,
+                    request.now,
+                )?;
             }
             request.remove(&mut txn, old)?;
             return Ok(Admitted::done(txn));

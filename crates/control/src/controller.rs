@@ -179,7 +179,7 @@ impl<'a> Controller<'a> {
     }
 
     /// Records an event about the object.
-    pub fn note(&mut self, level: Level, kind: &str, text: String) -> Result<()> {
+    pub fn record_event(&mut self, level: Level, kind: &str, text: String) -> Result<()> {
         let actor = self.actor;
         let object = Some(self.subject.clone());
         events::note(&mut self.txn, self.now, EventDraft { actor, level, kind, object, text })

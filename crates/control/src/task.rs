@@ -56,7 +56,7 @@ pub(crate) struct Watched {
     /// See [`TaskSpec::order`].
     pub order: u64,
     /// The key of another object whose changes wake the task.
-    pub also: Option<String>,
+    pub other_object_key: Option<String>,
 }
 
 /// Creates a task for `target`, which must be the object as it will be after the transaction.
@@ -67,7 +67,7 @@ pub(crate) fn start<K: Kind>(
     target: &Object<K>,
     order: u64,
 ) -> Result<Uuid> {
-    start_watching(request, txn, action, target, Watched { order, also: None })
+    start_watching(request, txn, action, target, Watched { order, other_object_key: None })
 }
 
 /// Like [`start`], for a task that also watches another object.
@@ -78,9 +78,14 @@ pub(crate) fn start_watching<K: Kind>(
     target: &Object<K>,
     watched: Watched,
 ) -> Result<Uuid> {
-    let Watched { order, also } = watched;
+    let Watched { order, other_object_key } = watched;
     let target_key = key::object::<K>(request.scope::<K>(), target.name());
-    create(request, txn, spec(action, target, order), std::iter::once(target_key).chain(also))
+    create(
+        request,
+        txn,
+        spec(action, target, order),
+        std::iter::once(target_key).chain(other_object_key),
+    )
 }
 
 pub(crate) fn spec<K: Kind>(action: Action, target: &Object<K>, order: u64) -> TaskSpec {

@@ -322,7 +322,7 @@ fn record_result(
     // A test that has passed has no reason, and needs no event.
     let Some(reason) = &result.reason else { return Ok(()) };
     let message = format!("backup \"{}\" failed its boot test: {reason}", backup.name());
-    controller.note(Level::Error, "boot-test.failed", message)
+    controller.record_event(Level::Error, "boot-test.failed", message)
 }
 
 fn tested_backup(controller: &Controller<'_>, test: &Object<BootTest>) -> Option<Object<Backup>> {

@@ -88,7 +88,7 @@ pub(crate) fn deletion_warning(key: &Object<BackupKey>) -> Option<String> {
 }
 
 /// Records that data under the key stays in a repository, although the project no longer lists it.
-pub(crate) fn mark_data_kept(
+pub(crate) fn mark_key_still_needed(
     state: &Snapshot,
     txn: &mut Txn,
     scope: Option<Uuid>,

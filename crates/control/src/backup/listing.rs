@@ -53,7 +53,7 @@ pub(super) fn apply(
         let may_remove = is_foreign(backup)
             && !pin::is_pinned(backup)
             && listed_keys.contains(&backup.spec.key)
-            && volume_copy::require_no_copies(state, &mut txn, backup).is_ok();
+            && volume_copy::require_not_being_copied(state, &mut txn, backup).is_ok();
         if !may_remove {
             ids_to_report.push(*id);
             continue;

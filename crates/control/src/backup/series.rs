@@ -9,7 +9,7 @@ use novacron_model::monitoring::collect::{Scrape, float};
 use novacron_model::{Backup, BackupPolicy, DrPlan, Meta, Object, ProjectName, Time};
 use novacron_store::{Snapshot, object};
 
-use crate::backup::usable::usable_since;
+use crate::backup::usable::taken_at_if_usable;
 
 /// Adds the series of the whole cluster.
 pub fn collect(state: &Snapshot, now: Time, out: &mut Scrape) {
@@ -48,7 +48,7 @@ fn count(items: usize) -> f64 {
 }
 
 fn vm_series(backups: &[&Object<Backup>], labels: &[(&str, &str)], now: Time, out: &mut Scrape) {
-    let usable = || backups.iter().filter(|backup| usable_since(backup).is_some());
+    let usable = || backups.iter().filter(|backup| taken_at_if_usable(backup).is_some());
     let damaged = backups.iter().filter(|backup| {
         backup.status.verification.is_some_and(|verification| !verification.intact)
     });

@@ -79,7 +79,7 @@ pub fn stop_guests(
         number,
         boot_id: report.boot_id.clone(),
         since: request.now,
-        stop: vm::stop_order(body, Hold::DEFAULT_TIMEOUT)?,
+        stop: vm::stop_options(body, Hold::DEFAULT_TIMEOUT)?,
         use_vm_timeouts: body.timeout.is_none()
             && version::is_active(request.state, GUEST_TIMEOUTS),
         released: false,

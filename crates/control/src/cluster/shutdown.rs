@@ -42,7 +42,7 @@ pub fn start(request: &mut Request<'_>, body: ClusterShutdownRequest) -> Result<
 
     // Each guest is asked to shut down, and is forced off only after the timeout.
     let stop_request = StopRequest { timeout: body.guest_timeout_seconds, force: true };
-    let stop = vm::stop_order(&stop_request, StopOptions::default().timeout)
+    let stop = vm::stop_options(&stop_request, StopOptions::default().timeout)
         .map_err(|error| error.at("guest_timeout_seconds"))?;
 
     // Guests stop in the reverse of their start order for this long, and then all at once.

@@ -124,7 +124,8 @@ impl Load {
             return None;
         }
 
-        let capacity = if usage.is_some() { physical_size(node)? } else { capacity::of(node)? };
+        let capacity =
+            if usage.is_some() { physical_size(node)? } else { capacity::allocatable_on(node)? };
         let allocated = allocated_on(state, node.name());
         Some(Self { node: Name::new(node.name()).ok()?, capacity, allocated })
     }

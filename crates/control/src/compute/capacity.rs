@@ -28,7 +28,7 @@ pub struct Capacity {
 }
 
 /// The allocatable capacity of a node; `None` until the node has reported.
-pub fn of(node: &Object<Node>) -> Option<Capacity> {
+pub fn allocatable_on(node: &Object<Node>) -> Option<Capacity> {
     let report = node.status.report.as_ref()?;
     let memory = node.spec.available_memory(report).0;
     Some(Capacity {
@@ -105,7 +105,7 @@ impl VmAllocation {
     }
 
     /// Records the allocation in a placement.
-    pub fn write(self, placement: &mut Placement) {
+    pub fn write_to(self, placement: &mut Placement) {
         let Self { cpu, memory, cells, huge_pages, devices, released } = self;
         placement.cpu = cpu;
         placement.memory = memory;
@@ -197,7 +197,8 @@ pub(crate) fn fits_page_size(
 
     let others = huge_pages::without(allocated(state, node.name()), from);
     let used = others.memory.0.saturating_sub(from.memory.0) + to.memory.0;
-    of(node).is_some_and(|total| used + huge_pages::unused(node, &others).0 <= total.memory.0)
+    allocatable_on(node)
+        .is_some_and(|total| used + huge_pages::unused(node, &others).0 <= total.memory.0)
 }
 
 /// Returns a corrected allocation for a placed VM, with the counter updates. A correction is needed
@@ -330,7 +331,7 @@ fn amounts(node: &str, share: &VmAllocation) -> BTreeMap<String, i64> {
 
 /// The limits of a node's counters, except those for pinned CPUs and host devices.
 fn limits(node: &Object<Node>) -> BTreeMap<String, i64> {
-    let Some(total) = of(node) else { return BTreeMap::new() };
+    let Some(total) = allocatable_on(node) else { return BTreeMap::new() };
     let Some(report) = &node.status.report else { return BTreeMap::new() };
 
     let name = node.name();

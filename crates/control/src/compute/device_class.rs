@@ -77,7 +77,9 @@ impl Resource for DeviceClass {
         let mut status = DeviceClassStatus::default();
         for node in object::list::<Node>(state, None) {
             let reserved = devices::reserved(state, node.name());
-            for device in devices::of(&node).iter().filter(|device| class.spec.matches(device)) {
+            for device in
+                devices::reported_by(&node).iter().filter(|device| class.spec.matches(device))
+            {
                 status.total += 1;
                 if device.unavailable.is_none() && !reserved.contains(&device.address) {
                     status.free += 1;

@@ -237,7 +237,7 @@ fn switch_txn(
     let node = object::expect::<Node>(state, None, migration.to.as_str())?;
     let constraints =
         scheduler::migration_constraints(state, project, vm, migration.pool.as_ref())?;
-    let assignment = Assignment { node, share: VmAllocation::reserved(migration) };
+    let assignment = Assignment { node, allocation: VmAllocation::reserved(migration) };
     let mut txn = scheduler::place(state, vm_key, project, vm, &assignment, &constraints, now)?;
     // `place` returns an empty transaction if the node's capacity is unknown.
     if txn.is_empty() {
@@ -260,7 +260,7 @@ fn switch_txn(
 /// Counter updates that release the VM's reservation on the target.
 fn release_reservation(migration: &Migration) -> Vec<novacron_store::CounterAdd> {
     let mut placement = Placement { node: Some(migration.to.clone()), ..Placement::default() };
-    VmAllocation::reserved(migration).write(&mut placement);
+    VmAllocation::reserved(migration).write_to(&mut placement);
     capacity::release(&placement)
 }
 

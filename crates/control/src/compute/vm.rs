@@ -51,7 +51,7 @@ mod removed_node;
 pub(crate) mod replicas;
 pub(crate) mod reservation;
 mod restore;
-mod schedule;
+mod snapshot_schedule;
 mod storage_migration;
 mod sync_spec;
 pub(crate) mod unattend;
@@ -68,7 +68,7 @@ pub(crate) use from_backup::create_from_backup;
 pub use migrate::migrate;
 pub(crate) use migrate::migration_operation;
 pub use power::{pause, reset, restart, resume, start, stop};
-pub(crate) use power::{set_run_state, stop_order};
+pub(crate) use power::{set_run_state, stop_options};
 pub(crate) use restore::renew_generation_id;
 pub use restore::restore;
 pub use update::revert;
@@ -152,7 +152,7 @@ pub(crate) fn plan(
     if vm.spec.driver.is_remote() {
         // For a VM on vSphere or Hyper-V, the node that connects to the hypervisor (its gateway)
         // does everything but schedule snapshots.
-        return schedule::plan(state, vm_key, &vm, now);
+        return snapshot_schedule::plan(state, vm_key, &vm, now);
     }
 
     // The next two steps also run during a migration. `reservation::plan` then does nothing, and
@@ -207,7 +207,7 @@ pub(crate) fn plan(
     }
 
     // The earlier steps had no transaction, but may have asked for a retry.
-    let snapshot_plan = schedule::plan(state, vm_key, &vm, now)?;
+    let snapshot_plan = snapshot_schedule::plan(state, vm_key, &vm, now)?;
     let wake_times = [snapshot_plan.wake, reservation_plan.wake, replica_plan.wake];
     let wake = wake_times.into_iter().flatten().min();
     Ok(Plan { wake, ..snapshot_plan })

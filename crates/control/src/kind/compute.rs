@@ -136,8 +136,8 @@ fn vm_progress_node(state: &Snapshot, key: &str) -> Option<Name> {
     status.migration.map(|migration| migration.from).or(status.placement?.node)
 }
 
-/// Adds the objects that a worker must be able to read in order to run a VM. `follow` also adds
-/// what the named object refers to. A VM that is gone or cannot be decoded adds nothing.
+/// Adds the objects that a worker must be able to read in order to run a VM. `add_with_references`
+/// also adds what the named object refers to. A VM that is gone or cannot be decoded adds nothing.
 fn vm_references(state: &Snapshot, key: &str, references: &mut References) {
     let Ok(Some(vm)) = object::by_key::<Vm>(state, key) else { return };
     references.add_project(&vm);
@@ -151,20 +151,20 @@ fn vm_references(state: &Snapshot, key: &str, references: &mut References) {
     // Follow volumes to their backing images, even for a disk that is still migrating here.
     let disks = spec.disks.iter().chain(live.into_iter().flat_map(|live| &live.disks));
     for volume in disks.filter_map(|disk| disk.volume.as_ref()) {
-        references.follow::<Volume>(volume.as_str());
+        references.add_with_references::<Volume>(volume.as_str());
     }
 
     let drives = spec.cdroms.iter().chain(live.into_iter().flat_map(|live| &live.cdroms));
     let media = drives.filter_map(|drive| Some(drive.image.as_ref()?.as_str()));
     for image in spec.image.iter().map(ImageName::as_str).chain(media) {
-        references.follow::<Image>(image);
+        references.add_with_references::<Image>(image);
     }
 
     // A NIC that names no network is on the built-in one, which is therefore always added.
     let nics = spec.nics.iter().flatten().chain(live.into_iter().flat_map(|live| &live.nics));
     let networks = nics.filter_map(|nic| nic.network.as_ref()).map(Name::as_str);
     for network in networks.chain([network::DEFAULT]) {
-        references.follow::<Network>(network);
+        references.add_with_references::<Network>(network);
     }
 
     if let Some(migration) = &vm.status.migration {

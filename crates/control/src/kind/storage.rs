@@ -224,7 +224,7 @@ fn volume_references(state: &Snapshot, key: &str, references: &mut References) {
     references.add_indexed(row(index::COPIES, &volume.meta.uid));
 
     if let Some(image) = &volume.spec.image {
-        references.follow::<Image>(image.as_str());
+        references.add_with_references::<Image>(image.as_str());
     }
     if let Some(source) = &volume.spec.source {
         references.add::<Volume>(source.volume.as_str());

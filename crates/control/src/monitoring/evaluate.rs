@@ -50,7 +50,7 @@ impl Resource for Alert {
 
 /// The result of evaluating a rule once.
 #[derive(Debug, Clone, Default)]
-pub struct Outcome {
+pub struct RuleOutcome {
     pub findings: Vec<Finding>,
     /// Findings may be missing, so no alert ends.
     pub partial: bool,
@@ -102,7 +102,7 @@ impl UnresolvedCounts {
 pub fn apply(
     state: &Snapshot,
     rule: &Object<AlertRule>,
-    outcome: &Outcome,
+    outcome: &RuleOutcome,
     now: Time,
     fresh_uid: &mut dyn FnMut() -> Uuid,
 ) -> Result<Txn> {
@@ -176,7 +176,7 @@ pub fn apply(
 /// The rule's error if several series of its query have become one alert.
 fn merged_series_error(
     rule: &Object<AlertRule>,
-    outcome: &Outcome,
+    outcome: &RuleOutcome,
     wanted: &BTreeMap<Identity, WantedAlert>,
 ) -> Option<String> {
     let alerts = wanted.values().filter(|alert| alert.spec.scope == rule.spec.scope).count();

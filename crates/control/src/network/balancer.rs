@@ -68,7 +68,7 @@ fn references(state: &Snapshot, key: &str, references: &mut References) {
     let Some(selection) = &balancer.status.selection else { return };
     let endpoints = selection.targets.iter().filter_map(|target| target.endpoint.as_ref());
     for network in endpoints.filter_map(|endpoint| endpoint.network.as_ref()) {
-        references.follow::<Network>(network.as_str());
+        references.add_with_references::<Network>(network.as_str());
     }
 }
 

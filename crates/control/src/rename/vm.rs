@@ -229,7 +229,7 @@ fn require_idle_snapshots(
     }
 
     for snapshot in &snapshots {
-        volume_copy::require_no_copies(state, &mut changes.txn, snapshot)?;
+        volume_copy::require_not_being_copied(state, &mut changes.txn, snapshot)?;
     }
     Ok(snapshots)
 }

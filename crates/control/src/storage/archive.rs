@@ -30,7 +30,7 @@ use crate::admission::{
     Admitted, ProjectRef, Request, project_row, require_unchanged, require_unchanged_record,
     rewrite,
 };
-use crate::backup::key::mark_data_kept;
+use crate::backup::key::mark_key_still_needed;
 use crate::backup::repository;
 use crate::cluster::member::version;
 use crate::compute::vm;
@@ -356,7 +356,7 @@ pub(crate) fn abandon(
     // The archive is the only complete copy of the data. Marking its backup key keeps that key from
     // being deleted before it has been exported.
     if let Some(archive) = volume.status.needed_archive() {
-        mark_data_kept(state, txn, Some(subject.project.uid), &archive.key, now)?;
+        mark_key_still_needed(state, txn, Some(subject.project.uid), &archive.key, now)?;
     }
 
     txn.deletes.push(Key::from(key::section(&subject.key, ARCHIVE)));
@@ -455,7 +455,13 @@ pub(crate) fn plan(state: &Snapshot, volume: &Object<Volume>, now: Time) -> Resu
             // If the recall has skipped damaged data, the archive stays in its repository, where it
             // may still be repaired from a replica. Its encryption key is marked as still needed.
             if has_lost_data(state, &subject.key, volume) {
-                mark_data_kept(state, &mut txn, Some(subject.project.uid), &archive.key, now)?;
+                mark_key_still_needed(
+                    state,
+                    &mut txn,
+                    Some(subject.project.uid),
+                    &archive.key,
+                    now,
+                )?;
                 subject.forget(&mut txn);
             } else {
                 subject.put(&mut txn, archive, ArchivePhase::Discarding)?;

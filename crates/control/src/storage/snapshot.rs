@@ -78,7 +78,7 @@ impl Resource for Snapshot {
             return task::find_or_start(request, old, Action::Delete);
         }
         let mut txn = Txn::new();
-        volume_copy::require_no_copies(request.state, &mut txn, old)?;
+        volume_copy::require_not_being_copied(request.state, &mut txn, old)?;
         let task = storage_placement::start_deletion(request, &mut txn, old)?;
         Ok(Admitted::task(txn, task))
     }
@@ -193,10 +193,11 @@ pub(crate) fn plan(state: &StateSnapshot, object_key: &str, now: Time) -> Result
     let vm_row = row(index::VM, &vm.as_ref().map(|vm| vm.meta.uid).unwrap_or_default());
     let vm_exists = state.get(object_key).is_some_and(|record| record.index.contains(&vm_row));
     let node = vm.as_ref().and_then(crate::compute::vm::node);
-    // The `CLEANED` section reports that the snapshot is gone from the disks. `is_cleaned` also
-    // accepts a node that was removed, because it will never report.
+    // The `CLEANED` section reports that the snapshot is gone from the disks.
+    // `is_cleaned_or_node_removed` also accepts a node that was removed, because it will never
+    // report.
     let cleaned = match node {
-        Some(node) => storage_placement::is_cleaned(state, object_key, node),
+        Some(node) => storage_placement::is_cleaned_or_node_removed(state, object_key, node),
         None => state.get(&key::section(object_key, key::CLEANED)).is_some(),
     };
     if vm_exists && !cleaned {

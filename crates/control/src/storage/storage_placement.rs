@@ -53,7 +53,10 @@ pub(crate) fn is_block(state: &Snapshot, pool: &Name) -> Result<bool> {
 
 /// Returns the pool if some nodes may lack it. Every node can create a local directory, unless it
 /// reports otherwise.
-pub(crate) fn restricted(state: &Snapshot, name: &Name) -> Result<Option<Object<Pool>>> {
+pub(crate) fn pool_if_not_on_all_nodes(
+    state: &Snapshot,
+    name: &Name,
+) -> Result<Option<Object<Pool>>> {
     let Some(pool) = object::get::<Pool>(state, None, name.as_str())? else { return Ok(None) };
 
     let reports = &pool.status.nodes;
@@ -140,7 +143,7 @@ pub(crate) fn reassign<K: Kind>(
 }
 
 /// Whether the node has reported that it cleaned up a deleted object, or has been removed.
-pub(crate) fn is_cleaned(state: &Snapshot, object_key: &str, node: &Name) -> bool {
+pub(crate) fn is_cleaned_or_node_removed(state: &Snapshot, object_key: &str, node: &Name) -> bool {
     state.get(&key::section(object_key, key::CLEANED)).is_some()
         || state.get(&key::object::<Node>(None, node.as_str())).is_none()
 }
@@ -187,7 +190,9 @@ pub(crate) fn finalise<K: Kind>(
 
     // In a local pool, only the file's node can delete it. The deletion waits until that node has
     // reported, or was removed from the cluster; in that case the file is left behind.
-    if location.is_some_and(|location| !is_cleaned(state, object_key, &location.node)) {
+    if location
+        .is_some_and(|location| !is_cleaned_or_node_removed(state, object_key, &location.node))
+    {
         return Ok(None);
     }
 

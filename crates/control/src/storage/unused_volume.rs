@@ -43,7 +43,11 @@ pub(crate) fn mark(
 }
 
 /// Whether the volume is unused and no copy is reading its file.
-pub(crate) fn is_movable(state: &Snapshot, volume_key: &str, volume: &Object<Volume>) -> bool {
+pub(crate) fn can_recreate_elsewhere(
+    state: &Snapshot,
+    volume_key: &str,
+    volume: &Object<Volume>,
+) -> bool {
     state.get(&key::section(volume_key, UNUSED)).is_some()
         && state.indexed(index::COPIES, &volume.meta.uid.to_string(), "").is_empty()
 }
@@ -83,7 +87,7 @@ pub(crate) fn bind_to_node(
         }
 
         // The old file will be deleted, so no clone may be reading from it.
-        volume_copy::require_no_copies(state, txn, &volume)?;
+        volume_copy::require_not_being_copied(state, txn, &volume)?;
 
         // Without its data section, the volume is created anew on the VM's node.
         storage_placement::relocate(txn, state, &volume_key, node)?;

@@ -64,7 +64,7 @@ pub(crate) fn plan(state: &StateSnapshot, image_key: &str, now: Time) -> Result<
         let Some(snapshot) = snapshot.filter(|snapshot| snapshot.meta.deleting.is_none()) else {
             return Ok(None);
         };
-        if volume_copy::require_no_copies(state, &mut txn, &snapshot).is_err() {
+        if volume_copy::require_not_being_copied(state, &mut txn, &snapshot).is_err() {
             return Ok(None);
         }
         let marked = object::mark_deleting(&snapshot, now);

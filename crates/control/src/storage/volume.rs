@@ -432,7 +432,7 @@ pub(crate) fn assign_to_vm_node(
 
     // An unused volume has no data to lose. The caller has it created anew on the VM's node, with
     // `unused_volume::bind_to_node`.
-    if unused_volume::is_movable(state, volume_key, volume) {
+    if unused_volume::can_recreate_elsewhere(state, volume_key, volume) {
         return Ok(());
     }
     refuse(format!("the volume may contain data and is in a local pool; {migrate}"))
@@ -576,7 +576,7 @@ fn node_for(state: &Snapshot, volume: &Object<Volume>) -> Result<Option<Name>> {
     }
 
     // `pool` is `None` if every node can use it, so that access needs no check.
-    let pool = storage_placement::restricted(state, &volume.spec.pool)?;
+    let pool = storage_placement::pool_if_not_on_all_nodes(state, &volume.spec.pool)?;
     let image = match &volume.spec.image {
         Some(image) => object::get::<Image>(state, Some(project.uid), image.as_str())?,
         None => None,

@@ -130,7 +130,7 @@ pub(crate) fn check_no_copies<K: Kind>(state: &StateSnapshot, original: &Object<
 }
 
 /// Requires that no copy reads an object that is about to be deleted or replaced, now or at commit.
-pub(crate) fn require_no_copies<K: Kind>(
+pub(crate) fn require_not_being_copied<K: Kind>(
     state: &StateSnapshot,
     txn: &mut Txn,
     original: &Object<K>,

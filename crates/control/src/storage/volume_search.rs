@@ -12,7 +12,7 @@ use novacron_store::{Key, Snapshot, Txn, object};
 
 use super::{archive, volume_move};
 use crate::admission::{ProjectRef, project_row, require_unchanged_record, rewrite};
-use crate::backup::key::mark_data_kept;
+use crate::backup::key::mark_key_still_needed;
 use crate::backup::restore::RESTORING;
 use crate::events::{self, CONTROL, EventDraft};
 use crate::index::{self, row};
@@ -103,7 +103,7 @@ pub(super) fn plan(
         if found.unconfirmed
             && let Some(stored) = status.needed_archive()
         {
-            mark_data_kept(state, &mut txn, Some(project.uid), &stored.key, now)?;
+            mark_key_still_needed(state, &mut txn, Some(project.uid), &stored.key, now)?;
         }
         note_difference(&mut txn, volume, found, now)?;
     } else if status.search_result.is_none() {

@@ -90,7 +90,7 @@ fn undo(request: &mut Request<'_>, txn: &mut Txn, task: &Object<Task>) -> Result
         (Action::Snapshot, Snapshot::KIND) => delete_target::<Snapshot>(request, txn, task),
         (Action::Backup, Backup::KIND) => {
             if let Some(backup) = find_target::<Backup>(request, task)? {
-                volume_copy::require_no_copies(request.state, txn, &backup)?;
+                volume_copy::require_not_being_copied(request.state, txn, &backup)?;
             }
             delete_target::<Backup>(request, txn, task)
         }

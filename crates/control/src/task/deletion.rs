@@ -100,7 +100,7 @@ fn nodes_to_clean(state: &Snapshot, kind: KindId, object_key: &str) -> Result<Ve
     };
 
     if let Some(home_node) = home_node
-        && !storage_placement::is_cleaned(state, object_key, &home_node)
+        && !storage_placement::is_cleaned_or_node_removed(state, object_key, &home_node)
     {
         nodes.push(home_node);
     }

@@ -1,6 +1,6 @@
 //! Alert rules, silences and the timing of notifications, with a manual clock.
 
-use novacron_control::monitoring::evaluate::{self, ALERTS_MAX, Outcome};
+use novacron_control::monitoring::evaluate::{self, ALERTS_MAX, RuleOutcome};
 use novacron_control::monitoring::{Finding, built_in, notify};
 use novacron_model::monitoring::alert::{AlertScope, AlertState};
 use novacron_model::{Alert, AlertRoute, AlertRule, Pool, Seconds, Silence};
@@ -18,7 +18,7 @@ fn world(rule: Value) -> World {
 
 fn plan(world: &mut World, rule: &str, findings: Vec<Finding>) -> Txn {
     let (state, rule, now) = (world.snapshot(), world.get::<AlertRule>(rule), world.now);
-    let outcome = Outcome { findings, ..Outcome::default() };
+    let outcome = RuleOutcome { findings, ..RuleOutcome::default() };
     evaluate::apply(&state, &rule, &outcome, now, &mut || world.fresh_uid()).unwrap()
 }
 

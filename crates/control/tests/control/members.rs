@@ -581,7 +581,7 @@ fn version_activates_once_all_members_support_it() {
     report_versions(&mut world, &["n2", "n3"], KNOWN + 1).unwrap();
     let txn = activation(&mut world).unwrap().txn;
     world.commit(&txn).unwrap();
-    assert_eq!(version::of(&world.snapshot(), &world.list()).active, KNOWN + 1);
+    assert_eq!(version::cluster_version(&world.snapshot(), &world.list()).active, KNOWN + 1);
     assert!(
         error_text(report_versions(&mut world, &["n2"], KNOWN))
             .contains(r#"node "n2" supports only"#)

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use novacron_control::Resource;
-use novacron_control::cluster::bmc::checks::{self, CheckBasis};
+use novacron_control::cluster::bmc::checks::{self, CheckInputs};
 use novacron_control::cluster::bmc::fencing::{self, FencingTimers};
 use novacron_control::cluster::bmc::power::{self, PendingOperation};
 use novacron_control::cluster::{maintenance, member, node};
@@ -52,9 +52,11 @@ fn fenced_cluster() -> World {
 
 fn check(world: &mut World, node: &str, checker: &str, read: &Result<PowerState>) {
     let state = world.snapshot();
-    let basis = CheckBasis::of_bmc(&state, &world.get(node)).unwrap();
+    let inputs = CheckInputs::of_bmc(&state, &world.get(node)).unwrap();
     let checker = Name::new(checker).unwrap();
-    world.commit(&checks::record(&state, node, &checker, basis, read, world.now).unwrap()).unwrap();
+    world
+        .commit(&checks::record(&state, node, &checker, inputs, read, world.now).unwrap())
+        .unwrap();
 }
 
 fn shown(world: &World, node: &str) -> Object<Bmc> {
@@ -177,8 +179,8 @@ fn a_restored_state_contacts_no_bmc() {
     let restored =
         member::start_over(&world.snapshot(), world.now, uid, &Name::new("a").unwrap(), 1);
     world.commit(&restored.unwrap()).unwrap();
-    assert_eq!(CheckBasis::of_bmc(&world.snapshot(), &world.get("a")), None);
-    assert_eq!(CheckBasis::of_bmc(&world.snapshot(), &world.get("b")), None);
+    assert_eq!(CheckInputs::of_bmc(&world.snapshot(), &world.get("a")), None);
+    assert_eq!(CheckInputs::of_bmc(&world.snapshot(), &world.get("b")), None);
 }
 
 #[test]
@@ -296,7 +298,7 @@ fn another_machine_with_the_same_name_does_not_inherit_the_bmc() {
     object::remove(&mut txn, &world.snapshot(), None, &world.get::<Member>("d"));
     world.commit(&txn).unwrap();
     world.add_member("d", 9, MemberRole::Worker);
-    assert_eq!(CheckBasis::of_bmc(&world.snapshot(), &world.get("d")), None);
+    assert_eq!(CheckInputs::of_bmc(&world.snapshot(), &world.get("d")), None);
     assert!(error_text(request_off(&mut world, "d", true)).contains("may be another machine"));
     world.set::<Bmc>("d", &json!({"password": "p"})).unwrap();
     assert_eq!(world.get::<Bmc>("d").status.verified_at, None);
@@ -370,10 +372,10 @@ fn a_check_waits_for_every_responding_voter_and_names_the_one_that_fails() {
     assert_eq!(shown(&world, "d").status.state, BmcState::Ready);
 
     let state = world.snapshot();
-    let basis = CheckBasis::of_bmc(&state, &world.get("d")).unwrap();
+    let inputs = CheckInputs::of_bmc(&state, &world.get("d")).unwrap();
     let later = world.now.plus(Seconds(300));
     let same =
-        checks::record(&state, "d", &Name::new("a").unwrap(), basis, &Ok(PowerState::On), later);
+        checks::record(&state, "d", &Name::new("a").unwrap(), inputs, &Ok(PowerState::On), later);
     assert!(same.unwrap().is_empty(), "periodic checks do not fill the log");
 }
 

@@ -290,7 +290,7 @@ fn check_invariants(world: &World) {
     for node in world.list::<Node>() {
         assert_eq!(capacity::recount(&state, node.name()), [], "counters differ from objects");
         let (allocated, all) =
-            (capacity::allocated(&state, node.name()), capacity::of(&node).unwrap());
+            (capacity::allocated(&state, node.name()), capacity::allocatable_on(&node).unwrap());
         assert!(
             allocated.cpu <= all.cpu && allocated.memory <= all.memory,
             "oversubscribed: {allocated:?} of {all:?}"

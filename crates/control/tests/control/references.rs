@@ -54,7 +54,7 @@ struct Case {
 
 impl Case {
     fn new(kind: KindId, reference: &'static Reference) -> Result<Self> {
-        let mut specs = examples::of(kind).into_iter();
+        let mut specs = examples::specs_for(kind).into_iter();
         let mut spec = specs.find(|spec| !reference.names(spec).is_empty()).expect("an example");
         set_names(&mut spec, &reference.path.split('.').collect::<Vec<_>>(), "target");
         let mut case = Self { site: Site::new(&[]), reference, referrer: (kind, Value::Null) };
@@ -110,7 +110,7 @@ impl Case {
             KindId::Vm if self.referrer.0 == KindId::FloatingIp => {
                 self.create(KindId::Vm, name, &json!({"nics": [{"network": "other"}]}))?;
             }
-            kind => self.create(kind, name, &examples::of(kind)[0])?,
+            kind => self.create(kind, name, &examples::specs_for(kind)[0])?,
         }
         Ok(())
     }

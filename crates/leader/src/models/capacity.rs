@@ -53,7 +53,7 @@ impl MetricSource for CapacityMetrics {
         let mut total_memory = 0.0;
         for node in object::list::<Node>(&state, None) {
             // A node has no capacity until it has reported. CPUs are counted in thousandths.
-            let Some(size) = capacity::of(&node) else { continue };
+            let Some(size) = capacity::allocatable_on(&node) else { continue };
             let allocated = capacity::allocated(&state, node.name());
             allocated_cpus += float(allocated.cpu.0) / 1000.0;
             total_cpus += float(size.cpu.0) / 1000.0;

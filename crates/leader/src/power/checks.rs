@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use novacron_control::cluster::bmc::checks::{self, CheckBasis};
+use novacron_control::cluster::bmc::checks::{self, CheckInputs};
 use novacron_model::{Bmc, Object, Result};
 use novacron_store::{Store, object};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
@@ -22,14 +22,14 @@ const CONCURRENT_MAX: usize = 32;
 
 /// A BMC's latest check.
 struct Schedule {
-    basis: CheckBasis,
+    inputs: CheckInputs,
     /// `None` while the check is running.
     next_at: Option<Instant>,
 }
 
 impl Schedule {
-    fn is_due(&self, basis: CheckBasis) -> bool {
-        self.next_at.is_some_and(|next_at| basis != self.basis || next_at <= Instant::now())
+    fn is_due(&self, inputs: CheckInputs) -> bool {
+        self.next_at.is_some_and(|next_at| inputs != self.inputs || next_at <= Instant::now())
     }
 }
 
@@ -66,26 +66,30 @@ pub(super) async fn run(control: &PowerControl) {
         }
 
         for bmc in bmcs {
-            // `basis` holds the facts whose change makes a check due at once, such as the BMC's
+            // `inputs` holds the facts whose change makes a check due at once, such as the BMC's
             // generation and its node's health. It is `None` if the node is no longer the cluster
             // member for which the BMC was set: that BMC may control another machine.
-            let Some(basis) = CheckBasis::of_bmc(&state, &bmc) else { continue };
-            let is_due = schedules.get(bmc.name()).is_none_or(|schedule| schedule.is_due(basis));
+            let Some(inputs) = CheckInputs::of_bmc(&state, &bmc) else { continue };
+            let is_due = schedules.get(bmc.name()).is_none_or(|schedule| schedule.is_due(inputs));
             if is_due && running.len() < CONCURRENT_MAX {
-                schedules.insert(bmc.name().to_owned(), Schedule { basis, next_at: None });
-                running.push(check(control, bmc, basis));
+                schedules.insert(bmc.name().to_owned(), Schedule { inputs, next_at: None });
+                running.push(check(control, bmc, inputs));
             }
         }
     }
 }
 
 /// Returns the BMC's name, and the time until its next check.
-async fn check(control: &PowerControl, bmc: Object<Bmc>, basis: CheckBasis) -> (String, Duration) {
+async fn check(
+    control: &PowerControl,
+    bmc: Object<Bmc>,
+    inputs: CheckInputs,
+) -> (String, Duration) {
     let read: Result<_> = async { control.connect(&bmc.spec)?.power_state().await }.await;
 
     let state = control.store.snapshot();
     let now = control.clocks.now();
-    let is_stored = match checks::record(&state, bmc.name(), &control.node, basis, &read, now) {
+    let is_stored = match checks::record(&state, bmc.name(), &control.node, inputs, &read, now) {
         Ok(txn) if txn.is_empty() => true,
         Ok(txn) => matches!(timeout(COMMIT_TIMEOUT, control.store.commit(txn)).await, Ok(Ok(_))),
         Err(error) => {
@@ -94,7 +98,7 @@ async fn check(control: &PowerControl, bmc: Object<Bmc>, basis: CheckBasis) -> (
         }
     };
 
-    let interval = if basis.is_suspicious(&read) { RETRY_INTERVAL } else { CHECK_INTERVAL };
+    let interval = if inputs.is_suspicious(&read) { RETRY_INTERVAL } else { CHECK_INTERVAL };
     let delay = if is_stored { interval } else { COMMIT_RETRY_INTERVAL };
     (bmc.meta.name, delay)
 }

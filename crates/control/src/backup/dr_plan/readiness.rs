@@ -10,7 +10,7 @@ use novacron_model::{Backup, BackupJob, DrPlan, Level, Name, Object, Repository,
 use novacron_store::object;
 use uuid::Uuid;
 
-use crate::backup::usable::{newest_usable, usable_since};
+use crate::backup::usable::{newest_usable, taken_at_if_usable};
 use crate::controller::Controller;
 
 /// Each VM's newest usable backup in the plan's repository, by the VM's name.
@@ -36,7 +36,7 @@ pub(super) fn newest_backups(
     let mut usable = Vec::new();
     for (uid, backups) in &by_uid {
         for backup in backups {
-            if let Some(taken) = usable_since(backup) {
+            if let Some(taken) = taken_at_if_usable(backup) {
                 usable.push((taken, uid, backup));
             }
         }
@@ -77,7 +77,7 @@ pub(super) fn update(
         RecoveryPoint {
             vm: vm.name.clone(),
             backup: backup.and_then(|backup| Name::new(backup.name()).ok()),
-            taken: backup.and_then(usable_since),
+            taken: backup.and_then(taken_at_if_usable),
         }
     };
     new.vms = plan.spec.vms.iter().map(point).collect();
@@ -101,7 +101,7 @@ pub(super) fn update(
         && plan.status.state != DrPlanState::FailedOver
     {
         let text = format!("DR plan \"{}\" is at risk: {problem}", plan.name());
-        controller.note(Level::Warning, "dr-plan.at-risk", text)?;
+        controller.record_event(Level::Warning, "dr-plan.at-risk", text)?;
     }
     Ok(new)
 }

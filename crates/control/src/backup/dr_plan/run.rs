@@ -15,7 +15,7 @@ use novacron_store::object;
 
 use super::RUN;
 use super::readiness::newest_backups;
-use crate::backup::usable::usable_since;
+use crate::backup::usable::taken_at_if_usable;
 use crate::backup::{boot_test, restore};
 use crate::controller::Controller;
 
@@ -114,7 +114,7 @@ fn choose_backups(controller: &Controller<'_>, plan: &Object<DrPlan>, run: &mut 
     for entry in run.vms.iter_mut().filter(|entry| entry.state == DrVmState::Waiting) {
         let backup = backups.get(&entry.name);
         entry.backup = backup.and_then(|backup| Name::new(backup.name()).ok());
-        entry.taken = backup.and_then(usable_since);
+        entry.taken = backup.and_then(taken_at_if_usable);
     }
 }
 
@@ -234,7 +234,7 @@ fn finish(controller: &mut Controller<'_>, plan: &Object<DrPlan>, run: &DrRun) -
     let subject = format!("the {noun} of DR plan \"{}\"", plan.name());
     if let Some(error) = &run.error {
         let text = format!("{subject} failed: {error}");
-        return controller.note(Level::Error, "dr-plan.failed", text);
+        return controller.record_event(Level::Error, "dr-plan.failed", text);
     }
 
     // The recovery time (RTO) is stored only if this run has brought up every VM. A failover that
@@ -247,5 +247,5 @@ fn finish(controller: &mut Controller<'_>, plan: &Object<DrPlan>, run: &DrRun) -
     }
 
     let text = format!("{subject} succeeded in {} s", duration_ms.div_ceil(1000));
-    controller.note(Level::Info, "dr-plan.succeeded", text)
+    controller.record_event(Level::Info, "dr-plan.succeeded", text)
 }

@@ -9,7 +9,7 @@ use novacron_store::object;
 use uuid::Uuid;
 
 use super::PolicyPass;
-use crate::backup::usable::{newest_usable, usable_since};
+use crate::backup::usable::{newest_usable, taken_at_if_usable};
 
 /// How far the clock of a node may differ from that of the leader.
 const CLOCK_SKEW: Seconds = Seconds(30);
@@ -68,7 +68,7 @@ impl PolicyPass<'_> {
 
         let newest = |(uid, backups): (Uuid, Vec<&Object<Backup>>)| {
             let backup = newest_usable(&backups, self.controller.now)?;
-            Some((uid, usable_since(backup)?))
+            Some((uid, taken_at_if_usable(backup)?))
         };
         by_vm.into_iter().filter_map(newest).collect()
     }
@@ -131,6 +131,6 @@ impl PolicyPass<'_> {
         let policy = policy.name();
         let text =
             format!("VM \"{name}\" is overdue: policy \"{policy}\" had a backup due at {due}");
-        self.controller.note(Level::Warning, "backup.overdue", text)
+        self.controller.record_event(Level::Warning, "backup.overdue", text)
     }
 }

@@ -11,7 +11,7 @@ use novacron_store::Txn;
 use uuid::Uuid;
 
 use super::PolicyPass;
-use crate::backup::usable::{newest_usable, usable_since};
+use crate::backup::usable::{newest_usable, taken_at_if_usable};
 use crate::backup::{find_by_id, pin, repository};
 use crate::storage::{storage_placement, volume_copy};
 
@@ -57,7 +57,7 @@ impl PolicyPass<'_> {
                 // If the repository is a second name for another one, this would delete the
                 // original.
                 repository::check_distinct(request.state, &backup.spec.repository)?;
-                volume_copy::require_no_copies(request.state, &mut txn, &backup)?;
+                volume_copy::require_not_being_copied(request.state, &mut txn, &backup)?;
                 storage_placement::mark_for_deletion(request, &mut txn, &backup)?;
                 Ok((txn, ()))
             });
@@ -68,7 +68,7 @@ impl PolicyPass<'_> {
                 let name = backup.name();
                 let policy = self.policy.name();
                 let text = format!("backup \"{name}\" expired under policy \"{policy}\"");
-                self.controller.note(Level::Info, "backup.expired", text)?;
+                self.controller.record_event(Level::Info, "backup.expired", text)?;
                 return Ok(true);
             }
         }
@@ -193,14 +193,14 @@ impl PolicyPass<'_> {
         let spec = &self.policy.spec;
         let now = self.controller.now;
         let all = backups.iter().copied().filter_map(taken).collect();
-        let intact = backups.iter().copied().filter_map(usable_since).collect();
+        let intact = backups.iter().copied().filter_map(taken_at_if_usable).collect();
         // The rules run a second time on the intact backups, so that damaged ones displace none.
         let mut kept = spec.keep.select(&spec.schedule, &all, now)?;
         kept.extend(spec.keep.select(&spec.schedule, &intact, now)?);
 
         // A wrong clock can make a recent backup look older than its predecessor. The rule `last`
         // therefore also follows the recorded order of the backups.
-        let usable = backups.iter().filter(|backup| usable_since(backup).is_some());
+        let usable = backups.iter().filter(|backup| taken_at_if_usable(backup).is_some());
         let usable = usable.filter_map(|backup| backup.status.data.as_ref()).collect();
         for data in order::last_with_earlier_time(usable, spec.keep.last, now) {
             kept.entry(data.taken).or_insert_with(|| vec!["last"]);

@@ -96,7 +96,7 @@ impl PolicyPass<'_> {
         let text = format!("{} failed: {reason}", step_name(step));
         let event = format!("backup policy \"{}\": {text}", self.policy.name());
         add_error(run, text);
-        self.controller.note(Level::Error, "backup-policy.failed", event)
+        self.controller.record_event(Level::Error, "backup-policy.failed", event)
     }
 
     /// Returns `true` if the run can go on to its next step.

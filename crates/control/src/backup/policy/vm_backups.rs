@@ -162,6 +162,6 @@ impl PolicyPass<'_> {
         entry.state = PolicyVmState::Failed;
         let text = format!("VM \"{}\" was not backed up: {error}", entry.name);
         add_error(run, text.clone());
-        self.controller.note(Level::Error, "backup.failed", text)
+        self.controller.record_event(Level::Error, "backup.failed", text)
     }
 }

@@ -68,7 +68,7 @@ pub fn is_checker(state: &Snapshot, node: &str) -> bool {
 
 /// What a check is based on. Another check is due as soon as it changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct CheckBasis {
+pub struct CheckInputs {
     uid: Uuid,
     generation: u64,
     request: u64,
@@ -76,7 +76,7 @@ pub struct CheckBasis {
     is_node_responding: bool,
 }
 
-impl CheckBasis {
+impl CheckInputs {
     /// Whether a result calls for an early repetition.
     pub fn is_suspicious(self, read: &Result<PowerState>) -> bool {
         read.is_err() || (self.is_node_responding && *read == Ok(PowerState::Off))
@@ -96,26 +96,26 @@ impl CheckBasis {
 }
 
 /// Stores the power state or the error that node `checker` has read from the BMC of `node`, and
-/// updates whether the BMC is verified to be that node's. `basis` describes the BMC and its node
+/// updates whether the BMC is verified to be that node's. `inputs` describes the BMC and its node
 /// before the read. If it has changed since, the result is stale and the transaction is empty.
 pub fn record(
     state: &Snapshot,
     node: &str,
     checker: &Name,
-    basis: CheckBasis,
+    inputs: CheckInputs,
     read: &Result<PowerState>,
     now: Time,
 ) -> Result<Txn> {
     let mut txn = Txn::new();
     let bmc = object::get::<Bmc>(state, None, node)?;
-    let Some(bmc) = bmc.filter(|bmc| CheckBasis::of_bmc(state, bmc) == Some(basis)) else {
+    let Some(bmc) = bmc.filter(|bmc| CheckInputs::of_bmc(state, bmc) == Some(inputs)) else {
         return Ok(txn);
     };
 
     let check = BmcCheck {
         node: checker.clone(),
-        generation: basis.generation,
-        request: basis.request,
+        generation: inputs.generation,
+        request: inputs.request,
         changed_at: now,
         power: read.clone().unwrap_or_default(),
         error: read.clone().err(),
@@ -132,7 +132,7 @@ pub fn record(
 
     // Only a verified BMC can fence its node, because a wrong URL reports another machine's `off`.
     let is_verified = bmc.status.verified_at.is_some();
-    let agrees_with_node = check.power == PowerState::On && basis.is_node_responding;
+    let agrees_with_node = check.power == PowerState::On && inputs.is_node_responding;
     if !is_verified && agrees_with_node {
         object::put_section(&mut txn, state, &bmc_key, VERIFIED_AT, &now, Vec::new())?;
     }

@@ -95,7 +95,7 @@ pub(crate) fn dry_run_move(
     // places the VM there at once.
     let admitted = apply(&migrate(state, vm, to, now)?.txn)?;
     let moving_vm = object::by_key::<Vm>(&admitted, &vm_key)?.ok_or_else(no_target)?;
-    let (to, share) = if let Some(migration) = &moving_vm.status.migration {
+    let (to, allocation) = if let Some(migration) = &moving_vm.status.migration {
         (&migration.to, VmAllocation::reserved(migration))
     } else {
         let placement = moving_vm.status.placement.as_ref().ok_or_else(no_target)?;
@@ -103,7 +103,8 @@ pub(crate) fn dry_run_move(
     };
 
     // Placing the VM on the target, in the original state, stands for the finished migration.
-    let assignment = Assignment { node: object::expect::<Node>(state, None, to.as_str())?, share };
+    let assignment =
+        Assignment { node: object::expect::<Node>(state, None, to.as_str())?, allocation };
     let mut constraints = scheduler::migration_constraints(state, &project, vm, None)?;
     // Replicated volumes are left out, because the target may get its copies of them only during
     // the real migration.

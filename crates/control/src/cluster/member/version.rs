@@ -15,7 +15,7 @@ use crate::events::{self, EventDraft};
 const VERSION: &str = "version";
 
 /// The cluster's active and newest versions, and the members that are behind.
-pub fn of(state: &Snapshot, members: &[Object<Member>]) -> ClusterVersion {
+pub fn cluster_version(state: &Snapshot, members: &[Object<Member>]) -> ClusterVersion {
     let version_of = |member: &Object<Member>| member.status.version.unwrap_or(FIRST);
     let active = active(state.state());
     let newest = members.iter().map(version_of).fold(active, u32::max);
@@ -96,7 +96,7 @@ pub(super) fn raise(
 pub fn activate(request: &Request<'_>) -> Result<(Admitted, ClusterVersion)> {
     let state = request.state;
     let members = object::list::<Member>(state, None);
-    let ClusterVersion { active, newest, behind, summary } = of(state, &members);
+    let ClusterVersion { active, newest, behind, summary } = cluster_version(state, &members);
     if !behind.is_empty() {
         return Err(
             Error::conflict(summary).hint("upgrade every node, or remove those that are gone")

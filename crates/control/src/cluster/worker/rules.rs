@@ -93,7 +93,7 @@ impl References {
     }
 
     /// Makes an object and its own references visible.
-    pub fn follow<K: Kind>(&mut self, name: &str) {
+    pub fn add_with_references<K: Kind>(&mut self, name: &str) {
         self.add::<K>(name);
         self.followed.extend(self.objects.last().cloned());
     }

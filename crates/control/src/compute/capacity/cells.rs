@@ -120,7 +120,7 @@ impl ResourceRequest {
 
 /// The cells of a node that have CPUs; empty if the node has reported none.
 pub(crate) fn free_capacities(state: &Snapshot, node: &Object<Node>) -> Vec<CellCapacity> {
-    let Some(total) = super::of(node) else { return Vec::new() };
+    let Some(total) = super::allocatable_on(node) else { return Vec::new() };
     let Some(report) = &node.status.report else { return Vec::new() };
 
     let pinned_cpu_cost = super::pinned_cpu_cost(node);

@@ -18,7 +18,7 @@ pub(crate) struct DeviceNeed {
 }
 
 /// The devices that a node has reported.
-pub(crate) fn of(node: &Object<Node>) -> &[HostDevice] {
+pub(crate) fn reported_by(node: &Object<Node>) -> &[HostDevice] {
     node.status.report.as_ref().map_or(&[], |report| &report.devices)
 }
 
@@ -50,7 +50,7 @@ pub(crate) fn choose<'a>(
     for need in needs {
         let wanted = need.count as usize;
         while chosen.iter().filter(|device| device.class == need.name).count() < wanted {
-            let candidates = of(node).iter().filter(|device| {
+            let candidates = reported_by(node).iter().filter(|device| {
                 need.class.spec.matches(device)
                     && device.unavailable.is_none()
                     && cell.is_none_or(|cell| device.cell == Some(cell))
@@ -77,7 +77,7 @@ pub(crate) fn choose<'a>(
 
 /// Describes a device for a placement, with the other devices of its IOMMU group.
 fn assign(node: &Object<Node>, device: &HostDevice, class: &Name) -> AssignedDevice {
-    let members = of(node).iter().filter(|other| {
+    let members = reported_by(node).iter().filter(|other| {
         other.iommu_group.is_some()
             && other.iommu_group == device.iommu_group
             && other.address != device.address

@@ -99,7 +99,7 @@ impl CandidateNode {
             None
         })?;
 
-        let capacity = capacity::of(&node);
+        let capacity = capacity::allocatable_on(&node);
         let unschedulable = unschedulable_reason(state, &node);
         let cells = cells::free_capacities(state, &node);
         Some(Self {
@@ -125,7 +125,7 @@ impl CandidateNode {
         }
 
         // Scores do not depend on devices, so this does not count as a change.
-        if !capacity::devices::of(&self.node).is_empty() {
+        if !capacity::devices::reported_by(&self.node).is_empty() {
             self.reserved_devices = capacity::devices::reserved(state, self.name.as_str());
         }
 
@@ -189,7 +189,7 @@ impl CandidateNode {
     /// The allocation that the VM would get on this node.
     pub fn assignment(&self, request: &PlacementRequest<'_>) -> Option<Assignment> {
         let devices = devices::assigned(self, request).ok()?;
-        let share = if request.constraints.released {
+        let allocation = if request.constraints.released {
             VmAllocation { devices, ..VmAllocation::released() }
         } else {
             let Capacity { cpu, memory } = self.size(request);
@@ -197,7 +197,7 @@ impl CandidateNode {
             let huge_pages = self.grants_huge_pages(request);
             VmAllocation { cpu, memory, cells, huge_pages, devices, released: false }
         };
-        Some(Assignment { node: self.node.clone(), share })
+        Some(Assignment { node: self.node.clone(), allocation })
     }
 
     /// Whether the VM would be backed by huge pages here.

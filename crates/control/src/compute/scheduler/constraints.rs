@@ -75,26 +75,29 @@ pub(crate) struct LocalVolume {
     pub(super) display_name: String,
     pub(super) node: Name,
     /// The destination pool on the VM's next node. If `None`, the volume pins the VM to its node.
-    pub into: Option<Object<Pool>>,
+    pub destination_pool: Option<Object<Pool>>,
 }
 
-/// The constraints of a migrating VM. Its local volumes are copied to the pool `into`, or else to
-/// pools of the same names.
+/// The constraints of a migrating VM. Its local volumes are copied to `destination_pool`,
+/// or else to pools of the same names.
 pub(crate) fn migration_constraints(
     state: &Snapshot,
     project: &ProjectRef,
     vm: &Object<Vm>,
-    into: Option<&Name>,
+    destination_pool: Option<&Name>,
 ) -> Result<PlacementConstraints> {
     let mut constraints = placement_constraints(state, project, vm)?;
     for local in &mut constraints.local {
-        let pool = into.unwrap_or(&local.volume.spec.pool);
-        local.into = object::get::<Pool>(state, None, pool.as_str())?;
+        let pool = destination_pool.unwrap_or(&local.volume.spec.pool);
+        local.destination_pool = object::get::<Pool>(state, None, pool.as_str())?;
     }
 
     // The free space that a pool reports includes what other migrations have yet to write.
-    let mut pools: Vec<&str> =
-        constraints.local.iter().filter_map(|local| Some(local.into.as_ref()?.name())).collect();
+    let mut pools: Vec<&str> = constraints
+        .local
+        .iter()
+        .filter_map(|local| Some(local.destination_pool.as_ref()?.name()))
+        .collect();
     pools.sort_unstable();
     pools.dedup();
     for pool in pools {
@@ -112,7 +115,7 @@ impl PlacementConstraints {
 
         for node in storage_placement::ready_nodes(state) {
             let name = Name::new(node.name())?;
-            if peer::obstacle(state, &self.replicated, &name)?.is_none() {
+            if peer::why_cannot_get_copies(state, &self.replicated, &name)?.is_none() {
                 self.possible_peers.push(name);
             }
         }
@@ -242,9 +245,11 @@ fn constrain_by_volume(
     let shared_pool = storage_placement::shared(state, &volume.spec.pool)?;
 
     let Some(location) = &volume.status.location else {
-        // The volume will be created on the VM's node, which needs its pool. `restricted` returns
-        // the pool only if some nodes may lack it.
-        constraints.pools.extend(storage_placement::restricted(state, &volume.spec.pool)?);
+        // The volume will be created on the VM's node, which needs its pool.
+        // `pool_if_not_on_all_nodes` returns the pool only if some nodes may lack it.
+        constraints
+            .pools
+            .extend(storage_placement::pool_if_not_on_all_nodes(state, &volume.spec.pool)?);
 
         // A copy of another volume can be made only on the node of that volume.
         if let Some(source) = volume_copy::source(state, project, &volume)?
@@ -276,15 +281,17 @@ fn constrain_by_volume(
     } else if let Some(pool) = shared_pool {
         constraints.shared_volumes.push(volume_key);
         constraints.pools.push(pool);
-    } else if unused_volume::is_movable(state, &volume_key, &volume) {
+    } else if unused_volume::can_recreate_elsewhere(state, &volume_key, &volume) {
         // No VM has used the volume, so it can be created again on another node.
-        constraints.pools.extend(storage_placement::restricted(state, &volume.spec.pool)?);
+        constraints
+            .pools
+            .extend(storage_placement::pool_if_not_on_all_nodes(state, &volume.spec.pool)?);
         images.extend(volume.spec.image);
     } else {
-        // The volume pins the VM to its node, unless a migration sets `into` to a destination pool.
+        // The volume pins the VM to its node, unless a migration sets `destination_pool`.
         let display_name = display_ref(&volume.reference());
         let node = location.node.clone();
-        constraints.local.push(LocalVolume { volume, display_name, node, into: None });
+        constraints.local.push(LocalVolume { volume, display_name, node, destination_pool: None });
     }
     Ok(())
 }

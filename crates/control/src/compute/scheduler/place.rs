@@ -21,7 +21,7 @@ const REASONS_SHOWN: usize = 8;
 /// A chosen node and the VM's allocation on it.
 pub(crate) struct Assignment {
     pub node: Object<Node>,
-    pub share: VmAllocation,
+    pub allocation: VmAllocation,
 }
 
 /// Places a VM on a node, or moves it there, together with its allocation and volumes. The
@@ -35,9 +35,9 @@ pub(crate) fn place(
     constraints: &PlacementConstraints,
     now: Time,
 ) -> Result<Txn> {
-    let Assignment { node, share: allocation } = assignment;
+    let Assignment { node, allocation } = assignment;
     let name = Name::new(node.name())?;
-    if capacity::of(node).is_none() {
+    if capacity::allocatable_on(node).is_none() {
         return Ok(Txn::new());
     }
 
@@ -59,7 +59,7 @@ pub(crate) fn place(
     // Operations that still carry the epoch of the earlier placement are rejected.
     let epoch = old_placement.epoch + 1;
     let mut placement = Placement { node: Some(name.clone()), epoch, ..Placement::default() };
-    allocation.clone().write(&mut placement);
+    allocation.clone().write_to(&mut placement);
     let groups = constraints.groups.iter().map(|members| &members.group);
     let rows = group::rows(groups.clone(), node);
     object::put_section(&mut txn, state, vm_key, PLACEMENT, &placement, rows)?;
@@ -112,7 +112,7 @@ fn relocate_local_volume(
 ) -> Result<()> {
     // A volume without a destination pool is not migrating. It pins the VM to the node that it is
     // on already.
-    let Some(pool) = &local.into else { return Ok(()) };
+    let Some(pool) = &local.destination_pool else { return Ok(()) };
 
     let volume = &local.volume;
     let volume_key = key::object::<Volume>(Some(project.uid), volume.name());

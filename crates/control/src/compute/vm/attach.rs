@@ -289,7 +289,7 @@ pub(super) fn start_volume_task(
     vm: &Object<Vm>,
 ) -> Result<Admitted> {
     let vm_key = key::object::<Vm>(Some(request.project_ref()?.uid), vm.name());
-    let watched = Watched { order: vm.meta.generation, also: Some(vm_key) };
+    let watched = Watched { order: vm.meta.generation, other_object_key: Some(vm_key) };
     let task = task::start_watching(request, &mut txn, action, volume, watched)?;
     Ok(Admitted::task(txn, task))
 }

@@ -70,7 +70,7 @@ pub(crate) fn attach_backup(
     // The task's target is the volume, but it also waits for the VM's node to apply this generation
     // of the spec.
     let vm_key = key::object::<Vm>(Some(project.uid), vm_name);
-    let watched = Watched { order: new.meta.generation, also: Some(vm_key) };
+    let watched = Watched { order: new.meta.generation, other_object_key: Some(vm_key) };
     let task = task::start_watching(request, txn, Action::Attach, &view, watched)?;
     // A view is recorded as a restore in read-only mode, which links the volume to the backup's
     // disk and keeps the backup from being deleted.

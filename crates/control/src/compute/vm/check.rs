@@ -87,7 +87,7 @@ fn check_fits_a_node(state: &Snapshot, spec: &VmSpec) -> Result<()> {
 
 /// A node's capacity without the overhead that this VM would have there.
 fn capacity_for_guest(node: &Object<Node>, spec: &VmSpec) -> Option<Capacity> {
-    let total = capacity::of(node)?;
+    let total = capacity::allocatable_on(node)?;
     let overhead = capacity::qemu_overhead(node, &ResourceRequest::of(spec));
     Some(Capacity { memory: Bytes(total.memory.0.saturating_sub(overhead.0)), ..total })
 }

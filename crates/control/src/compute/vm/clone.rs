@@ -58,7 +58,8 @@ pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) ->
     }
 
     let no_stored_vm = None;
-    let rows = hardware::rows(request.state, &mut txn, &project, &mut spec, no_stored_vm)?;
+    let rows =
+        hardware::resolve_references(request.state, &mut txn, &project, &mut spec, no_stored_vm)?;
     let mut disks = disks::Disks::default();
     for disk in &mut spec.disks {
         disks.created.push(copy_disk(request, &mut txn, &project, body, temporary.as_ref(), disk)?);

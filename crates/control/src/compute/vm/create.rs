@@ -7,7 +7,7 @@ use novacron_model::task::Action;
 use novacron_model::{Error, Image, Object, Result, Vm, Volume, key};
 use novacron_store::{Txn, object};
 
-use super::{check, container, disks, driver, ha, hardware, schedule};
+use super::{check, container, disks, driver, ha, hardware, snapshot_schedule};
 use crate::admission::{Admitted, ProjectRef, Request};
 use crate::events::display_ref;
 use crate::index::{self, row};
@@ -54,10 +54,11 @@ pub(crate) fn create_with_secrets(
     }
 
     let no_stored_vm = None;
-    let mut rows = hardware::rows(request.state, &mut txn, &project, &mut spec, no_stored_vm)?;
+    let mut rows =
+        hardware::resolve_references(request.state, &mut txn, &project, &mut spec, no_stored_vm)?;
     if let Some(image) = &image {
-        // `hardware::rows` misses an image that this transaction creates from the catalogue,
-        // because that image is not in the store yet.
+        // `hardware::resolve_references` misses an image that this transaction creates from the
+        // catalogue, because that image is not in the store yet.
         let image_row = row(index::IMAGE, &image.meta.uid);
         if !rows.contains(&image_row) {
             rows.push(image_row);
@@ -68,7 +69,7 @@ pub(crate) fn create_with_secrets(
     let disks =
         disks::resolve_disks(request, &mut txn, &project, &meta.name, &mut spec, image.as_ref())?;
     hardware::check(&spec)?;
-    schedule::check(&spec)?;
+    snapshot_schedule::check(&spec)?;
     ha::check(request.state, &project, &spec, &disks.created)?;
     super::xen::check_disks(request.state, &project, &spec, &disks.created)?;
     check::node_selector(&spec)?;

@@ -121,7 +121,7 @@ pub(super) fn release_unused(
     require_unchanged_record(&mut txn, state, &key::section(vm_key, "runtime"));
 
     let mut placement = placement.clone();
-    allocation.write(&mut placement);
+    allocation.write_to(&mut placement);
     let rows = scheduler::placement_rows(state, vm_key);
     object::put_section(&mut txn, state, vm_key, PLACEMENT, &placement, rows)?;
     Ok(Some(txn))

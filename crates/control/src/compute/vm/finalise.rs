@@ -38,7 +38,8 @@ pub(super) fn plan(
 
     // The volumes stay until no guest can have them open, here or on a node that the VM has left.
     let fenced_node = node(vm).filter(|node| fence::is_fenced(state, node));
-    let is_cleaned = node(vm).is_none_or(|node| storage_placement::is_cleaned(state, vm_key, node));
+    let is_cleaned = node(vm)
+        .is_none_or(|node| storage_placement::is_cleaned_or_node_removed(state, vm_key, node));
     let is_guest_gone = is_cleaned || fenced_node.is_some();
     if !is_guest_gone || !vm.status.left.is_empty() {
         return Ok(None);

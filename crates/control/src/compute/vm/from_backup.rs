@@ -18,7 +18,7 @@ use novacron_store::{Snapshot, Txn, object};
 use uuid::Uuid;
 
 use super::create::attach_all;
-use super::{check, copy_identity, disks, ha, hardware, ports, schedule};
+use super::{check, copy_identity, disks, ha, hardware, ports, snapshot_schedule};
 use crate::admission::{ProjectRef, Request};
 use crate::backup::boot_test;
 use crate::backup::restore::{RESTORED_FROM, RestoreSource};
@@ -82,7 +82,7 @@ pub(crate) fn create_from_backup(
     log.extend(drop_unavailable_addresses(state, &project, &mut spec)?);
     log.extend(drop_unavailable_ports(state, &project, &mut spec));
     let no_stored_vm = None;
-    rows.extend(hardware::rows(state, txn, &project, &mut spec, no_stored_vm)?);
+    rows.extend(hardware::resolve_references(state, txn, &project, &mut spec, no_stored_vm)?);
 
     let (disks, volumes_by_disk) = create_volumes(request, txn, source, name, &mut spec)?;
     // A pool that cannot fail over must not prevent the restore. `check_spec` repeats this check,
@@ -150,7 +150,8 @@ fn choose_identity(
     if source.body.keep_identity {
         let kept = copy_identity::keep(state, txn, project, spec, source.data.vm_uid);
         if source.body.purpose != Some(RestorePurpose::Failover) {
-            // The MAC addresses stay too. The caller's `hardware::rows` refuses one that is in use.
+            // The MAC addresses stay too. The caller's `hardware::resolve_references` refuses one
+            // that is in use.
             return Ok(vec![kept?]);
         }
         match kept {
@@ -237,7 +238,7 @@ fn check_spec(
     spec.check_timeouts()?;
     check::size(state, spec)?;
     hardware::check(spec)?;
-    schedule::check(spec)?;
+    snapshot_schedule::check(spec)?;
     ha::check(state, project, spec, &disks.created)?;
     check::node_selector(spec)
 }

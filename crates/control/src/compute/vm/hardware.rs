@@ -83,7 +83,7 @@ fn check_boot_order(boot: &[String], drives: &BTreeSet<&str>) -> Result<()> {
 /// The rows record which images, groups, device classes, networks, MAC addresses and host ports the
 /// VM uses. `txn` gets the preconditions for them, and each NIC without a network gets the default
 /// one.
-pub(super) fn rows(
+pub(super) fn resolve_references(
     state: &Snapshot,
     txn: &mut Txn,
     project: &ProjectRef,
@@ -150,7 +150,7 @@ pub(super) fn changed_rows(
     }
 
     let vm_key = key::object::<Vm>(Some(project.uid), old.name());
-    let mut rows = rows(request.state, txn, project, &mut new.spec, Some(&vm_key))?;
+    let mut rows = resolve_references(request.state, txn, project, &mut new.spec, Some(&vm_key))?;
     check_images_on_node(request.state, project, old, &new.spec)?;
 
     // A running guest may still use its old networks, MAC addresses and host ports, so their rows
@@ -216,7 +216,9 @@ pub(super) fn release_unused(
     let mut txn = Txn::new();
     let mut spec = vm.spec.clone();
     let wanted: BTreeSet<Row> =
-        rows(state, &mut txn, &project, &mut spec, Some(vm_key))?.into_iter().collect();
+        resolve_references(state, &mut txn, &project, &mut spec, Some(vm_key))?
+            .into_iter()
+            .collect();
     let stored: BTreeSet<Row> = stored_rows(state, vm_key).into_iter().collect();
     if stored != wanted {
         let rows = Some(wanted.into_iter().collect());
@@ -263,7 +265,7 @@ fn correct_allocation(state: &Snapshot, vm_key: &str, vm: &Object<Vm>) -> Result
     require_unchanged_record(&mut txn, state, &key::section(vm_key, "runtime"));
 
     let mut placement = placement.clone();
-    allocation.write(&mut placement);
+    allocation.write_to(&mut placement);
     let rows = scheduler::placement_rows(state, vm_key);
     object::put_section(&mut txn, state, vm_key, PLACEMENT, &placement, rows)?;
     Ok(Some(txn))

@@ -312,7 +312,7 @@ fn check_keeps_numa_topology(vm: &Object<Vm>, from: &Placement, to: &Assignment)
         NumaPolicy::Preferred | NumaPolicy::Interleave => 1,
     };
     let before = guest_cells(&from.cells);
-    let after = guest_cells(&to.share.cells);
+    let after = guest_cells(&to.allocation.cells);
     if before == after {
         return Ok(());
     }
@@ -390,7 +390,7 @@ fn start_migration(
     let new = put_spec(&mut txn, state, vm, vm.clone(), None)?;
     require_unchanged_record(&mut txn, state, &key::section(&vm_key, PLACEMENT));
 
-    let Assignment { node: to, share: allocation } = assignment;
+    let Assignment { node: to, allocation } = assignment;
     require_unchanged(&mut txn, None, to);
     // The failover reservation may be on the target, where the VM would count twice.
     super::replicas::release_reservation(&mut txn, state, &vm_key, vm);

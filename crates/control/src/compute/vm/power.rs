@@ -39,7 +39,7 @@ pub fn start(request: &mut Request<'_>, vm: &Object<Vm>) -> Result<Admitted> {
 /// Presses the power button; with `force`, cuts the power when the time is up.
 pub fn stop(request: &mut Request<'_>, vm: &Object<Vm>, body: &StopRequest) -> Result<Admitted> {
     let txn = conflict::admit_vm(request.state, Operation::ChangePower, vm)?;
-    let order = stop_order(body, vm.spec.stop_options().timeout)?;
+    let order = stop_options(body, vm.spec.stop_options().timeout)?;
 
     // A forced stop overrides a graceful one that is still waiting for the guest.
     let forces_live_guest = order.force && is_live(vm);
@@ -59,7 +59,7 @@ pub fn restart(request: &mut Request<'_>, vm: &Object<Vm>, body: &StopRequest) -
     let txn = conflict::admit_vm(request.state, Operation::Start, vm)?;
     check_running(vm, "restarted")?;
 
-    let stop = stop_order(body, vm.spec.stop_options().timeout)?;
+    let stop = stop_options(body, vm.spec.stop_options().timeout)?;
     let before = &vm.status.orders;
     let orders = RequestCounters { restart: before.restart + 1, stop, ..before.clone() };
     let order = orders.restart;
@@ -235,7 +235,7 @@ pub(super) fn state_error(vm: &Object<Vm>, reason: &str) -> Error {
     Error::conflict(format!("VM \"{}\" {reason}", vm.name()))
 }
 
-pub(crate) fn stop_order(body: &StopRequest, default_timeout: Seconds) -> Result<StopOptions> {
+pub(crate) fn stop_options(body: &StopRequest, default_timeout: Seconds) -> Result<StopOptions> {
     let timeout = body.timeout.unwrap_or(default_timeout);
     if timeout > TIMEOUT_MAX {
         let message = format!("the stop timeout must be at most {} s", TIMEOUT_MAX.0);

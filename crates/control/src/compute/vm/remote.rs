@@ -19,7 +19,7 @@ use novacron_model::{Bytes, Code, Error, Name, Node, Object, Result, Task, Vm, k
 use novacron_store::{Snapshot, Txn, object};
 use serde_json::Value;
 
-use super::{check, node, put_spec, schedule};
+use super::{check, node, put_spec, snapshot_schedule};
 use crate::admission::{Admitted, Request, check_immutable, check_not_deleting};
 use crate::compute::{capacity, hypervisor};
 use crate::conflict;
@@ -110,7 +110,7 @@ fn check_settings(spec: &mut VmSpec, base: &VmSpec) -> Result<()> {
     if spec.notes.chars().count() > 8192 {
         return Err(Error::invalid("spec.notes", "the notes are longer than 8192 characters"));
     }
-    schedule::check(spec)
+    snapshot_schedule::check(spec)
 }
 
 /// The name of the first serialized field in which two specs differ, or an empty string.

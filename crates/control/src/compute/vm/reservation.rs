@@ -161,7 +161,7 @@ pub(super) fn resize_from(
 
     txn.counters.extend(capacity::resize(&node, placement, &allocation));
     let mut placement = placement.clone();
-    allocation.write(&mut placement);
+    allocation.write_to(&mut placement);
     let rows = scheduler::placement_rows(state, &vm_key);
     object::put_section(txn, state, &vm_key, PLACEMENT, &placement, rows)
 }
@@ -176,7 +176,7 @@ fn allocation_on(
     placement: &Placement,
 ) -> Result<VmAllocation> {
     let name = node.name();
-    let Some(total) = capacity::of(node) else {
+    let Some(total) = capacity::allocatable_on(node) else {
         return Err(Error::unavailable(format!("node \"{name}\" has not reported yet")));
     };
     let no_memory = || capacity::exhausted(&format!("memory/{name}")).at("spec.memory");

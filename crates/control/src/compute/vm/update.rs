@@ -7,7 +7,7 @@ use novacron_model::tenancy::quota::QuotaResource;
 use novacron_model::{Error, Object, Result, Vm, key};
 use novacron_store::{Txn, object};
 
-use super::{ORDERS, check, ha, hardware, is_live, is_stopped, reservation, schedule};
+use super::{ORDERS, check, ha, hardware, is_live, is_stopped, reservation, snapshot_schedule};
 use crate::admission::{Admitted, ProjectRef, Request, check_immutable};
 use crate::compute::capacity::cells::ResourceRequest;
 use crate::compute::import::{exclusive, lock};
@@ -68,7 +68,7 @@ pub(super) fn update_spec(
 
     check::round_memory(&mut new.spec);
     hardware::check(&new.spec)?;
-    schedule::check(&new.spec)?;
+    snapshot_schedule::check(&new.spec)?;
     check::node_selector(&new.spec)?;
 
     let project = request.project_ref()?;

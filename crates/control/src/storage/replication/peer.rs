@@ -60,7 +60,7 @@ fn can_fill_copy(state: &Snapshot, replicated: &ReplicatedVolume) -> bool {
 
 /// The first reason why `node` cannot get copies of these volumes; `None` if it can. Volumes that
 /// have a copy there already are skipped. The caller names the node, which the text calls "it".
-pub(crate) fn obstacle(
+pub(crate) fn why_cannot_get_copies(
     state: &Snapshot,
     volumes: &[ReplicatedVolume],
     node: &Name,
@@ -102,7 +102,8 @@ pub(super) fn drop_copy(replicated: &mut ReplicatedVolume, node: &Name, now: Tim
 }
 
 /// Replaces the secondary copies of these volumes with new ones on `node`, or adds one where there
-/// is none. The caller must have checked with [`obstacle`] that the primaries can fill them.
+/// is none. The caller must have checked with [`why_cannot_get_copies`] that the primaries can fill
+/// them.
 pub(super) fn replace(
     state: &Snapshot,
     volumes: &[ReplicatedVolume],
@@ -179,7 +180,7 @@ pub(super) fn plan(
 
     let node_lacking_copy = wanted_node.filter(|node| !replicated.placement.nodes.contains(node));
     if let Some(node) = node_lacking_copy {
-        let can_get_copies = obstacle(state, &volumes, node)?.is_none();
+        let can_get_copies = why_cannot_get_copies(state, &volumes, node)?.is_none();
         if can_get_copies {
             return replace(state, &volumes, node, now).map(Plan::commit);
         }
@@ -287,7 +288,8 @@ fn choose_node(
     let mut candidates = Vec::new();
     for node in storage_placement::ready_nodes(state) {
         let name = Name::new(node.name())?;
-        if !replicated.placement.nodes.contains(&name) && obstacle(state, volumes, &name)?.is_none()
+        if !replicated.placement.nodes.contains(&name)
+            && why_cannot_get_copies(state, volumes, &name)?.is_none()
         {
             let can_run_vm = hosts.contains(&name);
             let is_in_other_zone = node.spec.zone != primary_zone;

@@ -41,7 +41,7 @@ pub fn move_replica(
     // The volumes of a VM share one secondary node, so their copies move together.
     let vm = volume_copy::attached_vm(state, &project, volume)?;
     let volumes = peer::siblings(state, &replicated, vm.as_ref())?;
-    if let Some(obstacle) = peer::obstacle(state, &volumes, node)? {
+    if let Some(obstacle) = peer::why_cannot_get_copies(state, &volumes, node)? {
         let message = format!("node \"{node}\" cannot get a copy: {obstacle}");
         return Err(Error::conflict(message).at("node"));
     }

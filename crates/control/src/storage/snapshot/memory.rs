@@ -185,7 +185,7 @@ pub(crate) fn delete_volume(
     let Some(found) = volume_of(state, project, snapshot) else { return Ok(()) };
     let is_unused = found.meta.annotations.contains_key(MEMORY_OF)
         && found.status.attachment.is_none()
-        && volume_copy::require_no_copies(state, txn, &found).is_ok();
+        && volume_copy::require_not_being_copied(state, txn, &found).is_ok();
     if !is_unused {
         return Ok(());
     }

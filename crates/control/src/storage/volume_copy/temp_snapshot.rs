@@ -6,7 +6,7 @@ use novacron_model::storage::snapshot::SnapshotSpec;
 use novacron_model::{Meta, Name, Object, Result, Snapshot, Time, Vm, Volume, key};
 use novacron_store::{Snapshot as StateSnapshot, Txn, object};
 
-use super::require_no_copies;
+use super::require_not_being_copied;
 use crate::admission::{ProjectRef, Request, rewrite};
 use crate::index::{self, row};
 use crate::storage::snapshot;
@@ -52,7 +52,8 @@ pub(crate) fn delete_if_unused(
     now: Time,
 ) -> Result<Option<Txn>> {
     let mut txn = Txn::new().allow_when_store_full();
-    if snapshot.status.taken_for.is_none() || require_no_copies(state, &mut txn, snapshot).is_err()
+    if snapshot.status.taken_for.is_none()
+        || require_not_being_copied(state, &mut txn, snapshot).is_err()
     {
         return Ok(None);
     }

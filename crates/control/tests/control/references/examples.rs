@@ -5,7 +5,7 @@ use novacron_model::KindId;
 use serde_json::{Value, json};
 
 /// The first example is the smallest.
-pub fn of(kind: KindId) -> Vec<Value> {
+pub fn specs_for(kind: KindId) -> Vec<Value> {
     let examples = match kind {
         KindId::Vm => vms(),
         KindId::Template => {

@@ -189,7 +189,7 @@ impl<'b> VmReconciler<'_, 'b> {
         let name = &self.entry.name;
         let plan = self.plan.name();
         let text = format!("VM \"{name}\" of import plan \"{plan}\": {text}");
-        self.controller.note(level, &format!("bulk-import.{kind}"), text)
+        self.controller.record_event(level, &format!("bulk-import.{kind}"), text)
     }
 
     /// Sets or removes the lock of the copy with this name.

@@ -20,7 +20,7 @@ pub(super) fn local_disks<'a>(
     }
 
     for local in &request.constraints.local {
-        let pins_vm = local.into.is_none();
+        let pins_vm = local.destination_pool.is_none();
         if pins_vm && local.node != candidate.name {
             return Err(Rejection::Elsewhere(&local.display_name, &local.node));
         }
@@ -99,6 +99,6 @@ fn disks_to_copy<'a>(
 ) -> impl Iterator<Item = (&'a Object<Pool>, Bytes)> {
     request.constraints.local.iter().filter_map(|local| {
         let data = local.volume.status.data.as_ref();
-        Some((local.into.as_ref()?, data.map(|data| data.used).unwrap_or_default()))
+        Some((local.destination_pool.as_ref()?, data.map(|data| data.used).unwrap_or_default()))
     })
 }

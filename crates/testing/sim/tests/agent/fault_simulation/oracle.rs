@@ -215,8 +215,10 @@ fn events(state: &Snapshot, from: u64) -> impl Iterator<Item = Event> {
 /// Checks that no node is allocated beyond its capacity.
 fn check_capacity(state: &Snapshot) -> Result<(), String> {
     for node in object::list::<Node>(state, None) {
-        let (held, available) =
-            (capacity::allocated(state, node.name()), capacity::of(&node).unwrap_or_default());
+        let (held, available) = (
+            capacity::allocated(state, node.name()),
+            capacity::allocatable_on(&node).unwrap_or_default(),
+        );
         if held.cpu > available.cpu || held.memory > available.memory {
             return Err(format!("{} has allocated {held:?} of {available:?}", node.name()));
         }

@@ -372,7 +372,7 @@ impl ScheduleContext<'_> {
             let mut txn = self.remove_snapshot(expired)?;
             // The commit must fail if a clone of the snapshot begins meanwhile, or the schedule
             // changes.
-            volume_copy::require_no_copies(self.state, &mut txn, expired)?;
+            volume_copy::require_not_being_copied(self.state, &mut txn, expired)?;
             require_unchanged(&mut txn, Some(self.project.uid), self.vm);
             // A concurrent restore request must keep the snapshot.
             let orders_key = key::section(self.vm_key, super::ORDERS);
