@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use crate::dir::blocking;
 use crate::io_error;
-use crate::qcow2::{self, Extension, Header, device, luks};
+use crate::qcow2::{self, Feature, Header, device, luks};
 
 /// The properties of a disk that a copy must keep. They may differ from the volume's spec, for
 /// example after a state restore.
@@ -44,7 +44,7 @@ impl DiskInfo {
         let names = qcow2::snapshot_names(&file).map_err(io_error::at(path, "read"))?;
         let snapshots = names.iter().filter_map(|name| name.parse().ok()).collect();
 
-        let is_encrypted = header.extensions.contains(&Extension::Encryption);
+        let is_encrypted = header.features.contains(&Feature::Encryption);
         let accepts_key = match key {
             Some(key) if is_encrypted => match luks::check_key(path, key) {
                 Ok(()) => true,

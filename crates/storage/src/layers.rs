@@ -1,5 +1,5 @@
 //! Builds `--image-opts` for QEMU's tools, with an explicit format for each layer so that nothing
-//! is probed. [`super::qcow2::check_names`] checks the other files that a header may name.
+//! is probed. [`super::qcow2::check_external_files`] checks the files that a header may name.
 
 use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
@@ -84,7 +84,7 @@ pub fn source_options(
 /// The options for a disk whose header names no other file. Its key must be [passed](keys::pass).
 pub fn checked_options(disk: &DiskLayers) -> Result<String> {
     if let Some(path) = disk.source.path() {
-        qcow2::check_names((path, disk.format), disk.backing.is_some())?;
+        qcow2::check_external_files((path, disk.format), disk.backing.is_some())?;
     }
 
     let backing = disk.backing.as_ref().map(|(source, format)| (source, *format));

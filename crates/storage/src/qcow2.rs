@@ -15,7 +15,7 @@ mod snapshot_size;
 
 pub use create::{Geometry, SIZE_MAX, create, create_with_key};
 pub use discard_active::discard_active;
-pub use header::{Extension, Header, MAGIC, check_names};
+pub use header::{Feature, Header, MAGIC, check_external_files};
 pub use snapshot_size::{snapshot_names, snapshot_size};
 
 /// Byte offsets of the header's fields, named as in the specification.

@@ -26,7 +26,7 @@ use uuid::Uuid;
 pub use self::bitmaps::StoredBitmap;
 pub use self::flatten::Layers;
 pub use self::write_disk::DiskCopy;
-use super::qcow2::check_names;
+use super::qcow2::check_external_files;
 use super::{BackingImage, Percent, io_error, keys, layers};
 
 /// Address space: caches and thread stacks of a conversion fit several times.
@@ -230,7 +230,7 @@ impl QemuImg {
     /// Copies a disk's own clusters into an empty disk with the same format and backing image,
     /// without syncing. `progress` receives percentages.
     pub async fn copy(&self, copy: &Copy<'_>, progress: Percent<'_>) -> Result<()> {
-        check_names((copy.from, copy.format), copy.image.is_some())?;
+        check_external_files((copy.from, copy.format), copy.image.is_some())?;
 
         let limits = Limits { output: max_file_size(copy.size), time: time_limit(copy.size.0) };
         let args = copy.arguments();
@@ -247,7 +247,7 @@ impl QemuImg {
     /// the header last, so a crash leaves either the old size or the new one.
     pub async fn grow(&self, path: &Path, size: Bytes, key: Option<&VolumeKey>) -> Result<()> {
         let may_name_backing_file = true;
-        check_names((path, DiskFormat::Qcow2), may_name_backing_file)?;
+        check_external_files((path, DiskFormat::Qcow2), may_name_backing_file)?;
 
         // QEMU refuses to resize a disk that has an inconsistent bitmap.
         self.remove_bitmaps(path, key, |bitmap| !bitmap.consistent).await?;
@@ -277,7 +277,7 @@ impl QemuImg {
         key: Option<&VolumeKey>,
     ) -> Result<()> {
         let may_name_backing_file = true;
-        check_names((path, DiskFormat::Qcow2), may_name_backing_file)?;
+        check_external_files((path, DiskFormat::Qcow2), may_name_backing_file)?;
 
         let length = tokio::fs::metadata(path).await.map_err(io_error::at(path, "read"))?.len();
         let limits = Limits { output: length.saturating_add(64 << 20), time: TIMEOUT };
@@ -297,7 +297,7 @@ impl QemuImg {
         image: Option<&BackingImage>,
         key: Option<&VolumeKey>,
     ) -> Result<()> {
-        check_names((path, DiskFormat::Qcow2), image.is_some())?;
+        check_external_files((path, DiskFormat::Qcow2), image.is_some())?;
 
         let length = tokio::fs::metadata(path).await.map_err(io_error::at(path, "read"))?.len();
         let limits = Limits { output: max_file_size(Bytes(length)), time: time_limit(length) };

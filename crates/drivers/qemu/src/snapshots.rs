@@ -263,7 +263,7 @@ impl QemuHypervisor {
         // open.
         let path = drive.source.require_path()?;
         let may_name_image = drive.backing.is_some();
-        qcow2::check_names((path, drive.format), may_name_image)?;
+        qcow2::check_external_files((path, drive.format), may_name_image)?;
 
         let mut command = Command::new(self.qemu_img_binary());
         let key = drive.key.as_ref();

@@ -278,7 +278,7 @@ fn prepare_run(machine: &Machine, run: &RunDir) -> Result<()> {
         // QEMU ignores the header's backing file: it is given the image explicitly, or none.
         if let Some(path) = drive.source.path() {
             let may_name_image = true;
-            qcow2::check_names((path, drive.format), may_name_image)?;
+            qcow2::check_external_files((path, drive.format), may_name_image)?;
         }
     }
 

@@ -12,7 +12,7 @@ use novacron_model::{Code, Error, Result};
 use super::compression::Compression;
 use super::{foreign, iso, vhdx, vmdk};
 use crate::io_error;
-use crate::qcow2::{self, Extension, Header};
+use crate::qcow2::{self, Feature, Header};
 use crate::qemu_img::Format;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -197,13 +197,13 @@ fn is_tar(head: &[u8; 512]) -> bool {
 fn check_qcow2(file: &File) -> Result<Detected> {
     let header = Header::read(file)?;
 
-    for extension in &header.extensions {
-        let what = match extension {
-            Extension::BackingFile => "names a backing file",
-            Extension::DataFile => "names an external data file",
-            Extension::Encryption => "is encrypted",
+    for feature in &header.features {
+        let what = match feature {
+            Feature::BackingFile => "names a backing file",
+            Feature::DataFile => "names an external data file",
+            Feature::Encryption => "is encrypted",
             // Dirty bitmaps name no other file, and the import's conversion drops them.
-            Extension::Bitmaps => continue,
+            Feature::Bitmaps => continue,
         };
         return Err(Error::invalid("spec.source", format!("the image {what}"))
             .hint("make a standalone image: qemu-img convert -O qcow2 OLD NEW"));

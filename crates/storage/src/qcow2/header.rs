@@ -42,11 +42,11 @@ pub struct Header {
     pub corrupt: bool,
     pub snapshots: u32,
     /// Features beyond an ordinary disk. An image may have none of them.
-    pub extensions: Vec<Extension>,
+    pub features: Vec<Feature>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Extension {
+pub enum Feature {
     /// The header names a backing file.
     BackingFile,
     /// The header names an external data file.
@@ -90,7 +90,7 @@ impl Header {
         } else {
             V2_HEADER_BYTES as u64
         };
-        let mut features = fields.extensions();
+        let mut features = fields.features();
         scan_extensions(file, header_end, cluster_size, &mut features)?;
 
         Ok(Self {
@@ -100,13 +100,13 @@ impl Header {
             dirty: incompatible & DIRTY != 0,
             corrupt: incompatible & CORRUPT != 0,
             snapshots: fields.u32(field::NB_SNAPSHOTS),
-            extensions: features,
+            features,
         })
     }
 
     /// Whether this is an ordinary disk that can be used without conversion.
     pub fn is_plain(&self) -> bool {
-        !self.dirty && !self.corrupt && self.snapshots == 0 && self.extensions.is_empty()
+        !self.dirty && !self.corrupt && self.snapshots == 0 && self.features.is_empty()
     }
 }
 
@@ -116,7 +116,10 @@ impl Header {
 ///
 /// With `may_name_backing_file`, any backing file passes. The caller must then override the name
 /// with that of the volume's base image, or keep QEMU from opening it.
-pub fn check_names((path, format): (&Path, DiskFormat), may_name_backing_file: bool) -> Result<()> {
+pub fn check_external_files(
+    (path, format): (&Path, DiskFormat),
+    may_name_backing_file: bool,
+) -> Result<()> {
     if format != DiskFormat::Qcow2 {
         return Ok(());
     }
@@ -136,9 +139,9 @@ pub fn check_names((path, format): (&Path, DiskFormat), may_name_backing_file: b
         return Ok(());
     }
 
-    let extensions = Fields(&bytes).extensions();
-    let names_data_file = extensions.contains(&Extension::DataFile);
-    let names_backing_file = extensions.contains(&Extension::BackingFile);
+    let features = Fields(&bytes).features();
+    let names_data_file = features.contains(&Feature::DataFile);
+    let names_backing_file = features.contains(&Feature::BackingFile);
     if names_data_file || (names_backing_file && !may_name_backing_file) {
         let message = format!("{} names another file that it was not created with", path.display());
         return Err(Error::conflict(message)
@@ -224,16 +227,16 @@ impl Fields<'_> {
     }
 
     /// The features that the fixed fields show.
-    fn extensions(&self) -> Vec<Extension> {
+    fn features(&self) -> Vec<Feature> {
         let mut found = Vec::new();
         if self.u64(field::BACKING_FILE_OFFSET) != 0 || self.u32(field::BACKING_FILE_SIZE) != 0 {
-            found.push(Extension::BackingFile);
+            found.push(Feature::BackingFile);
         }
         if self.incompatible_features() & DATA_FILE != 0 {
-            found.push(Extension::DataFile);
+            found.push(Feature::DataFile);
         }
         if self.u32(field::CRYPT_METHOD) != 0 {
-            found.push(Extension::Encryption);
+            found.push(Feature::Encryption);
         }
         found
     }
@@ -255,7 +258,7 @@ fn scan_extensions(
     file: &File,
     mut at: u64,
     cluster_size: u64,
-    found: &mut Vec<Extension>,
+    found: &mut Vec<Feature>,
 ) -> Result<()> {
     while at + 8 <= cluster_size {
         let mut bytes = [0; 8];
@@ -268,9 +271,9 @@ fn scan_extensions(
         let length = u64::from(u32_at(&bytes, 4));
         let feature = match kind {
             extension::END => break,
-            extension::DATA_FILE => Some(Extension::DataFile),
-            extension::ENCRYPTION => Some(Extension::Encryption),
-            extension::BITMAPS => Some(Extension::Bitmaps),
+            extension::DATA_FILE => Some(Feature::DataFile),
+            extension::ENCRYPTION => Some(Feature::Encryption),
+            extension::BITMAPS => Some(Feature::Bitmaps),
             _ => None,
         };
         if let Some(feature) = feature
@@ -310,7 +313,7 @@ mod tests {
     #[test]
     fn an_unreadable_header_does_not_pass_the_check() {
         let directory = tempfile::tempdir().unwrap();
-        let check = |path: &Path| check_names((path, DiskFormat::Qcow2), true);
+        let check = |path: &Path| check_external_files((path, DiskFormat::Qcow2), true);
 
         check(&directory.path().join("missing")).unwrap();
         check(directory.path()).unwrap_err();

@@ -10,7 +10,7 @@ use serde_json::Value;
 use tokio::process::Command;
 
 use super::{QemuImg, top_layer};
-use crate::qcow2::{Extension, Header, check_names, device};
+use crate::qcow2::{Feature, Header, check_external_files, device};
 use crate::{io_error, keys};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub struct StoredBitmap {
 impl QemuImg {
     pub async fn bitmaps(&self, path: &Path) -> Result<Vec<StoredBitmap>> {
         let header = Header::read(&device::open(path).map_err(io_error::at(path, "open"))?)?;
-        if !header.extensions.contains(&Extension::Bitmaps) {
+        if !header.features.contains(&Feature::Bitmaps) {
             return Ok(Vec::new());
         }
 
@@ -88,7 +88,7 @@ impl QemuImg {
         // A compromised QEMU can put any file's name into the header. That of a backing file is
         // harmless here, because the file is not opened.
         let may_name_backing_file = true;
-        check_names((path, DiskFormat::Qcow2), may_name_backing_file)?;
+        check_external_files((path, DiskFormat::Qcow2), may_name_backing_file)?;
 
         let mut command = Command::new(&self.program);
         command.args(args);

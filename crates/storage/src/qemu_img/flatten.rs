@@ -27,7 +27,7 @@ impl QemuImg {
     pub async fn flatten(&self, from: Layers<'_>, to: (&Path, Format), size: Bytes) -> Result<()> {
         let (target, target_format) = to;
         let may_name_backing_file = from.backing.is_some();
-        qcow2::check_names((&from.top.path, from.top.format), may_name_backing_file)?;
+        qcow2::check_external_files((&from.top.path, from.top.format), may_name_backing_file)?;
 
         // Skip locking (`-U`): a guest may hold the file while its snapshot is read, and a killed
         // `qemu-img` would briefly keep its lock and prevent a guest from starting.
