@@ -257,8 +257,11 @@ impl QemuImg {
         let output = length.saturating_add(size.0 / 1000).saturating_add(64 << 20);
         let limits = Limits { output, time: TIMEOUT };
 
+        // A compromised QEMU can name any file as the backing file. If that is larger than the disk,
+        // the resize copies a cluster of it into the disk. The real image is never larger, so an
+        // empty one gives the right result.
+        let disk = top_layer(path, key) + EMPTY_BACKING_FILE;
         let bytes = size.0.to_string();
-        let disk = top_layer(path, key);
         let args = ["resize", "-q", "--image-opts", &disk, &bytes].map(OsStr::new);
         let result = self.run_with_keys(&args, &[key], limits, &mut |_| ()).await?;
 
@@ -377,6 +380,10 @@ pub const TOOL_ENVIRONMENT: [(&str, &str); 2] = [
     ("GLIBC_TUNABLES", "glibc.malloc.mmap_threshold=16777216:glibc.malloc.trim_threshold=67108864"),
 ];
 
+/// Options that replace the backing file of a qcow2 disk. QEMU has deprecated an empty `backing`.
+const EMPTY_BACKING_FILE: &str = ",backing.driver=raw,backing.file.driver=host_device,\
+    backing.file.filename=/dev/null,backing.file.locking=off";
+
 /// The options for a qcow2 disk, without those for its backing image.
 fn top_layer(path: &Path, key: Option<&VolumeKey>) -> String {
     layers::own_options((path, DiskFormat::Qcow2)) + &keys::options(key)
@@ -485,4 +492,24 @@ fn parse_percent(text: &str) -> Option<u64> {
     let (number, _) = text.split_once("/100%")?;
     let integer_part = number.split('.').next()?;
     integer_part.trim().parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_resize_copies_nothing_from_the_file_that_the_header_names() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("foreign"), "secret".repeat(1 << 20)).unwrap();
+
+        // The disk ends within a cluster.
+        let disk = dir.path().join("disk");
+        let mut create = std::process::Command::new("qemu-img");
+        create.args(["create", "-q", "-f", "qcow2", "-b", "foreign", "-F", "raw"]);
+        assert!(create.arg(&disk).arg("1025K").status().unwrap().success());
+
+        QemuImg::default().grow(&disk, Bytes::mib(8), None).await.unwrap();
+        assert!(!String::from_utf8_lossy(&std::fs::read(disk).unwrap()).contains("secret"));
+    }
 }
