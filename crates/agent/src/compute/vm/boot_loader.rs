@@ -101,9 +101,12 @@ impl Disk {
             entry.file_system.as_ref().is_some_and(|name| name.to_ascii_lowercase().contains("fat"))
         };
 
+        // The guest controls the disk's content, so the search is bounded.
         for partition in self.list(&root).await.into_iter().filter(is_fat).take(CANDIDATES_MAX) {
             let partition = [root.clone(), vec![partition.name]].concat();
             let Some(efi) = self.resolve(&partition, &["efi"]).await else { continue };
+
+            // The firmware finds the fallback loader by itself, so that needs no boot entry.
             if self.resolve(&efi, &FALLBACK).await.is_some() {
                 return Some(Loader::Fallback);
             }
@@ -118,6 +121,7 @@ impl Disk {
                 }
             }
 
+            // On a disk with two systems, a Linux loader can also start Windows, so it went first.
             if let Some(path) = self.resolve(&efi, &WINDOWS).await {
                 return Some(Loader::At(path));
             }
