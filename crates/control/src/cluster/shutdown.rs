@@ -127,19 +127,23 @@ fn end_update(request: &mut Request<'_>, update: &HostOperation) -> Result<Txn> 
 
 /// Takes the next step of a cluster shutdown: stops the guests whose turn has come, powers the
 /// hosts off, or gives up because the power is back. A host's hold is the request to keep its
-/// guests stopped until its next boot.
+/// guests stopped until its next boot, except those in its `deferred_vms`, whose turn has not come.
 pub(super) fn plan(state: &Snapshot, operation: HostOperation, now: Time) -> Result<Txn> {
     let Some(before) = operation.task.status.shutdown.clone() else { return Ok(Txn::new()) };
     let mut nodes = host_operation::hosts(state);
     let deadline = before.order_ends_at.plus(before.guest_timeout_seconds).plus(STOP_MARGIN);
 
     // A shutdown that is long overdue, or whose hosts have booted since, was interrupted by the
-    // power cut. Continuing it would turn off a cluster that has just come back.
+    // power cut. Continuing it would turn off a cluster that has just come back. The reboot of a
+    // minority does not show that the power is back.
     let is_power_back = now > deadline.plus(EXPIRY) || most_have_booted(&nodes);
 
     // A host without a hold has booted or was released, and takes no further part.
     nodes.retain(|node| node.status.active_hold().is_some());
     let guests = guests_on(state, &nodes);
+
+    // Guests stop in reverse start order, so some wait for others. When the time for that sequence
+    // is over, all remaining guests stop at once.
     let waiting =
         if now < before.order_ends_at { waiting_guests(&guests) } else { BTreeSet::new() };
 

@@ -121,7 +121,7 @@ pub(super) fn resize(
 }
 
 /// Sets a VM's allocation of CPUs, memory and host devices on its node to what `spec` needs. `old`
-/// is the stored VM. A failure leaves `txn` unchanged.
+/// is the stored VM. If the VM does not fit, this fails before it has changed `txn`.
 pub(super) fn resize_from(
     state: &Snapshot,
     txn: &mut Txn,
