@@ -48,7 +48,7 @@ pub struct Member {
 }
 
 impl Member {
-    /// Loads a replica's CA and keys from the data directory, and issues its certificate anew. The
+    /// Loads a replica's CA and keys from the data directory, and reissues its certificate. The
     /// cluster port stays closed, and the store unset until [`Self::serve_from`] is called.
     pub fn new(config: &ClusterConfig, data: &Path, membership: Membership) -> Result<Arc<Self>> {
         let Membership { name, number, .. } = membership;

@@ -117,7 +117,7 @@ impl<'a> Context<'a> {
         let version = group.spec.template_version.unwrap_or(template.meta.generation);
         let wanted = TemplateRef { name, version };
 
-        // The status carries over, except that each plan finds out anew what blocks the group.
+        // The status carries over, except that each plan recomputes what blocks the group.
         let mut fleet = group.status.fleet.clone();
         fleet.wanted = Some(wanted.clone());
         fleet.blocked = None;

@@ -330,7 +330,7 @@ impl RestoreSource<'_> {
                 skip_damaged: self.body.skip_damaged,
             };
 
-            // A volume that is marked as unused may be created anew on another node, which would
+            // A volume that is marked as unused may be re-created on another node, which would
             // lose the restored data. The mark is therefore removed.
             let volume_key = key::object::<Volume>(Some(project), volume.as_str());
             let marker = key::section(&volume_key, unused_volume::UNUSED);

@@ -120,7 +120,7 @@ impl Sources {
 #[derive(PartialEq, Eq)]
 enum KnownBackup {
     Kept,
-    /// It stood for a damaged manifest that can be read again, so the backup must be imported anew.
+    /// It stood for a damaged manifest that can be read again, so the backup must be reimported.
     Removed,
 }
 

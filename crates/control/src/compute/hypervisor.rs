@@ -151,7 +151,7 @@ fn encrypt_password(
     spec: &mut HypervisorSpec,
     old: Option<&HypervisorSpec>,
 ) -> Result<()> {
-    // Whoever may edit the spec must not be able to send the stored password to another server.
+    // An editor of the spec must not be able to send the stored password to another server.
     let is_same_server = |old: &&HypervisorSpec| {
         old.url == spec.url && old.fingerprint == spec.fingerprint && old.ca == spec.ca
     };

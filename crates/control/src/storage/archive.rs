@@ -257,7 +257,7 @@ pub fn start(
         vm::put_spec(&mut txn, request.state, &owner, owner.clone(), None)?;
     }
 
-    // A volume that is marked as unused may be created anew on another node, which must not happen
+    // A volume that is marked as unused may be re-created on another node, which must not happen
     // once it has an archive.
     let marker = key::section(&subject.key, unused_volume::UNUSED);
     if request.state.get(&marker).is_some() {

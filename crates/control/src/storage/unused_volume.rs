@@ -89,7 +89,7 @@ pub(crate) fn bind_to_node(
         // The old file will be deleted, so no clone may be reading from it.
         volume_copy::require_not_being_copied(state, txn, &volume)?;
 
-        // Without its data section, the volume is created anew on the VM's node.
+        // Without its data section, the volume is re-created on the VM's node.
         storage_placement::relocate(txn, state, &volume_key, node)?;
         txn.deletes.push(Key::from(key::section(&volume_key, DATA)));
         let file = LeftoverFile { volume: volume.meta.uid, pool: pool.clone() };

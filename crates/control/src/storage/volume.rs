@@ -430,7 +430,7 @@ pub(crate) fn assign_to_vm_node(
         return storage_placement::relocate(txn, state, volume_key, node);
     }
 
-    // An unused volume has no data to lose. The caller has it created anew on the VM's node, with
+    // An unused volume has no data to lose. The caller has it re-created on the VM's node, with
     // `unused_volume::bind_to_node`.
     if unused_volume::can_recreate_elsewhere(state, volume_key, volume) {
         return Ok(());

@@ -45,7 +45,7 @@ pub fn start(
     if let Some(vm) = volume_copy::attached_vm(state, &project, volume)? {
         rewrite(&mut txn, state, Some(project.uid), &vm, &vm, None)?;
     }
-    // A volume that is marked as unused may be created anew on another node, which must not happen
+    // A volume that is marked as unused may be re-created on another node, which must not happen
     // during a move.
     txn = txn.delete(key::section(&volume_key, unused_volume::UNUSED));
 

@@ -178,7 +178,7 @@ impl Context<'_> {
         let delay =
             if trusts_health_check { settings.warm_up } else { settings.warm_up.max(boot_time) };
 
-        // The delay counts from the guest's start. A node sets `runtime.started` anew whenever it
+        // The delay counts from the guest's start. A node resets `runtime.started` whenever it
         // adopts the guest's process, as after a migration. The cap keeps that from restarting the
         // delay while the member's phase and the VM's state are unchanged.
         let last_change = member.since.max(runtime.since);

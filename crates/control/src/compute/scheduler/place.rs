@@ -77,7 +77,7 @@ pub(crate) fn place(
     for replicated in &constraints.replicated {
         replicated.relocate(&mut txn, state, &name, now)?;
     }
-    // A local volume that no VM has used holds no data of its own, so it is created anew on the
+    // A local volume that no VM has used holds no data of its own, so it is re-created on the
     // node.
     unused_volume::bind_to_node(&mut txn, state, project.uid, vm, &name)?;
 

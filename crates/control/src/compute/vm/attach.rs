@@ -80,7 +80,7 @@ pub fn attach(
             (vm.name(), node),
             request.now,
         )?;
-        // A local volume that no VM has used is created anew if it is on another node.
+        // A local volume that no VM has used is re-created if it is on another node.
         unused_volume::bind_to_node(&mut txn, request.state, project.uid, &new, node)?;
     }
 
