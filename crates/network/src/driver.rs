@@ -131,6 +131,8 @@ impl NetworkDriver for SimulatedNetworks {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeNetworks {
     pub networks: Vec<NetworkConfig>,
+    /// The networks to leave as they are, because guests may be running on them.
+    pub unreadable: Vec<UnreadableNetwork>,
     /// The underlay addresses of all cluster members.
     pub members: BTreeSet<Ipv4Addr>,
     /// Those of `members` from which no VXLAN packet is accepted.
@@ -154,6 +156,22 @@ pub struct NodeNetworks {
     pub held: BTreeMap<Ipv4Addr, Vec<u16>>,
     /// The VMs whose guests must not connect to the node's loopback addresses.
     pub confined: BTreeSet<Uuid>,
+}
+
+/// A network whose stored object cannot be decoded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct UnreadableNetwork {
+    /// `None` if the UID is unreadable too.
+    pub uid: Option<Uuid>,
+    /// Its [`Overlay::number`], by which the node's rules filter its VXLAN packets.
+    pub number: Option<u16>,
+}
+
+impl UnreadableNetwork {
+    /// Whether this may be the network with that UID.
+    pub fn may_be(&self, uid: Uuid) -> bool {
+        self.uid.is_none_or(|own| own == uid)
+    }
 }
 
 /// Another node, as a WireGuard peer.

@@ -296,11 +296,15 @@ impl State {
     fn apply(&mut self, mut desired: NodeNetworks, repair: bool) -> Failures {
         self.refuse_own_addresses(&mut desired);
 
+        // An unreadable network that was never set up on this node needs no rules.
+        desired.unreadable.retain(|network| self.existing().iter().any(|uid| network.may_be(*uid)));
+
         // A network that exists keeps its rules even if a program has been uninstalled since.
-        desired.has_managed_networks = desired.networks.iter().any(|network| {
+        let has_overlay = desired.networks.iter().any(|network| {
             network.overlay().is_some() && self.dir.join(network.uid.to_string()).exists()
-        }) || (desired.has_managed_networks
-            && LinuxNetworks::check_requirements().is_ok());
+        }) || desired.unreadable.iter().any(|network| network.number.is_some());
+        desired.has_managed_networks = has_overlay
+            || (desired.has_managed_networks && LinuxNetworks::check_requirements().is_ok());
         self.add_host_addresses(&mut desired, repair);
         let encryption = self.encrypt(&mut desired, repair).err();
         let desired = &desired;
@@ -310,13 +314,7 @@ impl State {
             desired.has_managed_networks.then(|| known.unwrap_or_else(Resolvers::read));
 
         let mut failures = Failures { encryption, ..Failures::default() };
-        for uid in self.existing() {
-            if desired.networks.iter().all(|network| network.uid != uid)
-                && let Err(error) = self.remove(uid)
-            {
-                failures.networks.insert(uid, error);
-            }
-        }
+        self.remove_unwanted(desired, &mut failures);
 
         // No uplink may exist before the node is protected from it.
         let protected = self.host.apply_rules(desired, repair);
@@ -343,6 +341,23 @@ impl State {
         failures.host =
             protected.and_then(|()| self.host.apply_addresses(desired, repair)).and(outbound).err();
         failures
+    }
+
+    /// Removes the networks that the node no longer needs. An unreadable one stays and counts as
+    /// failed, so that no guest joins it without the rules for its port.
+    fn remove_unwanted(&mut self, desired: &NodeNetworks, failures: &mut Failures) {
+        for uid in self.existing() {
+            if desired.networks.iter().any(|network| network.uid == uid) {
+                continue;
+            }
+
+            if desired.unreadable.iter().any(|network| network.may_be(uid)) {
+                let message = format!("network {uid} cannot be read by this version");
+                failures.networks.insert(uid, Error::unavailable(message));
+            } else if let Err(error) = self.remove(uid) {
+                failures.networks.insert(uid, error);
+            }
+        }
     }
 
     /// If it fails, the traffic between nodes is dropped.
@@ -561,4 +576,33 @@ pub(crate) fn io_failed(path: &Path, error: &std::io::Error) -> Error {
 /// One rule or command per line of the text.
 fn lines(text: &str) -> Vec<String> {
     text.lines().map(str::trim).filter(|line| !line.is_empty()).map(str::to_owned).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::driver::UnreadableNetwork;
+
+    #[test]
+    fn an_unreadable_network_is_not_removed() {
+        let dir = tempfile::tempdir().unwrap();
+        let driver = LinuxNetworks::new(dir.path(), HostOptions::default());
+        let mut state = driver.state.lock();
+        state.public_dir = dir.path().join("public");
+        let [kept, deleted] = [1, 2].map(Uuid::from_u128);
+        for uid in [kept, deleted] {
+            fs::create_dir_all(state.files(uid).dir).unwrap();
+        }
+
+        for uid in [None, Some(kept)] {
+            let unreadable = vec![UnreadableNetwork { uid, number: None }];
+            let desired = NodeNetworks { unreadable, ..NodeNetworks::default() };
+            let mut failures = Failures::default();
+            state.remove_unwanted(&desired, &mut failures);
+
+            assert!(state.existing().contains(&kept));
+            assert!(failures.networks.contains_key(&kept));
+            assert_eq!(state.existing().contains(&deleted), uid.is_none());
+        }
+    }
 }

@@ -4,19 +4,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
 use novacron_model::compute::vm::{Nic, Run, VmState};
-use novacron_model::network::routing::{SEGMENT, UNDERLAY, UnderlayNode};
+use novacron_model::network::routing::{
+    GATEWAY, NetworkGateway, SEGMENT, Segment, UNDERLAY, UnderlayNode,
+};
 use novacron_model::network::security_group::SecurityRule;
-use novacron_model::network::{self, ATTACHED_INDEX, NetworkKind, PORT_VM_INDEX, addressing};
+use novacron_model::network::{self, ATTACHED_INDEX, Cidr, NetworkKind, PORT_VM_INDEX, addressing};
 use novacron_model::tenancy::{organization, project};
 use novacron_model::{
     FloatingIp, Kind, Meta, Name, Network, Object, Port, Result, SecurityGroup, Vm, key,
 };
 use novacron_network::driver::{
     HostAddresses, NetworkConfig, NodeNetworks, Overlay, PortConfig, RoutedNetwork, Translation,
-    Transport,
+    Transport, UnreadableNetwork,
 };
 use novacron_store::{Key, Snapshot, object};
 use serde::Deserialize;
+use serde_json::Value;
+use uuid::Uuid;
 
 use crate::node::project_of;
 
@@ -92,6 +96,7 @@ pub(super) fn node_networks(state: &Snapshot, node: &Name, resolved: &Resolved) 
         let builder = Builder { state, node, resolved, network_key: &network_key };
         if let Err(error) = builder.add(&mut desired) {
             tracing::warn!(%network_key, %error, "cannot read the network");
+            builder.add_unreadable(&mut desired);
         }
     }
 
@@ -164,10 +169,10 @@ impl Builder<'_> {
             desired.peers.extend(others.filter_map(address_of));
         }
 
-        let ports = ports_on(state, &network);
+        let ports = ports_on(state, network.meta.uid);
         let routed = self.routed_networks(&network)?;
         let mut routed_ports: Vec<_> =
-            routed.iter().flat_map(|other| ports_on(state, other)).collect();
+            routed.iter().flat_map(|other| ports_on(state, other.uid)).collect();
 
         let gateway = network.status.gateway.as_ref().and_then(|gateway| gateway.node.as_ref());
         // A port counts on both nodes while its VM migrates.
@@ -189,19 +194,8 @@ impl Builder<'_> {
             return Ok(());
         };
 
-        // VXLAN packets are accepted from all members, except those whose guests could forge them.
-        desired.members.extend(members.iter().filter_map(address_of));
-        let excluded = members.iter().filter(|member| member.is_excluded);
-        desired.excluded.extend(excluded.filter_map(address_of));
-
-        if gateway == Some(node) {
-            let uid = network.meta.uid.to_string();
-            let floating = object::indexed::<FloatingIp>(state, ATTACHED_INDEX, &uid);
-            desired.floating.extend(floating.iter().flat_map(translations));
-        }
-        // The target of a migration gets the forwards only once the port is bound to it.
-        let placed = ports.iter().filter(|port| port.status.binding.node.as_ref() == Some(node));
-        desired.forwards.extend(placed.flat_map(forwards));
+        self.add_members(desired, &members);
+        self.add_translations(desired, network.meta.uid, gateway, &ports);
 
         let ports = self.port_configs(ports, &members);
         desired.networks.push(NetworkConfig {
@@ -219,13 +213,62 @@ impl Builder<'_> {
         Ok(())
     }
 
+    /// Tells the driver to leave a network that cannot be decoded as it is. The node's nftables
+    /// table is replaced as a whole, so the network's part of it is built from the records that are
+    /// still readable.
+    fn add_unreadable(&self, desired: &mut NodeNetworks) {
+        let Self { state, network_key, .. } = *self;
+        let record = state.read::<Value>(network_key.as_str()).ok().flatten();
+        let uid = record.and_then(|record| Uuid::deserialize(&record["meta"]["uid"]).ok());
+        let number = segment_number(state, network_key);
+        desired.unreadable.push(UnreadableNetwork { uid, number });
+
+        let members = underlay(state, network_key);
+        let others = members.iter().filter(|member| member.node != *self.node);
+        desired.peers.extend(others.filter_map(|member| self.resolved.get(&member.address)));
+        self.add_members(desired, &members);
+
+        if let Some(uid) = uid {
+            let section = object::section::<NetworkGateway>(state, network_key.as_str(), GATEWAY);
+            let gateway = section.ok().flatten().and_then(|gateway| gateway.node);
+            self.add_translations(desired, uid, gateway.as_ref(), &ports_on(state, uid));
+        }
+    }
+
+    /// Accepts VXLAN packets from all members, except those whose guests could forge them.
+    fn add_members(&self, desired: &mut NodeNetworks, members: &[UnderlayNode]) {
+        let address_of = |member: &UnderlayNode| self.resolved.get(&member.address).copied();
+        desired.members.extend(members.iter().filter_map(address_of));
+        let excluded = members.iter().filter(|member| member.is_excluded);
+        desired.excluded.extend(excluded.filter_map(address_of));
+    }
+
+    /// Adds the network's floating IPs if this node is its gateway, and its local port forwards.
+    fn add_translations(
+        &self,
+        desired: &mut NodeNetworks,
+        uid: Uuid,
+        gateway: Option<&Name>,
+        ports: &[Object<Port>],
+    ) {
+        let Self { state, node, .. } = *self;
+        if gateway == Some(node) {
+            let floating = object::indexed::<FloatingIp>(state, ATTACHED_INDEX, &uid.to_string());
+            desired.floating.extend(floating.iter().flat_map(translations));
+        }
+
+        // The target of a migration gets the forwards only once the port is bound to it.
+        let placed = ports.iter().filter(|port| port.status.binding.node.as_ref() == Some(node));
+        desired.forwards.extend(placed.flat_map(forwards));
+    }
+
     /// The other networks of its router.
-    fn routed_networks(&self, network: &Object<Network>) -> Result<Vec<Object<Network>>> {
+    fn routed_networks(&self, network: &Object<Network>) -> Result<Vec<RoutedNetwork>> {
         let Some(router) = &network.spec.router else { return Ok(Vec::new()) };
         let (index, value) = network::router_row(project_of(self.network_key)?, router);
-        let mut networks = object::indexed::<Network>(self.state, &index, &value);
-        networks.retain(|other| other.meta.uid != network.meta.uid);
-        Ok(networks)
+        let mut others = self.state.indexed(&index, &value, "");
+        others.retain(|other| other != self.network_key);
+        Ok(others.iter().filter_map(|other| routed_network(self.state, other)).collect())
     }
 
     fn port_configs(&self, ports: Vec<Object<Port>>, members: &[UnderlayNode]) -> Vec<PortConfig> {
@@ -276,7 +319,7 @@ impl Builder<'_> {
         network: &Object<Network>,
         members: &[UnderlayNode],
         gateway: Option<&Name>,
-        routed: &[Object<Network>],
+        routed: &[RoutedNetwork],
         is_routing: bool,
     ) -> Option<Transport> {
         if let Some(bridge) = network.spec.host_link() {
@@ -311,23 +354,31 @@ impl Builder<'_> {
             underlay: own.and_then(|own| self.resolved.get(&own.address).copied()),
             dns_servers: network.spec.dns_servers.clone(),
             search: network.spec.search_list(network.name()),
-            routed: routed.iter().filter_map(routed_network).collect(),
+            routed: routed.to_vec(),
             is_routing,
         }))
     }
 }
 
-fn ports_on(state: &Snapshot, network: &Object<Network>) -> Vec<Object<Port>> {
-    object::indexed(state, ATTACHED_INDEX, &network.meta.uid.to_string())
+fn ports_on(state: &Snapshot, network: Uuid) -> Vec<Object<Port>> {
+    object::indexed(state, ATTACHED_INDEX, &network.to_string())
 }
 
-fn routed_network(network: &Object<Network>) -> Option<RoutedNetwork> {
+fn segment_number(state: &Snapshot, network_key: &Key) -> Option<u16> {
+    let segment = object::section::<Segment>(state, network_key.as_str(), SEGMENT).ok()??;
+    Some(segment.number)
+}
+
+/// Decodes only the fields that routing needs, so that an otherwise unreadable network keeps its
+/// links to the other networks of its router.
+fn routed_network(state: &Snapshot, network_key: &Key) -> Option<RoutedNetwork> {
+    let record = state.read::<Value>(network_key.as_str()).ok()??;
     Some(RoutedNetwork {
-        uid: network.meta.uid,
-        name: Name::new(network.name()).ok()?,
-        number: network.status.segment?.number,
-        subnet: network.spec.subnet?,
-        subnet6: network.spec.subnet6,
+        uid: Uuid::deserialize(&record["meta"]["uid"]).ok()?,
+        name: Name::new(record["meta"]["name"].as_str()?).ok()?,
+        number: segment_number(state, network_key)?,
+        subnet: Cidr::deserialize(&record["spec"]["subnet"]).ok()?,
+        subnet6: Cidr::deserialize(&record["spec"]["subnet6"]).ok(),
     })
 }
 
@@ -369,9 +420,34 @@ pub(super) fn forwards(port: &Object<Port>) -> Vec<Translation> {
 mod tests {
     use novacron_store::{MemStore, Put, Store, Txn};
     use serde_json::json;
-    use uuid::Uuid;
 
     use super::*;
+
+    #[tokio::test]
+    async fn an_undecodable_network_keeps_its_peers_and_routes() {
+        let uid = Uuid::from_u128(1);
+        let network_key = key::object::<Network>(Some(Uuid::from_u128(2)), "app");
+        let spec = json!({"kind": 0, "subnet": "10.10.0.0/24"});
+        let members = json!([{"node": "n2", "number": 2, "address": "n2:7701"}]);
+        let mut txn = Txn::new();
+        for (record_key, value) in [
+            (network_key.clone(), json!({"meta": {"name": "app", "uid": uid}, "spec": spec})),
+            (key::section(&network_key, SEGMENT), json!({"number": 7})),
+            (key::section(&network_key, UNDERLAY), members),
+        ] {
+            txn.puts.push(Put::json(Key::from(record_key), &value).unwrap());
+        }
+        let store = MemStore::new();
+        store.commit(txn).await.unwrap();
+
+        let peer = Ipv4Addr::new(192, 0, 2, 2);
+        let resolved = Resolved::from([("n2:7701".to_owned(), peer)]);
+        let desired = node_networks(&store.snapshot(), &Name::new("n1").unwrap(), &resolved);
+        assert_eq!(desired.unreadable, [UnreadableNetwork { uid: Some(uid), number: Some(7) }]);
+        assert_eq!(desired.members, BTreeSet::from([peer]));
+        assert_eq!(desired.peers, desired.members);
+        assert!(routed_network(&store.snapshot(), &Key::from(network_key)).is_some());
+    }
 
     #[tokio::test]
     async fn a_tenant_vm_with_an_undecodable_spec_stays_confined() {

@@ -27,7 +27,9 @@ pub(super) fn chains(
     block_root: bool,
 ) -> Vec<Definition> {
     let overlays = desired.networks.iter().filter_map(NetworkConfig::overlay);
-    let ids: Vec<u32> = overlays.flat_map(identifiers).collect();
+    let unreadable = desired.unreadable.iter().filter_map(|network| network.number);
+    let numbers = overlays.map(|overlay| overlay.number).chain(unreadable);
+    let ids: Vec<u32> = numbers.flat_map(identifiers).collect();
     let (mut input, mut output) = replication(&desired.replication);
     let mut chains = Vec::new();
 

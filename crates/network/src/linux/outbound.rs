@@ -62,7 +62,8 @@ impl Outbound {
             || overlays.any(|overlay| resolvers.need_relay_for(&overlay.subnets()))
         {
             relay_error = resolvers.ensure_relay(&self.relay_dir).err();
-        } else {
+        } else if desired.unreadable.is_empty() {
+            // An unreadable network might still use the relay.
             resolvers::remove_relay(&self.relay_dir);
         }
 

@@ -28,8 +28,8 @@ pub(super) const VIA_UPLINK: &str = "2";
 const FLOOD: &str = "00:00:00:00:00:00";
 
 /// The VXLAN identifiers of the guests' frames and of the router link.
-pub(super) fn identifiers(overlay: &Overlay) -> [u32; 2] {
-    [0x6e_0000, 0x6f_0000].map(|base| base + u32::from(overlay.number))
+pub(super) fn identifiers(network_number: u16) -> [u32; 2] {
+    [0x6e_0000, 0x6f_0000].map(|base| base + u32::from(network_number))
 }
 
 /// The MAC address of a node's router towards the other nodes.
@@ -69,7 +69,7 @@ pub(super) fn ensure_links(holder: &Holder, uid: Uuid, overlay: &Overlay) -> Res
     let is_missing = |name: &str| existing.iter().all(|link| link["ifname"] != name);
     let mut on_host = Vec::new();
     // Created from the node's namespace, which then has their UDP socket.
-    for (name, id) in ["vx0", "rt0"].into_iter().zip(identifiers(overlay)) {
+    for (name, id) in ["vx0", "rt0"].into_iter().zip(identifiers(overlay.number)) {
         let options = format!("id {id} dstport {VXLAN_PORT} nolearning");
         let create = format!("link add {name} netns {pid} mtu {mtu} type vxlan {options}");
         on_host.extend(is_missing(name).then_some(create));
