@@ -19,6 +19,8 @@ use crate::namespace::Namespace;
 
 /// Every reservation that the running process has had.
 const RESERVED: &str = "reserved";
+/// Exists from before a host list changes until dnsmasq has been told to read it.
+const RELOAD_PENDING: &str = "reload-pending";
 
 /// A dnsmasq process, which is identified by the directory of its configuration.
 #[derive(Clone, Copy)]
@@ -45,8 +47,7 @@ impl Process<'_> {
     /// stopped, and the caller must restart it.
     pub fn update_config(self, config: &[String]) -> Result<bool> {
         let path = self.config_file();
-        let text = config.join("\n") + "\n";
-        if fs::read_to_string(&path).is_ok_and(|current| current == text) {
+        if has_content(&path, config) {
             return Ok(false);
         }
 
@@ -128,8 +129,7 @@ impl Files {
         let leases: Vec<String> = leases.collect();
 
         let config = self.config(network, overlay, resolvers);
-        let has_new_names = update_file(&self.public_dir.join("hosts"), &names)?;
-        let has_new_leases = update_file(&self.public_dir.join("leases"), &leases)?;
+        let needs_reload = self.write_host_lists(&names, &leases)?;
         let is_reconfigured = self.process().update_config(&config)?;
 
         let past = fs::read_to_string(self.dir.join(RESERVED)).unwrap_or_default();
@@ -138,7 +138,7 @@ impl Files {
         // dropping the old lease of a reassigned address.
         match self.process().pid() {
             Some(pid) if !is_reconfigured && !is_reassigned(&reserved, &leases) => {
-                if has_new_names || has_new_leases {
+                if needs_reload {
                     signal(pid, &self.process().config_file(), Signal::HUP);
                 }
             }
@@ -147,9 +147,31 @@ impl Files {
                 self.process().restart(namespace)?;
             }
         }
+        if needs_reload {
+            self.clear_pending_reload()?;
+        }
 
         reserved.extend(leases);
         update_file(&self.dir.join(RESERVED), &Vec::from_iter(reserved)).map(drop)
+    }
+
+    /// Writes the host lists, and returns whether dnsmasq must read them again. That stays true,
+    /// also after a crash or an error, until [`Self::clear_pending_reload`].
+    fn write_host_lists(&self, names: &[String], leases: &[String]) -> Result<bool> {
+        let marker = self.public_dir.join(RELOAD_PENDING);
+        for (file, content) in [("hosts", names), ("leases", leases)] {
+            let path = self.public_dir.join(file);
+            if !has_content(&path, content) {
+                fs::write(&marker, "").map_err(|error| io_failed(&marker, &error))?;
+                update_file(&path, content)?;
+            }
+        }
+        Ok(marker.exists())
+    }
+
+    fn clear_pending_reload(&self) -> Result<()> {
+        let marker = self.public_dir.join(RELOAD_PENDING);
+        fs::remove_file(&marker).map_err(|error| io_failed(&marker, &error))
     }
 
     /// The lines of the network's `dnsmasq.conf`.
@@ -214,6 +236,11 @@ impl Files {
     }
 }
 
+/// Whether [`update_file`] has written these lines to the file.
+fn has_content(path: &Path, content: &[String]) -> bool {
+    fs::read_to_string(path).is_ok_and(|current| current == content.join("\n") + "\n")
+}
+
 /// The DHCP options that replace dnsmasq's defaults: itself as the server, and its own domain.
 fn dns_options(overlay: &Overlay) -> Vec<String> {
     let mut options = Vec::new();
@@ -252,4 +279,25 @@ fn is_reassigned(past: &BTreeSet<String>, leases: &[String]) -> bool {
         past.iter().map(|lease| parts(lease)).map(|(mac, ip)| (ip, mac)).collect();
     let mut current = leases.iter().map(|lease| parts(lease));
     current.any(|(mac, ip)| owners.get(&ip).is_some_and(|owner| *owner != mac))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reload_stays_pending_after_a_crash() {
+        let dir = tempfile::tempdir().unwrap();
+        let files = || Files { dir: dir.path().into(), public_dir: dir.path().into() };
+        let names = lines("10.10.0.2 web");
+
+        for leases in [Vec::new(), lines("52:54:00:00:00:01,10.10.0.2")] {
+            assert!(files().write_host_lists(&names, &leases).unwrap());
+            // The next daemon finds the lists current, but dnsmasq has not read them.
+            assert!(files().write_host_lists(&names, &leases).unwrap());
+
+            files().clear_pending_reload().unwrap();
+            assert!(!files().write_host_lists(&names, &leases).unwrap());
+        }
+    }
 }
