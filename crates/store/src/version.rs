@@ -166,6 +166,8 @@ pub const HARDWARE_VERSIONS: u32 = 6;
 pub const WINDOWS_GUESTS: u32 = 6;
 /// Added the DR plans that keep the identity of their VMs.
 pub const DR_IDENTITY: u32 = 6;
+/// Added the record of an address pool's latest allocation.
+pub const POOL_ALLOCATION: u32 = 6;
 
 /// Key of the record that holds the active version.
 pub const ACTIVE: &str = "version/active";

@@ -4,12 +4,16 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use novacron_model::network::address_pool::{AddressPoolSpec, AddressPoolStatus};
 use novacron_model::request::Draft;
-use novacron_model::{AddressPool, Error, FloatingIp, Member, Object, Result, Vm};
-use novacron_store::{Precondition, Snapshot, Txn, object};
+use novacron_model::{AddressPool, Error, FloatingIp, Member, Object, Result, Vm, key};
+use novacron_store::{Precondition, Snapshot, Txn, object, version};
 
 use super::{ADDRESS_POOL, floating_ip};
-use crate::admission::{Admitted, DeleteOptions, Request, Resource};
+use crate::admission::{Admitted, DeleteOptions, Request, Resource, require_unchanged_record};
 use crate::events::display_ref;
+
+/// The section with the address that a pool has handed out last. Only its revision is used, and the
+/// API does not show it. Writer: the admission of floating IPs.
+const ALLOCATION: &str = "allocation";
 
 impl Resource for AddressPool {
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
@@ -35,8 +39,6 @@ impl Resource for AddressPool {
         check_node_addresses(request.state, &new.spec, &old.spec)?;
         check_forwards(request.state, &new.spec, &old.spec)?;
 
-        // This misses a floating IP that is created before the commit, which then keeps an address
-        // outside the ranges. Excluding that would take one precondition for each removed address.
         let used = used_addresses(request.state, old);
         if let Some(address) = used.into_iter().find(|address| !new.spec.contains(*address)) {
             let message = format!("{address} is a floating IP and must stay in its pool");
@@ -44,6 +46,11 @@ impl Resource for AddressPool {
         }
 
         let mut txn = Txn::new();
+        if new.spec != old.spec {
+            // A floating IP may take a removed address before this commits.
+            let pool_key = key::object::<Self>(None, old.name());
+            require_unchanged_record(&mut txn, request.state, &key::section(&pool_key, ALLOCATION));
+        }
         request.put_changed(&mut txn, old, &new, None)?;
         Ok(Admitted::done(txn))
     }
@@ -69,6 +76,22 @@ impl Resource for AddressPool {
         let count = state.index_keys(ADDRESS_POOL, &pool.meta.uid.to_string(), "").count();
         pool.status.used = u32::try_from(count).ok();
     }
+}
+
+/// Records that a pool hands out an address, so that a concurrent change of its ranges fails to
+/// commit. The write has no precondition, so allocations do not conflict with each other.
+pub(super) fn record_allocation(
+    txn: &mut Txn,
+    state: &Snapshot,
+    pool: &Object<AddressPool>,
+    address: Ipv4Addr,
+) -> Result<()> {
+    if version::active(state.state()) < version::POOL_ALLOCATION {
+        return Ok(());
+    }
+
+    let pool_key = key::object::<AddressPool>(None, pool.name());
+    object::put_section(txn, state, &pool_key, ALLOCATION, &address, Vec::new())
 }
 
 fn used_addresses(state: &Snapshot, pool: &Object<AddressPool>) -> Vec<Ipv4Addr> {

@@ -16,7 +16,7 @@ use novacron_model::{
 use novacron_store::{Key, Precondition, Snapshot, Txn, object};
 use uuid::Uuid;
 
-use super::{ADDRESS, ADDRESS_POOL, allocate, port};
+use super::{ADDRESS, ADDRESS_POOL, address_pool, allocate, port};
 use crate::admission::{
     Admitted, DeleteOptions, ProjectRef, Request, Resource, check_immutable, require_unchanged,
     require_unchanged_record,
@@ -224,6 +224,7 @@ fn claim_address(
     // Before this commits, the pool may shrink, or another request may take the address.
     require_unchanged(txn, None, pool);
     txn.preconditions.push(Precondition::NoIndex(ADDRESS.to_owned(), address.to_string()));
+    address_pool::record_allocation(txn, state, pool, address)?;
 
     spec.pool = Some(Name::new(pool.name())?);
     spec.address = Some(address);

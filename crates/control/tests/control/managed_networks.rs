@@ -139,6 +139,27 @@ fn a_floating_ip_outlives_its_vm_and_keeps_its_pool() {
     assert!(error_text(world.delete::<AddressPool>("lan", false)).contains("192.0.2.10"));
 }
 
+#[test]
+fn a_pool_does_not_shrink_past_a_concurrently_created_floating_ip() {
+    let mut world = world();
+    world.activate_version(6);
+    let range = json!({"ranges": [{"first": "192.0.2.10", "last": "192.0.2.12"}]});
+    world.create::<AddressPool>("lan", range).unwrap();
+
+    let old = world.get::<AddressPool>("lan");
+    let mut new = old.clone();
+    new.spec.ranges = vec!["192.0.2.10".parse().unwrap()];
+    let shrink = world.admit(|request| AddressPool::update(request, &old, new)).unwrap();
+
+    let creations = [("one", "192.0.2.11"), ("two", "192.0.2.12")].map(|(name, address)| {
+        world.admit_create::<FloatingIp>(name, json!({"address": address})).unwrap()
+    });
+    for creation in creations {
+        world.commit(&creation.txn).unwrap();
+    }
+    assert!(world.commit(&shrink.txn).is_err());
+}
+
 fn report_address(world: &mut World, node: &str, address: &str) {
     let mut report = world.get::<Node>(node).status.report.unwrap();
     report.addresses.push(address.parse().unwrap());
