@@ -145,8 +145,8 @@ impl VmReconciler<'_, '_> {
     }
 
     /// Creates the local VM that the source is copied to, and locks it in the same transaction so
-    /// that nobody can start it. The draft is used up: a refused creation abandons this VM's
-    /// import, and is not retried.
+    /// that nobody can start it. Its spec is taken out of `entry.draft`, so there is only one
+    /// attempt: if the creation is refused, this VM's import is abandoned.
     fn create_copy(&mut self) -> Result<()> {
         let Some(spec) = self.entry.draft.take() else { return self.abandon(CANCELLED) };
         if self.is_deleting() {
@@ -184,9 +184,12 @@ impl VmReconciler<'_, '_> {
         if self.is_deleting() { Ok(()) } else { self.note(Level::Error, "failed", reason) }
     }
 
-    /// Abandons a VM's import after the cluster's state was restored or recovered. Over several
-    /// reconciliations, this unlocks the copy for its users, has a node remove the import's
-    /// snapshot from the source, and fails the open requests.
+    /// Abandons a VM's import after the cluster's state was restored or recovered. That state may
+    /// not know that the copy, the local VM, has been cut over since and has newer data than its
+    /// source, so the import must not write to it again.
+    ///
+    /// Over several reconciliations, this removes the lock that keeps users from starting the copy,
+    /// has a node remove the import's snapshot from the source, and fails the open requests.
     fn unlock(&mut self) -> Result<()> {
         if let Some(copy) = self.any_copy()
             && let Some(lock) = &copy.status.import
@@ -362,8 +365,11 @@ impl VmReconciler<'_, '_> {
         self.note(Level::Error, "failed", &reason)
     }
 
-    /// Whether the step's pass over the disks is complete. It is repeated if a disk has grown. A
-    /// full copy of a running source is followed by a pass that catches up with it.
+    /// Handles the result of a pass, the node's job that copies the source's disks, and returns
+    /// whether the copying is complete. Fails if the job has failed.
+    ///
+    /// The pass is repeated if a source disk has grown. A full copy of a running source is followed
+    /// by a catch-up pass, which copies what the guest has written meanwhile.
     pub(super) fn await_pass(&mut self) -> Result<bool> {
         let Some(result) = self.result() else {
             self.note_silent_node();
@@ -385,6 +391,7 @@ impl VmReconciler<'_, '_> {
 
         let is_full =
             self.report.and_then(|report| report.last_pass).is_some_and(|pass| !pass.incremental);
+        // A `cold` import copies the disks only at the cutover, after the source has shut down.
         let source_may_be_running = !self.entry.cold && self.entry.step != Step::FinalCopy;
         // `synced_at` is still the end of the previous pass. A catch-up pass begins at that very
         // instant, and any other pass begins later.

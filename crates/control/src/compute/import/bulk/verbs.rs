@@ -20,8 +20,11 @@ use crate::admission::{Admitted, Request, check_not_deleting, require_unchanged}
 use crate::compute::import::exclusive::find_source;
 use crate::task;
 
-/// Adds the selected VMs that the import plan lacks, and requests a copy of the disks of all that
-/// await their cutover and have no such request yet. One problem with any VM refuses the start.
+/// Starts an import plan, or starts it again. Requests a copy of the disks of each selected VM that
+/// is new to the plan, and of each known VM that awaits its cutover and has no such request yet.
+///
+/// `inspection` is what the source hypervisor has just reported. If the check of any VM finds an
+/// error, no VM is started.
 pub fn start(
     request: &mut Request<'_>,
     plan: &Object<BulkImport>,
@@ -47,6 +50,7 @@ pub fn start(
 
     for entry in &plan.status.vms {
         if awaits_cutover(entry) && entry.request(BulkImportAction::Start).is_none() {
+            // A VM whose import has failed is retried with the plan's current copy settings.
             entries.push(restarted(&plan.spec, entry));
         }
     }
