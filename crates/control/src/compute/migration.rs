@@ -297,7 +297,8 @@ fn migration_summary(migration: &Migration) -> MigrationReport {
     }
 }
 
-/// Finishes the migration: deletes its sections and records the outcome in its task.
+/// Finishes a migration that has succeeded, failed or been rolled back: deletes its records from
+/// the VM's status, and stores the outcome in its task.
 fn finish_migration(
     snapshot: &Snapshot,
     vm_key: &str,
@@ -311,7 +312,7 @@ fn finish_migration(
     clear(&mut txn, snapshot, vm_key);
 
     // A migration that was rolled back still has its reservation, and may have left files on the
-    // target. A target that reports `Back` without an error has removed them itself.
+    // target. A target that reports its rollback (`Back`) without an error has removed them itself.
     if before_switch(migration) {
         txn.counters.extend(release_reservation(migration));
         let is_target_clean = observed

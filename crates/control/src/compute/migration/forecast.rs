@@ -105,7 +105,8 @@ fn pre_copy(rates: &MigrationRates, max_downtime_ms: u64) -> Option<MigrationSta
         let dirtied =
             dirty_bytes_per_second.saturating_mul(pass_ms) / 1000 * guest_speed_percent / 100;
         if dirtied > remaining / 2 {
-            // Auto-converge throttles the guest by another step.
+            // This models QEMU's auto-converge, which throttles the guest by a further 10 %
+            // whenever it dirties more than half as much memory as the pass has sent.
             guest_speed_percent = guest_speed_percent.saturating_sub(10).max(SPEED_MIN);
         }
         remaining = dirtied.min(rates.memory.0);

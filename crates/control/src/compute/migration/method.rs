@@ -73,6 +73,8 @@ fn plan_transfer(
     // the multifd channels, so a post-copy has none.
     let compression_rate = COMPRESSION_RATE.0 * u64::from(channels);
     planned.method.compressed = can_compress && memory_rates.line.0 < compression_rate;
+    // `calm` means that the copy converges without throttling the guest. `pause_ms` is the downtime
+    // that the last pass aims for.
     planned.calm = forecast::needs_no_throttling(&memory_rates, migration.max_downtime_ms);
     planned.pause_ms = Some(forecast::target_downtime_ms(&memory_rates, migration.max_downtime_ms));
 

@@ -127,9 +127,12 @@ pub(super) fn next(observed: &MigrationState<'_>) -> Next {
             None => advance(observed),
         },
 
-        // After the switch there is no rollback.
+        // After the switch there is no rollback. A post-copy must not finish while the target may
+        // still fetch memory from the source.
         MigrationStep::Resume if reached_post_copy && needs_source(observed) => Next::Wait,
+        // The guest's arrival is not awaited on a lost target, or if a post-copy has destroyed it.
         MigrationStep::Resume if observed.target_lost || observed.lost_guest() => Next::Finish,
+        // The task waits briefly for the source's cleanup, so that the VM can migrate back at once.
         MigrationStep::Resume if has_arrived(observed.vm) => await_cleanup(observed),
 
         // The source may resume only when the target's process is confirmed gone or can never run.
