@@ -29,6 +29,9 @@ use crate::storage::volume_key;
 use crate::storage::volume_record::{self, Content};
 use crate::{assignments, report};
 
+/// The `field` of the stored error that ends a volume's retries: the restore must be replaced.
+const ABANDONED_FIELD: &str = "status.restoring";
+
 struct Restore<'a> {
     node: &'a Arc<Node>,
     key: &'a Key,
@@ -99,10 +102,9 @@ impl Restore<'_> {
     /// Restores the volume in place. After an error, the caller tries again.
     ///
     /// No disk of the VM changes until the whole backup is verified. The restore's first volume
-    /// does that, and the others wait for its report. A retry normally skips the verification.
+    /// does that, and the others wait for its report. A retry skips the verification.
     async fn overwrite(&self) -> Result<()> {
         let progress = self.volume.status.restore_progress(self.source.request);
-        let has_failed = progress.is_some_and(|progress| progress.error.is_some());
         if progress.is_none() {
             let verified = if self.is_first() {
                 self.verify().await
@@ -115,11 +117,8 @@ impl Restore<'_> {
 
             // After this report the disk may have changed, so the restore is never abandoned.
             self.report(RestorePhase::Writing, None).await?;
-        } else if has_failed && self.is_first() && self.has_waiting_volumes()? {
-            // This is a retry, and the stored error does not tell whether the verification or the
-            // write has failed. The waiting volumes start writing once this one reports no error,
-            // so the backup must be verified before that.
-            self.verify().await?;
+        } else if let Some(last_error) = progress.and_then(|progress| progress.error.as_ref()) {
+            Box::pin(self.check_retry(last_error)).await?;
         }
 
         let _locks = self.node.volume_locks.lock(vec![self.volume.meta.uid]).await;
@@ -131,11 +130,49 @@ impl Restore<'_> {
         self.report(RestorePhase::Done, None).await
     }
 
-    /// Abandons the restore if the volume is intact, and otherwise has it retried.
+    /// Fails unless every other volume is bound to complete this restore too.
+    ///
+    /// A volume that has abandoned the restore keeps its content, so completing this one would let
+    /// the VM start with disks from different times. It stays incomplete until another restore.
+    async fn check_retry(&self, last_error: &Error) -> Result<()> {
+        // The refusal is final, because a later restore of the other volume replaces its report.
+        if last_error.field.as_deref() == Some(ABANDONED_FIELD) {
+            return Err(last_error.clone());
+        }
+        // A waiting volume may still abandon the restore.
+        if self.has_waiting_volumes()? {
+            return Err(last_error.clone());
+        }
+        let Some(abandoned) = self.abandoned_volume()? else { return Ok(()) };
+
+        let message = format!(
+            "{}; volume \"{}\" was not restored, so the disks would be from different times",
+            last_error.message,
+            abandoned.name()
+        );
+        let error = Error::conflict(message)
+            .at(ABANDONED_FIELD)
+            .hint("restore a backup in place again; the VM cannot start until then");
+        self.report(RestorePhase::Writing, Some(error.clone())).await?;
+        Err(error)
+    }
+
+    /// A volume that has abandoned this restore, if any.
+    fn abandoned_volume(&self) -> Result<Option<Object<Volume>>> {
+        let project = Some(project_of(self.key)?);
+        let volumes = object::list::<Volume>(&self.node.store.snapshot(), project);
+        Ok(volumes.into_iter().find(|volume| {
+            let progress = volume.status.restore_progress(self.source.request);
+            progress.is_some_and(|progress| progress.phase == RestorePhase::Abandoned)
+        }))
+    }
+
+    /// Abandons the restore if the volume is intact, and otherwise reports it as incomplete.
     async fn report_failed_verification(&self, error: Error) -> Result<()> {
         // A volume that an earlier restore left incomplete must stay unusable.
         let earlier = self.volume.status.restored.as_ref();
         if earlier.is_some_and(|earlier| earlier.phase == RestorePhase::Writing) {
+            let error = error.hint("the VM cannot start until a restore is complete");
             self.report(RestorePhase::Writing, Some(error.clone())).await?;
             return Err(error);
         }

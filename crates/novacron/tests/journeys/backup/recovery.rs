@@ -146,5 +146,11 @@ fn a_damaged_backup_overwrites_no_intact_disk_after_a_failed_restore() {
         volume["status"]["restored"].is_object()
     });
     assert_eq!(restored("log")["phase"], "abandoned");
+
+    // Completing only the first volume would let the VM start.
+    daemon.until(&["volume", "show", "web-root"], "the end of the retries", |volume| {
+        let message = volume["status"]["restored"]["error"]["message"].as_str();
+        message.is_some_and(|message| message.contains("volume \"log\" was not restored"))
+    });
     assert_eq!(restored("web-root")["phase"], "writing");
 }
