@@ -181,7 +181,10 @@ pub(crate) fn placement_constraints(
         devices: crate::compute::vm::devices::needs(state, &vm.spec)?,
         groups: group::members_by_group(state, project_ref, vm)?,
         policy: project.spec.placement,
+        // A stopped VM normally releases its CPUs and memory, and then needs none on its node.
         released: !reservation::is_required(state, vm),
+        // On a node that has not cleaned up after the VM left it, a leftover process could be
+        // mistaken for the new guest.
         excluded_nodes: nodes_pending_cleanup(vm),
         ..PlacementConstraints::default()
     };

@@ -65,6 +65,7 @@ pub(super) fn choose<'a>(
     vm: &Object<Vm>,
     primary: &Object<novacron_model::Node>,
 ) -> Option<&'a CandidateNode> {
+    // DRBD passes a 512-byte write on to the peer, where a disk with 4 KiB sectors would reject it.
     let sector_sizes_differ = |candidate: &CandidateNode| {
         new_pools(request.constraints)
             .any(|pool| pool.status.sector_sizes_differ(primary.name(), candidate.name.as_str()))

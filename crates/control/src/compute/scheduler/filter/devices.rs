@@ -23,6 +23,7 @@ pub(in crate::compute::scheduler) fn assigned<'a>(
         return Ok(Vec::new());
     }
 
+    // On its current node, the VM keeps the devices that it has, although they count as reserved.
     let own_devices: &[AssignedDevice] = match request.placement {
         Some(placement) if candidate.is_current_node(request) => &placement.devices,
         _ => &[],
