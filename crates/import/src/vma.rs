@@ -4,6 +4,7 @@
 //! clusters of any drives, in any order, and then has those of their blocks that are not zeros.
 //! Numbers are big-endian, except for the lengths of the header's blobs.
 
+use std::hash::{BuildHasher, RandomState};
 use std::io::{self, Read};
 use std::ops::Range;
 
@@ -42,8 +43,35 @@ pub struct Archive<R> {
     /// The text of the VM's `.conf`.
     pub configuration: String,
     pub drives: Vec<Drive>,
-    /// The number of clusters that have been read, by the ID of their drive.
-    clusters: [u64; 256],
+    /// The clusters that have been read, in the order of `drives`.
+    clusters: Vec<ClusterTally>,
+}
+
+/// Checks that a drive's cluster numbers are a permutation of `0..count`, in constant memory. A
+/// bitmap would take up to 512 MiB for each drive.
+///
+/// A sum of hashes does not depend on their order. The hash has a random key, so any other list of
+/// numbers has the same sum only with negligible probability.
+#[derive(Clone, Default)]
+struct ClusterTally {
+    hasher: RandomState,
+    count: u64,
+    /// The sum of the hashes of the recorded numbers.
+    sum: u128,
+    /// The sum of the hashes of `0..count`.
+    expected_sum: u128,
+}
+
+impl ClusterTally {
+    fn record(&mut self, cluster: u64) {
+        self.sum += u128::from(self.hasher.hash_one(cluster));
+        self.expected_sum += u128::from(self.hasher.hash_one(self.count));
+        self.count += 1;
+    }
+
+    fn is_permutation(&self) -> bool {
+        self.sum == self.expected_sum
+    }
 }
 
 /// A part of a drive that is not zeros.
@@ -128,10 +156,11 @@ impl<R: Read> Archive<R> {
             return Err(damaged("a drive has an impossible size"));
         }
 
-        Ok(Self { input, uuid: header[UUID].to_vec(), configuration, drives, clusters: [0; 256] })
+        let clusters = vec![ClusterTally::default(); drives.len()];
+        Ok(Self { input, uuid: header[UUID].to_vec(), configuration, drives, clusters })
     }
 
-    /// The data of the next extent; `None` after the last one, if no cluster is missing.
+    /// The data of the next extent; `None` after the last one, if each cluster came exactly once.
     pub fn next_extent(&mut self) -> Result<Option<Vec<Run>>> {
         let mut header = Vec::with_capacity(EXTENT_HEADER);
         (&mut self.input)
@@ -167,7 +196,7 @@ impl<R: Read> Archive<R> {
             return Err(damaged("a cluster is outside its drive"));
         }
 
-        self.clusters[usize::from(id)] += 1;
+        self.clusters[drive].record(cluster);
         for block in (0..16).filter(|block| mask >> block & 1 == 1) {
             let mut data = [0; BLOCK];
             self.input.read_exact(&mut data).map_err(unreadable)?;
@@ -188,8 +217,15 @@ impl<R: Read> Archive<R> {
     }
 
     fn check_complete(&self) -> Result<()> {
-        let is_complete =
-            |drive: &Drive| self.clusters[usize::from(drive.id)] >= drive.size.div_ceil(CLUSTER);
-        if self.drives.iter().all(is_complete) { Ok(()) } else { Err(damaged("it is truncated")) }
+        for (drive, clusters) in self.drives.iter().zip(&self.clusters) {
+            if clusters.count < drive.size.div_ceil(CLUSTER) {
+                return Err(damaged("it is truncated"));
+            }
+            // A drive without a size is saved memory, whose data is not used.
+            if drive.size > 0 && !clusters.is_permutation() {
+                return Err(damaged("a cluster is repeated"));
+            }
+        }
+        Ok(())
     }
 }

@@ -138,3 +138,14 @@ fn parse_archive(input: &[u8]) -> novacron_import::Result<()> {
 fn damaged_vma_archives_are_read_or_refused() {
     FUZZER.run(&[vma_sample()], |input| parse_archive(&with_checksums(input)).is_ok());
 }
+
+#[test]
+fn a_repeated_vma_cluster_does_not_replace_a_missing_one() {
+    let mut archive = vma_sample();
+    parse_archive(&with_checksums(&archive)).unwrap();
+
+    // The extent lists clusters 1 and 0. This is the last byte of the second number.
+    archive[VMA_HEADER + 55] = 1;
+    let error = parse_archive(&with_checksums(&archive)).unwrap_err();
+    assert!(error.message.contains("a cluster is repeated"), "{}", error.message);
+}
