@@ -155,8 +155,9 @@ pub(crate) fn plan(
         return snapshot_schedule::plan(state, vm_key, &vm, now);
     }
 
-    // The next two steps also run during a migration. `reservation::plan` then does nothing, and
-    // `port::plan` changes only the network ports, not the VM.
+    // `reservation::plan` releases the CPUs and memory of a stopped VM, and reserves them again for
+    // a start. It does nothing during a migration, and `port::plan` changes only the network ports,
+    // so both can precede the migration's step.
     let reservation_plan = reservation::plan(state, &vm, now)?;
     if reservation_plan.txn.is_some() {
         return Ok(reservation_plan);
@@ -174,9 +175,12 @@ pub(crate) fn plan(
         return Ok(Plan::commit(txn));
     }
 
+    // A snapshot restore that the node has finished is ended, and may return the VM to its old spec
+    // if it has failed.
     if let Some(txn) = restore::plan(state, &vm, now)? {
         return Ok(Plan::commit(txn));
     }
+    // `spec.run` follows a guest that has shut itself down, or has failed to stop, pause or resume.
     if let Some(txn) = sync_spec::plan(state, &vm, now)? {
         return Ok(Plan::commit(txn));
     }
@@ -201,6 +205,8 @@ pub(crate) fn plan(
         return removed_node::plan(state, vm_key, &vm, node, now, cache);
     }
 
+    // A VM with replicated volumes needs a node with current copies, and may need capacity reserved
+    // for a failover.
     let replica_plan = replicas::plan(state, vm_key, &vm, now)?;
     if replica_plan.txn.is_some() {
         return Ok(replica_plan);

@@ -17,7 +17,8 @@ use crate::index::{self, row};
 use crate::storage::storage_placement::LOCATION;
 use crate::storage::{encryption, volume};
 
-/// Adds an empty disk to a VM. Its volume is on the VM's node, and is deleted with the VM.
+/// Adds an empty disk to a VM. Its volume is on the VM's node, by default in the pool of the VM's
+/// first disk, and is deleted with the VM.
 pub fn add_disk(
     request: &mut Request<'_>,
     vm: &Object<Vm>,

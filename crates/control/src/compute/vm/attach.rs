@@ -204,6 +204,10 @@ fn reinsert_disk(vm: &mut Object<Vm>, disk: Disk) {
 }
 
 /// Detaches a volume from a VM. The volume is kept, even if it was created with the VM.
+///
+/// Refuses a volume that is part of a snapshot, because a restore needs all its disks. A VM with
+/// deletion protection also keeps its first disk and those that would be deleted with it, unless
+/// they are read-only.
 pub fn detach(
     request: &mut Request<'_>,
     vm: &Object<Vm>,

@@ -20,7 +20,8 @@ use crate::conflict::{self, Operation};
 use crate::storage::{volume, volume_copy};
 use crate::task;
 
-/// Creates a clone of this VM under a new name.
+/// Creates a VM with this VM's definition and copies of all its disks. The clone has its own name,
+/// SMBIOS UUID, and MAC and IP addresses. Forwarded ports and deletion protection are not cloned.
 pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) -> Result<Admitted> {
     vm.spec.driver.require(Capability::Clone)?;
     if vm.spec.driver.is_remote() {

@@ -35,7 +35,9 @@ pub(super) fn choose_labels(
     )]
 }
 
-/// Describes the load balancers and policies that select a VM by these labels.
+/// Describes the load balancers and policies that select a VM by these labels, for the warning that
+/// they will select a clone or a restored VM too. An empty selector is left out, because it does
+/// not depend on the labels.
 fn selecting_objects(state: &Snapshot, project: &ProjectRef, labels: &Labels) -> Vec<String> {
     let selects = |selector: &Labels| {
         !selector.is_empty() && selector.iter().all(|(key, value)| labels.get(key) == Some(value))

@@ -32,11 +32,14 @@ pub(super) fn plan(
     vm: &Object<Vm>,
     now: Time,
 ) -> Result<Option<Txn>> {
+    // `status.left` lists the VM's former nodes that have yet to clean up after it. The deletion
+    // waits for them, except for removed nodes and fenced ones that have no files to delete.
     if let Some(txn) = migration::drop_lost_cleanup(state, vm_key, vm) {
         return Ok(Some(txn));
     }
 
-    // The volumes stay until no guest can have them open, here or on a node that the VM has left.
+    // The volumes stay until no guest can have them open. The VM's node must have reported its
+    // cleanup, or be removed or fenced.
     let fenced_node = node(vm).filter(|node| fence::is_fenced(state, node));
     let is_cleaned = node(vm)
         .is_none_or(|node| storage_placement::is_cleaned_or_node_removed(state, vm_key, node));
@@ -47,6 +50,7 @@ pub(super) fn plan(
 
     let Some(mut txn) = next_step(state, vm_key, vm, now)? else { return Ok(None) };
     if let Some(fenced_node) = fenced_node {
+        // The node's cleanup was not awaited, so the commit must fail if it has returned meanwhile.
         fence::require_still_lost(&mut txn, state, fenced_node.as_str());
     }
     Ok(Some(txn))

@@ -85,8 +85,9 @@ pub(crate) fn create_from_backup(
     rows.extend(hardware::resolve_references(state, txn, &project, &mut spec, no_stored_vm)?);
 
     let (disks, volumes_by_disk) = create_volumes(request, txn, source, name, &mut spec)?;
-    // A pool that cannot fail over must not prevent the restore. `check_spec` repeats this check,
-    // so an error that is not about HA still refuses the request.
+    // If the VM could not fail over here, for example because of its pool, it is restored without
+    // HA. `check_spec` calls `ha::check` again, so an error that remains with HA off still refuses
+    // the request.
     if spec.ha != Ha::None
         && let Err(error) = ha::check(state, &project, &spec, &disks.created)
     {
