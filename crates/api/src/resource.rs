@@ -127,6 +127,7 @@ pub trait Operations: Send + Sync {
     async fn preview_create(
         &self,
         api: &Api,
+        state: &Snapshot,
         caller: &Caller,
         project: Option<&str>,
         body: Value,

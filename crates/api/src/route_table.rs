@@ -101,7 +101,9 @@ impl Row {
         visibility::authorize_create(api, caller, self, &body)?;
         alerting::prepare_draft(api, caller, self, project, &mut body)?;
         crate::autoscaling::check_queries(api, self.id, &body)?;
-        self.ops.preview_create(api, caller, project, body).await
+
+        let state = backup::keys::state_for_dry_run(api, caller, self.id, project, &body)?;
+        self.ops.preview_create(api, &state, caller, project, body).await
     }
 
     pub fn preview_patch(

@@ -6,8 +6,8 @@ use novacron_control::storage::catalogue::Published;
 use novacron_control::{Admitted, Request, Resource, commit_error};
 use novacron_model::backup::key::{BackupKeySpec, DEFAULT, ExportedBackupKey};
 use novacron_model::request::{Draft, DraftMeta};
-use novacron_model::{Backup, BackupKey, BackupPolicy, Error, Secret};
-use novacron_store::{Txn, object};
+use novacron_model::{Backup, BackupKey, BackupPolicy, Error, KindId, Secret};
+use novacron_store::{Snapshot, Txn, object};
 use serde_json::Value;
 
 use crate::audit::AuditedAction;
@@ -104,18 +104,52 @@ pub async fn generate_default(
 
     let audited = AuditedAction::on::<BackupKey>("create", DEFAULT);
     commit::admitted(api, caller, audited, project, |request| {
-        let scope = request.project.map(|project| project.meta.uid);
-        if object::get::<BackupKey>(request.state, scope, DEFAULT)?.is_some() {
-            return Ok((commit::nothing(), ()));
-        }
-
-        let meta = DraftMeta { name: DEFAULT.to_owned(), ..DraftMeta::default() };
-        let created = BackupKey::create(request, Draft { meta, spec: spec_of(&generate()?) })?;
+        let Some(created) = admit_default(request)? else { return Ok((commit::nothing(), ())) };
         check_admitted_after(request, &created.txn, &admit)?;
         Ok((created, ()))
     })
     .await?;
     Ok(())
+}
+
+/// The state on which to preview a creation. If the real request would generate the project's
+/// default key first, this is a private copy with such a key.
+pub fn state_for_dry_run(
+    api: &Api,
+    caller: &Caller,
+    kind: KindId,
+    project: Option<&str>,
+    draft: &Value,
+) -> ApiResult<Snapshot> {
+    let state = api.store.snapshot();
+    let key_name = match kind {
+        KindId::Backup => body::strict::<Draft<Backup>>(draft)?.spec.key,
+        KindId::BackupPolicy => body::strict::<Draft<BackupPolicy>>(draft)?.spec.key,
+        _ => return Ok(state),
+    };
+    if key_name.as_str() != DEFAULT {
+        return Ok(state);
+    }
+
+    let audited = AuditedAction::on::<BackupKey>("create", DEFAULT);
+    let created = commit::run_admission(api, &state, caller, audited, project, &mut |request| {
+        Ok(admit_default(request)?.unwrap_or_else(commit::nothing))
+    })?;
+    if created.txn.is_empty() {
+        return Ok(state);
+    }
+    Ok(state.after(&created.txn).map_err(|error| commit_error(&error))?)
+}
+
+/// Admits the creation of the project's default key; `None` if it exists.
+fn admit_default(request: &mut Request<'_>) -> ApiResult<Option<Admitted>> {
+    let scope = request.project.map(|project| project.meta.uid);
+    if object::get::<BackupKey>(request.state, scope, DEFAULT)?.is_some() {
+        return Ok(None);
+    }
+
+    let meta = DraftMeta { name: DEFAULT.to_owned(), ..DraftMeta::default() };
+    Ok(Some(BackupKey::create(request, Draft { meta, spec: spec_of(&generate()?) })?))
 }
 
 /// Checks that `admit` would succeed once `txn` is committed.

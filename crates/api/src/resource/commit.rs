@@ -4,7 +4,7 @@
 use novacron_control::cluster::data_key;
 use novacron_control::{Admitted, Request, admission};
 use novacron_model::{Error, Object, Project, Secret};
-use novacron_store::{CommitError, Txn, object};
+use novacron_store::{CommitError, Snapshot, Txn, object};
 use uuid::Uuid;
 
 use crate::audit::{self, AuditedAction};
@@ -38,7 +38,7 @@ pub async fn admitted<T: Send>(
 }
 
 /// A trait object, so that `commit` and `run_admission` are compiled once for all callers.
-pub(super) type Admit<'a> = dyn FnMut(&mut Request<'_>) -> ApiResult<Admitted> + Send + 'a;
+pub(crate) type Admit<'a> = dyn FnMut(&mut Request<'_>) -> ApiResult<Admitted> + Send + 'a;
 
 /// The internal error for an admission that succeeded without producing its value.
 pub(super) fn missing_result_error() -> Error {
@@ -54,7 +54,8 @@ async fn commit(
 ) -> ApiResult<Option<Uuid>> {
     let mut attempt = 1;
     loop {
-        let Admitted { txn, task } = run_admission(api, caller, audited, project, admit)?;
+        let Admitted { txn, task } =
+            run_admission(api, &api.store.snapshot(), caller, audited, project, admit)?;
         if txn.is_empty() {
             return Ok(task);
         }
@@ -67,29 +68,29 @@ async fn commit(
     }
 }
 
-/// Runs admission on a fresh snapshot, and completes its transaction without committing it.
-pub(super) fn run_admission(
+/// Runs admission on `state`, and completes its transaction without committing it.
+pub(crate) fn run_admission(
     api: &Api,
+    state: &Snapshot,
     caller: &Caller,
     audited: AuditedAction<'_>,
     project: Option<&str>,
     admit: &mut Admit<'_>,
 ) -> ApiResult<Admitted> {
-    let state = api.store.snapshot();
     let project: Option<Object<Project>> = match project {
         None => None,
         Some(name) => {
-            super::project_uid(&state, name)?;
-            Some(object::expect(&state, None, name)?)
+            super::project_uid(state, name)?;
+            Some(object::expect(state, None, name)?)
         }
     };
 
     let seal =
-        |secret: &Secret| entropy::seal(&data_key::current(&state, keys::ring(api)?)?, secret);
+        |secret: &Secret| entropy::seal(&data_key::current(state, keys::ring(api)?)?, secret);
     let now = entropy::now();
     let owner = caller.user.as_ref().map_or(&*caller.actor, |user| user.name.as_str());
     let mut request = Request {
-        state: &state,
+        state,
         now,
         actor: &caller.actor,
         owner,
@@ -103,15 +104,15 @@ pub(super) fn run_admission(
     // A worker has no replica and therefore neither quota counters nor all references.
     let has_replica = api.config.upstream.is_none();
     if has_replica {
-        admission::finalize(&state, &mut admitted.txn, now)?;
-        data_key::require_current_key(&state, &mut admitted.txn);
+        admission::finalize(state, &mut admitted.txn, now)?;
+        data_key::require_current_key(state, &mut admitted.txn);
     }
 
     audit::record(api, caller, audited, &request, &mut admitted)?;
 
     // A worker may not write the section that holds a task's trace.
     if has_replica && let Some(context) = novacron_trace::current() {
-        novacron_store::trace::attach(&mut admitted.txn, &state, &context.to_string())?;
+        novacron_store::trace::attach(&mut admitted.txn, state, &context.to_string())?;
     }
     Ok(admitted)
 }

@@ -5,6 +5,7 @@ use std::any::Any;
 use novacron_control::compute::scheduler;
 use novacron_control::{Admitted, Request, Resource, commit_error};
 use novacron_model::{Object, Vm, key};
+use novacron_store::Snapshot;
 
 use super::{RenderedObject, Target, commit, typed};
 use crate::audit::AuditedAction;
@@ -16,6 +17,7 @@ use crate::state::Api;
 /// that the scheduler would give it now.
 pub fn preview<K: Resource>(
     api: &Api,
+    state: &Snapshot,
     caller: &Caller,
     verb: &str,
     target: Target<'_>,
@@ -23,7 +25,7 @@ pub fn preview<K: Resource>(
 ) -> ApiResult<RenderedObject> {
     let audited = AuditedAction::on::<K>(verb, target.name);
     let mut rendered = None;
-    commit::run_admission(api, caller, audited, target.project, &mut |request| {
+    commit::run_admission(api, state, caller, audited, target.project, &mut |request| {
         let admitted = admit(request)?;
 
         let scope = request.project.map(|project| project.meta.uid);

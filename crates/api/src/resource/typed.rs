@@ -70,13 +70,15 @@ impl<K: Resource> Operations for Typed<K> {
     async fn preview_create(
         &self,
         api: &Api,
+        state: &Snapshot,
         caller: &Caller,
         project: Option<&str>,
         mut body: Value,
     ) -> ApiResult<RenderedObject> {
         let name = draft_name::<K>(&mut body)?;
         let entries = catalogue_if_named(api, &body).await;
-        dry_run::preview::<K>(api, caller, "create", Target { project, name: &name }, |request| {
+        let target = Target { project, name: &name };
+        dry_run::preview::<K>(api, state, caller, "create", target, |request| {
             admit_draft::<K>(request, &body, entries.as_deref())
         })
     }
@@ -90,7 +92,7 @@ impl<K: Resource> Operations for Typed<K> {
         if_match: &IfMatch,
     ) -> ApiResult<RenderedObject> {
         self.check_name(target.name)?;
-        dry_run::preview::<K>(api, caller, "update", target, |request| {
+        dry_run::preview::<K>(api, &api.store.snapshot(), caller, "update", target, |request| {
             let old = expect::<K>(request, target.name)?;
             if_match.check(&old)?;
             Ok(K::update(request, &old, patch::apply(&old, wanted)?)?)
@@ -155,11 +157,17 @@ impl<K: Resource> Operations for Typed<K> {
         let object = object::expect::<K>(&state, scope, target.name)?;
 
         let audited = AuditedAction::on::<K>("delete", target.name);
-        let admission =
-            commit::run_admission(api, caller, audited, target.project, &mut |request| {
+        let admission = commit::run_admission(
+            api,
+            &api.store.snapshot(),
+            caller,
+            audited,
+            target.project,
+            &mut |request| {
                 let old = expect::<K>(request, target.name)?;
                 Ok(K::delete(request, &old, options)?)
-            });
+            },
+        );
         let refusal = admission.err().map(|refused| refused.error);
 
         let mut preview = K::preview_delete(&state, &object);

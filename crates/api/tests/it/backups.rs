@@ -68,3 +68,18 @@ async fn only_an_accepted_request_generates_the_default_key() {
     server.post(&path("backup-policies"), policy).await.expect(StatusCode::CREATED);
     server.get(&path("backup-keys/default")).await.expect(StatusCode::OK);
 }
+
+#[tokio::test]
+async fn a_dry_run_neither_needs_nor_stores_the_default_key() {
+    let server = Server::start().await;
+    let repository = json!({"meta": {"name": "main"}, "spec": {"path": "/srv/main"}});
+    server.post("/v1/repositories", repository).await.expect(StatusCode::CREATED);
+
+    let path = "/v1/projects/default/backup-policies?dry_run=true";
+    let mut policy = json!({"meta": {"name": "nightly"}, "spec": {"repository": "main"}});
+    server.post(path, policy.clone()).await.expect(StatusCode::OK);
+    server.get("/v1/projects/default/backup-keys/default").await.expect(StatusCode::NOT_FOUND);
+
+    policy["spec"]["key"] = "absent".into();
+    assert!(server.post(path, policy).await.status.is_client_error());
+}
