@@ -101,8 +101,8 @@ impl Feed {
         }
 
         // A kind with hidden objects cannot resume: it is unknown who could see an object that has
-        // since been deleted. Tasks can, because their names are only UUIDs, and the CLI resumes a
-        // watch whenever it waits for one.
+        // since been deleted. Tasks resume until such a deletion comes up (see `queue_removal`),
+        // because the CLI resumes a watch whenever it waits for one.
         let must_relist =
             parts.iter().any(|part| part.may_hide_objects && part.row.kind != Task::KIND);
         // A revision that is still ahead means that the store was recreated.
@@ -191,13 +191,16 @@ impl Feed {
     /// Starts over with a new listing, after the store has compacted changes that were not sent.
     fn restart(&mut self) {
         let state = self.api.store.snapshot();
-        let revision = state.revision();
-        self.objects = self.api.store.watch(selection(&self.parts, &self.labels), revision);
         if self.events.is_some() {
             let stream = Selection::Stream(event::STREAM.to_owned());
-            self.events = Some(self.api.store.watch(stream, revision));
+            self.events = Some(self.api.store.watch(stream, state.revision()));
         }
+        self.relist(state);
+    }
 
+    /// Tells the watcher to discard its objects, and lists those in `state`.
+    fn relist(&mut self, state: Snapshot) {
+        self.objects = self.api.store.watch(selection(&self.parts, &self.labels), state.revision());
         self.known.clear();
         self.is_resumed = false;
         self.running.clear();
@@ -223,6 +226,11 @@ impl Feed {
                     self.queue_removal(object_key.as_str(), id);
                 }
                 Change::Entry { .. } => {}
+            }
+
+            // A new listing includes the remaining changes.
+            if self.listing.is_some() {
+                return;
             }
         }
     }
@@ -303,9 +311,13 @@ impl Feed {
         let Some(part) = self.part_of(object_key) else { return };
         let uid = self.known.remove(object_key);
 
-        // The notice would reveal the name of an object that is hidden from the watcher.
-        let may_have_been_sent = uid.is_some() || self.is_resumed;
-        if self.parts[part].may_hide_objects && !may_have_been_sent {
+        // The notice could reveal the name of an object that is hidden from the watcher.
+        if self.parts[part].may_hide_objects && uid.is_none() {
+            // The watcher may have the object from an earlier stream. A new listing removes it
+            // without naming it.
+            if self.is_resumed {
+                self.relist(self.api.store.snapshot());
+            }
             return;
         }
 

@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex};
 use async_trait::async_trait;
 use novacron_api::{Cluster, Invite};
 use novacron_model::task::{Live, step};
-use novacron_model::{ClusterView, Error, Result};
-use novacron_store::{MemStore, Put, Store, Txn};
+use novacron_model::{ClusterView, Error, Project, Result, Task};
+use novacron_store::{MemStore, Put, Store, Txn, object};
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 
@@ -266,4 +266,27 @@ async fn a_shutdown_ends_streams_and_frees_the_port() {
     while stream.next().await.is_some() {}
     let address = server.address;
     eventually(async || tokio::net::TcpListener::bind(address).await.ok()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_tenants_resumed_watch_does_not_name_a_deleted_node_task() {
+    let server = Server::start().await;
+    let ana = server.user("ana", &[("admin", json!({"project": "default"}))]).await;
+    server.register("n1").await;
+    let drain = server.post("/v1/nodes/n1/drain", json!({})).await.expect(StatusCode::ACCEPTED);
+
+    let state = server.store.snapshot();
+    let project = Some(object::expect::<Project>(&state, None, "default").unwrap().meta.uid);
+    let name = drain["meta"]["name"].as_str().unwrap();
+    let task = object::expect::<Task>(&state, project, name).unwrap();
+    let mut txn = Txn::new();
+    object::remove(&mut txn, &state, project, &task);
+    server.store.commit(txn).await.unwrap();
+
+    let path = format!("/v1/projects/default/tasks?watch=true&from={}", state.revision());
+    let request = server.anonymous(Method::GET, &path).bearer_auth(&ana);
+    let mut stream = Sse::of(request.send().await.unwrap());
+    for expected in ["reset", "synced"] {
+        assert_eq!(stream.next().await.unwrap().name, expected);
+    }
 }
