@@ -211,7 +211,9 @@ fn translate_nics(
             note(format!("network \"{from}\" → \"{name}\""));
         }
 
-        // A missing network is not an error here, because admission checks the finished spec.
+        // A network that blocks spoofing refuses a MAC address set in the spec, because a user
+        // could pose as another machine with it. A missing network is not an error here, because
+        // admission checks the finished spec.
         let blocks_spoofing =
             find_network(state, project, &name).is_some_and(|network| network.spec.filter);
         let needs_new_mac = request.new_macs || blocks_spoofing;
