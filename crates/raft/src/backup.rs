@@ -103,8 +103,8 @@ pub struct Backup {
 }
 
 impl Backup {
-    /// Reads a backup and verifies its checksums. The loaded state is already at the revision that
-    /// a restored store starts with.
+    /// Reads a backup of the store and verifies its checksums. The loaded state is ready for a
+    /// restore: its revision (the store's commit counter) is advanced by `REVISION_JUMP`.
     pub fn read(path: &Path) -> Result<Self, BackupError> {
         let display_path = || path.display().to_string();
         let io_error = |source| BackupError::Io { file: display_path(), source };

@@ -107,8 +107,9 @@ impl BackupDir {
     /// Moves the backup `name` to `kept/` before the caller replaces or deletes it, unless the new
     /// backup at `position` is known to supersede it.
     ///
-    /// Only a backup of the same history does, and a restore or a recovery begins another history.
-    /// A backup that is not superseded may have the only copy of a volume's key.
+    /// A history is an unbroken sequence of commits; a restore or a recovery begins a new one. The
+    /// new backup supersedes only those of its own history, up to its own revision. Any other
+    /// backup may have the only copy of a volume's encryption key.
     fn keep_unless_superseded(&self, name: &str, position: HistoryPosition<'_>) -> io::Result<()> {
         let path = self.dir.join(name);
         let kept_name = match Backup::read(&path).map(|backup| backup.head) {
@@ -118,7 +119,8 @@ impl BackupDir {
             Err(BackupError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
                 return Ok(());
             }
-            // This gives the interim backup, whose name has no date, a dated name too.
+            // The name comes from the creation time, because the interim backup (an extra one since
+            // the last daily backup) has no date in its name.
             Ok(head) => file_name(head.created),
             // An unreadable backup may be of any history.
             Err(_) => name.to_owned(),

@@ -98,9 +98,13 @@ impl Pipeline {
                 return unknown_outcome(why.clone());
             }
             queue.waiting.push_back(Pending { proposal, reply });
-            // `drain` waits for `idle`. Its watchers are woken only if the value changes.
+            // Mark the pipeline as busy, so that `drain` waits for this transaction. The closure
+            // returns the old value, so watchers are woken only if it was idle.
             self.idle.send_if_modified(|idle| std::mem::replace(idle, false));
-            !std::mem::replace(&mut queue.proposing, true)
+
+            let is_batch_in_flight = queue.proposing;
+            queue.proposing = true;
+            !is_batch_in_flight
         };
 
         // While a batch is in flight, its completion proposes the next one.

@@ -197,8 +197,8 @@ impl RaftLogStorage<TypeConfig> for Log {
         Ok(self.index().committed)
     }
 
-    /// Queues entries for the writer. `callback` is called once they are durable, or at once if
-    /// this member replicates them as the leader.
+    /// Queues entries for the background writer of the log files. `callback` is called once they
+    /// are durable, or at once if this member replicates them as the leader.
     async fn append<I>(
         &mut self,
         entries: I,
@@ -232,9 +232,9 @@ impl RaftLogStorage<TypeConfig> for Log {
         let send = |callback| self.writer.send(Command::Append { frames, callback });
         if is_replicating {
             send(None).map_err(|error| StorageIOError::write_logs(&error))?;
-            // The writer gets no callback: the leader acknowledges early, so that followers write
-            // in parallel. That is safe because it waits for its own disk before it applies an
-            // entry or announces its commit. A failed write surfaces there; see `durable`.
+            // The leader reports the write as complete early, so that followers write in parallel.
+            // That is safe because it waits for its own disk before it applies an entry or
+            // announces its commit. If the write fails, that wait returns the error.
             callback.log_io_completed(Ok(()));
         } else {
             send(Some(callback)).map_err(|error| StorageIOError::write_logs(&error))?;

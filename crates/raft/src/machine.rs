@@ -99,11 +99,13 @@ impl Machine {
         let shared = Arc::new(Shared {
             disk,
             space,
+            // The hub delivers the changes after this revision to watches.
             hub: Hub::new(state.revision()),
             state: Mutex::new(Arc::new(state)),
             applied: Mutex::new(applied),
             snapshot: Mutex::new(meta),
             snapshot_bytes: AtomicU64::new(bytes),
+            // `due` signals that a snapshot is due, and `building` is held while one is written.
             due: Arc::default(),
             building: tokio::sync::Mutex::default(),
             stopping: AtomicBool::new(false),

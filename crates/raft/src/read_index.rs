@@ -94,9 +94,11 @@ impl Reads {
         }
     }
 
-    /// Asks the other voters whether they still hold this leader's vote. Returns the vote as soon
-    /// as a quorum does. `None` if this member is not the leader, or if too few voters confirm in
-    /// time.
+    /// Confirms that this member is still the leader, for a linearizable read. It asks the other
+    /// voters whether their stored vote (term and candidate) is still this leader's. If that holds
+    /// for a quorum, no other leader has been elected, and the vote is returned.
+    ///
+    /// Returns `None` if this member is not the leader, or if too few voters confirm in time.
     async fn confirm_with_quorum(&self) -> Option<Vote> {
         let vote = self.log.leading()?;
         let request = encode(&Request::Confirm(vote), &[]).ok()?;

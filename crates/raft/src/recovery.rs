@@ -45,7 +45,8 @@ impl Survivor {
         read
     }
 
-    /// Loads the snapshot and replays the whole log after it.
+    /// Reads the store of a member that has survived a permanent loss of quorum: loads its
+    /// snapshot, and replays the whole log after it.
     fn read_from_disk(disk: &RealDisk) -> Result<Self, OpenError> {
         // Check first, or `recover` would create an empty store.
         if Meta::read(disk)?.is_none() {
@@ -102,8 +103,11 @@ impl Survivor {
         &self.voters
     }
 
-    /// Creates a store with this survivor's state in a directory that has none. Its only voter is
-    /// `options.node`. The transaction `first` is applied to the state before it is written.
+    /// Recovers from a permanent loss of quorum: creates a store with this surviving member's
+    /// state, whose only voter is `options.node`. The transaction `first`, which records the
+    /// recovery, is applied to the state before it is written.
+    ///
+    /// `dir` must hold no store. An error can leave a partial one, so use a staging directory.
     pub fn create_store(self, dir: &Path, options: &Options, first: &Txn) -> Result<(), OpenError> {
         // The lost members may have issued later revisions. The jump skips those, so that a client
         // that holds one is not treated as up to date.

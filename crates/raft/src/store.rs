@@ -91,8 +91,9 @@ impl RaftStore {
         Self::open_on(Arc::new(disk), options, peers).await
     }
 
-    /// Recovers the store on any disk, and starts Raft and the background tasks. See
-    /// [`RaftStore::open_member`] for when it is ready.
+    /// Opens the store on a real or simulated disk, and starts Raft and the background tasks. A
+    /// single voter leads and has applied its log when this returns. Any other member returns
+    /// without waiting for a leader.
     pub async fn open_on(
         disk: Arc<dyn Disk>,
         options: Options,
@@ -112,6 +113,7 @@ impl RaftStore {
         let (writer, index, log_thread) =
             Writer::start(disk.clone(), space.clone(), recovered, on_failure).map_err(io_error)?;
         let log = Log::new(disk.clone(), index, writer);
+        // Raft takes the log. Through this handle, the other parts see how much of it is on disk.
         let durable = log.durable();
 
         let (machine, shared) =
@@ -608,8 +610,8 @@ async fn start_raft(
         raft.initialize(members).await.map_err(|error| failed(&error))?;
         tracing::info!(member = options.node, "initialized Raft as the only voter");
     } else if is_only_voter(&raft) {
-        // A member never leads again in a term that it led before its restart, so even the only
-        // voter needs an election.
+        // Even the only voter needs an election. A restarted leader never resumes its term, because
+        // it could reuse the ids of entries that it had replicated but not yet written.
         raft.trigger().elect().await.map_err(|error| failed(&error))?;
     }
 

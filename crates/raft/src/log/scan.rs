@@ -128,8 +128,8 @@ fn has_hole(bytes: &[u8], extent: &Range<usize>) -> bool {
         let bytes_after_extent = (start + sector.len()).saturating_sub(extent.end);
         let zeros_in_extent = trailing_zeros.saturating_sub(bytes_after_extent);
 
-        // A shorter run counts if the whole sector is zero, or nothing was written after the
-        // extent.
+        // The extent may end only a few bytes into a hole. So a shorter run counts if the zeros
+        // continue: they fill the whole sector, or the rest of the segment.
         let sector_is_zero = start.is_multiple_of(SECTOR) && trailing_zeros == sector.len();
         let rest_is_zero = || is_zero(&bytes[extent.end.min(bytes.len())..]);
         if zeros_in_extent >= MIN_ZERO_RUN
