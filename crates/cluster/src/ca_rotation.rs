@@ -58,7 +58,9 @@ impl ClusterCa for Member {
 }
 
 impl Member {
-    /// Takes all members through the rotation, one step at a time.
+    /// Replaces the cluster's CA with `new` in three steps: all members trust it, switch to its
+    /// certificates, and retire the old CA. Replicas (members with a copy of the Raft store) get
+    /// the CA's private key; workers (all other members) do not.
     ///
     /// An error needs no rollback: at every point, each member trusts the certificates of all
     /// others, and a new rotation can start from there.
@@ -90,8 +92,9 @@ impl Member {
         self.broadcast(&replicas, &with_key).await?;
         self.broadcast(&workers, &RotationStep::Switch { serial, ca: ca(), key: None }).await?;
 
-        // This step also ends the connections that only the old CA vouches for, except those with a
-        // key in `members`: a migration may depend on one.
+        // This step also closes connections that were authenticated with the old CA. Those of the
+        // current members stay open, because a migration may depend on one. `members` identifies
+        // them by number and key fingerprint.
         info!(serial, "retiring the old CA");
         self.broadcast(all, &RotationStep::Retire { serial, ca: ca(), members }).await.map(drop)
     }

@@ -71,6 +71,7 @@ impl Member {
             trusted_cas: Mutex::new(trusted_cas),
             identity,
             key,
+            // These are the cluster's data encryption keys, whereas `key` is this member's TLS key.
             keys: Arc::new(KeyFile::open(data)?),
             peers: PeerDirectory::new(connections),
             peer_services: PeerServices::default(),

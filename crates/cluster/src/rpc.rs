@@ -248,7 +248,8 @@ impl ReplicaRpcHandler {
                 None => member::join(&mut request, &token_hash, joining),
             };
             let joined = match planned {
-                // A rejoin is refused until the leader notices that the old daemon has stopped.
+                // A rejoin is refused while the worker still appears to renew its lease. The leader
+                // needs a moment to notice that the worker's previous daemon has stopped.
                 Err(error) if error.code == Code::Unavailable && Instant::now() < deadline => {
                     sleep(POLL_INTERVAL).await;
                     continue;

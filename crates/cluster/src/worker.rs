@@ -60,6 +60,9 @@ pub struct Worker {
 
 impl Worker {
     /// Loads the worker's TLS identity and prepares its link to the replicas, without connecting.
+    ///
+    /// A worker is a member without a copy of the Raft store. `guests` lists the VMs that may be
+    /// running here, so that a replica can check whether they now belong to other nodes.
     pub fn open(
         config: &ClusterConfig,
         data: &Path,
@@ -110,8 +113,9 @@ impl Worker {
         }
     }
 
-    /// Keeps the worker's certificate and list of replicas up to date. Returns once the node has
-    /// been promoted and its data directory is that of a replica.
+    /// Keeps the worker's certificate and its list of replicas (the members with a copy of the Raft
+    /// store) up to date. Returns once the cluster has promoted this node to a replica, and its
+    /// data directory has been converted for that role.
     pub async fn run_until_promoted(&self, store: &dyn Store) {
         let mut known_replicas = None;
         loop {
@@ -148,7 +152,7 @@ impl Worker {
             }
 
             if changes.next().await.is_none() {
-                // The store has closed. The caller would take a return for a promotion.
+                // The store has closed. Never return, because that would signal a promotion.
                 return std::future::pending().await;
             }
         }
