@@ -70,7 +70,8 @@ impl ControlLoop {
             // later.
             drop(state);
 
-            // The audit checks the store's counters against its objects.
+            // Start with an audit, which compares the stored totals of node allocations and quota
+            // usage with the objects that they count.
             self.audit_at = self.clock.now();
             loop {
                 self.audit_if_due().await;
@@ -85,7 +86,8 @@ impl ControlLoop {
                         Some(Err(_)) => break,
                         Some(Ok(changes)) => self.on_changes(&changes),
                     },
-                    // `next_timer` is the present while any object is still queued.
+                    // While any object is still queued, `next_timer` returns the current time, so
+                    // this does not sleep.
                     () = sleep_until(&*self.clock, self.next_timer().min(self.audit_at)) => {}
                 }
             }
@@ -124,8 +126,9 @@ impl ControlLoop {
         self.queue.insert(key.clone());
     }
 
-    /// Plans a limited number of queued objects against one snapshot, and commits the plans.
-    /// Objects whose plans cannot be committed are queued again.
+    /// Reconciles a limited number of queued objects against one snapshot. The planner (controller)
+    /// of each object returns a plan: an optional transaction to commit, and an optional time at
+    /// which to reconcile it again. Objects whose plans cannot be committed are queued again.
     async fn reconcile(&mut self) {
         // `sweep` is the rest of the previous queue. It is finished first, so that objects that
         // keep changing cannot starve the others.

@@ -29,7 +29,8 @@ impl HistoryMirror {
         while_leading(&self.store, || mirror(&self.sync, &self.url, &report)).await;
     }
 
-    /// Reports a change in the mirror's health to the log and as a cluster event.
+    /// Reports that copying the history database to PostgreSQL has begun to fail or has recovered,
+    /// in the log and as a cluster event. A failure to store the event is not retried.
     fn report(&self, status: MirrorStatus) {
         let (level, kind, text) = match status {
             MirrorStatus::Failing(reason) => {

@@ -139,6 +139,7 @@ impl Leases {
         call_leader: impl FnOnce(Peer) -> F,
     ) -> RenewResponse {
         let members = store.known_members();
+        // The lease keeps other nodes from starting this node's VMs, so a sole member needs none.
         if members.len() <= 1 {
             return RenewResponse::Alone;
         }
@@ -260,8 +261,11 @@ async fn monitor_leases(leases: &Leases, store: &RaftStore) {
     tokio::join!(watch_quorum, watch_health);
 }
 
-/// Starts a tenure if one is due, and otherwise commits the changes of the nodes' health. A tenure
-/// is the record of the leader and its lease length, without which it grants no lease.
+/// Starts a tenure if one is due. Otherwise commits the changes of the nodes' health that follow
+/// from their lease renewals.
+///
+/// A tenure is the stored record of the leader and its lease length, without which it grants no
+/// lease. One is due when either changes, and when earlier, longer leases have expired.
 async fn check_leases(leases: &Leases, store: &RaftStore) -> Result<()> {
     // Without a quorum no node can renew, so silence says nothing about it. A transaction that
     // declared it lost would wait in the log, and commit as soon as the quorum is back.
@@ -294,7 +298,8 @@ async fn check_leases(leases: &Leases, store: &RaftStore) -> Result<()> {
         }
     }
 
-    // This stores how long each suspension of HA still lasts, and deletes those that have run out.
+    // While HA is suspended, guests keep running without contact with the cluster. This stores each
+    // suspension's remaining time, from which a new leader continues, and deletes expired ones.
     if !suspensions_txn.is_empty() {
         commit(store, suspensions_txn).await?;
     }

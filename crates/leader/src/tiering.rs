@@ -83,9 +83,11 @@ impl Tiering {
         while_leading(&self.store, || self.lead()).await;
     }
 
-    /// Evaluates each tiering policy once per step (its sampling period), and again when its spec
-    /// changes or its time window opens or closes. Runs until it is dropped at the end of the term.
+    /// Runs the tiering policies, which move volumes between faster and slower pools, until it is
+    /// dropped at the end of this leader's term. A policy is evaluated once per step (its sampling
+    /// period), and again when its spec changes or its time window opens or closes.
     async fn lead(&self) {
+        // A new leader may not have applied all of its predecessor's commits yet.
         self.store.catch_up().await;
         let cache = HistoryCache::default();
         let mut evaluated: BTreeMap<Uuid, EvaluationInputs> = BTreeMap::new();

@@ -60,11 +60,14 @@ impl Forecasts {
         let mut seen = Vec::new();
         for (position, target) in policy.targets.iter().enumerate() {
             let signal = Signal::new(target.metric, target.query.as_deref());
+            // Targets with the same signal share a predictor, which must get each sample only once.
             if seen.contains(&signal) {
                 continue;
             }
             seen.push(signal.clone());
 
+            // Different queries can have the same metric name, so the target's position keeps their
+            // series apart.
             let metric = target.metric.as_str();
             let name = if target.metric.is_query() {
                 format!("{metric}{position}")
@@ -127,6 +130,7 @@ async fn restore_predictor(
     let mut predictor = DemandPredictor::new(millis(policy.interval), policy.season.map(millis));
     let (step, history_ms) = predictor.history_needed();
 
+    // `max` merges the series that different leaders have published into one.
     let selector = format!("{LOAD}{{scaling_group=\"{}\",metric=\"{metric}\"}}", group.name());
     let expression = format!("max(avg_over_time({selector}[{step}ms]))");
     let resolution = Duration::from_millis(step.unsigned_abs());

@@ -106,8 +106,9 @@ async fn change_power(control: &PowerControl, pending: &PendingOperation) -> Res
 
     match bmc.power_state().await {
         Ok(PowerState::On) => return Ok(()),
-        // Before a power-on, `record_off` stores a marker that keeps fencing and a new leader from
-        // cutting the power during the boot. A plain power-on stores it here; a cycle did so above.
+        // If the operation ends with a power-on, `record_off` also marks the machine as about to
+        // boot, so that neither fencing nor a new leader cuts the power again. A cycle has stored
+        // that marker above.
         Ok(PowerState::Off) if action == PowerAction::On => {
             commit(control, |state, now| pending.record_off(state, now)).await?;
         }
