@@ -52,9 +52,10 @@ pub fn check(
     Ok(report)
 }
 
-/// Checks whether the VMs that an import plan selects can be imported. Those whose cutover has
-/// begun are skipped. Returns the report, and the status entries that a start would store for the
-/// VMs that are new to the plan.
+/// Checks whether the VMs that an import plan selects can be imported. `inspection` is what their
+/// hypervisor has just reported. A VM is skipped if its cutover, the switch from the source VM to
+/// its local copy, has begun. Returns the report, and the status entries that starting the plan
+/// would store for the VMs that are new to it.
 pub(super) fn evaluate(
     state: &Snapshot,
     plan: &Object<BulkImport>,
@@ -91,8 +92,8 @@ pub(super) fn evaluate(
             continue;
         }
 
-        // The entry is checked as another start would leave it. That changes only a failed one,
-        // which adopts the plan's current settings for reading the disks.
+        // Starting the plan again retries a failed VM with the plan's current settings for reading
+        // the disks, so such a VM is checked with those settings.
         let known = known.map(|entry| restarted(&plan.spec, entry));
         let source = inspection.sources.get(&selected.vm.id);
         report.vms.push(checker.check_vm(selected, known.as_ref(), source));
@@ -199,7 +200,8 @@ impl Checker<'_> {
         self.check_source(source, known, &mut checked);
 
         let error = match known {
-            // This applies `ignore_capacity` itself, because it checks more than capacity.
+            // `check_copy` leaves out the errors that `ignore_capacity` waives, so any error that
+            // it returns counts.
             None => self.check_copy(selected, source, &mut checked).err(),
             Some(entry) => {
                 // The check also fills in `checked.node`, so it runs even if its result is ignored.
@@ -213,7 +215,8 @@ impl Checker<'_> {
 
     /// Decides how the source is copied, and records what would keep its disks from being read. A
     /// warm copy reads them while the source runs, and a cold copy only after it has been shut
-    /// down.
+    /// down. For datastores that lock the disks of a running VM, a warm copy can read them from the
+    /// export of a snapshot.
     fn check_source(&self, source: &SourceVm, known: Option<&ImportedVm>, checked: &mut CheckedVm) {
         checked.power = source.power;
         checked.used = source.used;
@@ -229,7 +232,8 @@ impl Checker<'_> {
         let exports_snapshot =
             is_warm && known.map_or(spec.export_snapshot, |entry| entry.export_snapshot);
 
-        // Any snapshot on the source is an obstacle, except the one that this import has taken.
+        // A source with snapshots is not supported. This import's own snapshot is exempt, because
+        // the import removes it before it reads the disks.
         let own_snapshot = known.and_then(|entry| entry.vm_uid).map(snapshot_name);
         checked.errors = source.disk_read_errors(is_warm, own_snapshot.as_deref());
         let at_cutover = false;
@@ -261,10 +265,10 @@ impl Checker<'_> {
         }
     }
 
-    /// For a VM that is in the plan already, reserves pool space in the preview for the data that
-    /// has yet to be transferred, and sets `checked.node`. Fails if a pool is too full, or if the
-    /// copy (the local VM that receives the data) or one of its volumes cannot be read. Reserves
-    /// nothing if the copy has been deleted or has no node.
+    /// For a VM that is in the plan already, reserves pool space in the dry run's simulated state
+    /// for the data that has yet to be transferred, and sets `checked.node`. Fails if a pool is too
+    /// full, or if the copy (the local VM that receives the data) or one of its volumes cannot be
+    /// read. Reserves nothing if the copy has been deleted or has no node.
     fn check_remaining_space(
         &mut self,
         entry: &ImportedVm,
@@ -274,7 +278,8 @@ impl Checker<'_> {
         let project = ProjectRef::of(self.state, self.plan)?;
         check_no_unreadable_copy(self.state, &project, entry)?;
 
-        // Until the copy has been created and placed, its draft and its initial node stand in.
+        // Until the copy has been created and placed, use the spec (`draft`) and the node that were
+        // planned for it.
         let copy = find_copy(self.state, &project, entry);
         let spec = copy.as_ref().map(|copy| &copy.spec).or(entry.draft.as_deref());
         let Some(spec) = spec else { return Ok(()) };
@@ -396,9 +401,10 @@ impl Checker<'_> {
         }
     }
 
-    /// Places a VM with this spec in the preview, and returns its node. That is the scheduler's
-    /// choice if the node can run import jobs, and otherwise the first such node that fits. Workers
-    /// cannot, because they cannot decrypt the hypervisor's password.
+    /// Places a VM with this spec in `self.preview`, the dry run's simulated state, and returns its
+    /// node. That is the scheduler's choice if the node can run import jobs, and otherwise the
+    /// first such node that fits. Workers (nodes without a replica of the store) cannot run them,
+    /// because they cannot decrypt the hypervisor's password.
     fn place_as(&mut self, name: &Name, spec: &VmSpec) -> Result<Name> {
         let nodes = job_nodes(self.state);
         let wanted = self.plan.spec.node.clone();

@@ -73,6 +73,11 @@ impl VmReconciler<'_, '_> {
 
     /// Waits for the job of the cutover's current step, and then begins the next step. On an error,
     /// the caller fails the cutover, and has the source started again if its shutdown has begun.
+    ///
+    /// A cutover replaces the source VM with its local copy. It transfers the disks while the
+    /// source runs (`Prepare`; not for a cold copy), shuts the source down, transfers what remains,
+    /// converts the guest if requested, and starts the copy. It fails if the job's node is silent
+    /// for too long; a shorter silence is only shown as the wait reason.
     fn next_cutover_step(&mut self) -> Result<()> {
         self.check_node_responds()?;
 
@@ -169,10 +174,12 @@ impl VmReconciler<'_, '_> {
         Ok(())
     }
 
-    /// Waits until the copy's node reports the result of the start. The cutover is undone
-    /// automatically only if no guest has run, because a guest's writes never reach the source. In
-    /// the other cases, `complete` hands the copy to its users and leaves the source off, also when
-    /// it is given an error.
+    /// The last step of a cutover: the source VM is off, and its local copy has been asked to
+    /// start. Waits until the copy's node reports the result.
+    ///
+    /// The cutover is undone automatically only if no guest has run, because returning to the
+    /// source would lose the guest's writes. In the other cases, `complete` hands the copy to its
+    /// users and leaves the source off, also when it is given an error.
     pub(super) fn await_start(&mut self) -> Result<()> {
         let Ok(copy) = self.copy() else {
             return self.complete(Some("its copy was deleted while it started".to_owned()));
@@ -324,8 +331,9 @@ impl VmReconciler<'_, '_> {
         self.end_rollback(failure)
     }
 
-    /// Ends a rollback, and the failed cutover that led to it, if any. `failure` says why the
-    /// source could not be started.
+    /// Ends a rollback, which returns from the imported VM (the copy) to its source. It runs after
+    /// a failed cutover or at a user's request, so both requests are ended; `finish` ignores one
+    /// that does not exist. `failure` says why the source could not be started.
     fn end_rollback(&mut self, failure: Option<String>) -> Result<()> {
         // A cutover that was cancelled has stored no error.
         let cause = self.entry.error.clone().unwrap_or_else(|| CANCELLED.to_owned());
@@ -338,7 +346,8 @@ impl VmReconciler<'_, '_> {
         };
         self.finish(Action::Cutover, Some(format!("{cause}; {outcome}")));
 
-        // Only the rollback's job reads this flag, which makes it discard the disks' checkpoints.
+        // `start_failed` told the rollback's job to forget which data has been transferred, since a
+        // failed start may have changed the copy's disks. That job has ended.
         self.entry.start_failed = false;
         self.finish(Action::Rollback, failure.clone());
 
