@@ -2,7 +2,7 @@
 
 mod trial;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use novacron_model::network::uplink::{self, UplinkLink, UplinkMode, UplinkNode, 
 use novacron_model::{Error, Network, Node as NodeKind, Object, Result, Uplink, key};
 use novacron_network::uplinks::{DesiredUplink, ObservedUplink, UplinkSettings};
 use novacron_store::{Key, Selection, Snapshot, object};
+use serde::Deserialize;
 use tokio::time::sleep;
 use tracing::Instrument;
 use uuid::Uuid;
@@ -79,7 +80,7 @@ async fn reconcile(node: &Node, state: &Snapshot, rollbacks: &mut Rollbacks) -> 
 
     let uplinks = read_all(state)?;
     let desired: Vec<_> =
-        uplinks.iter().map(|uplink| desired_uplink(node, state, uplink)).collect();
+        uplinks.iter().map(|uplink| desired_uplink(node, state, uplink)).collect::<Result<_>>()?;
     let observed = match node.config.network.uplinks() {
         Some(driver) => driver.reconcile(desired.clone()).await,
         None => Err(Error::unsupported("the node cannot configure its host's links")),
@@ -120,19 +121,38 @@ fn read_all(state: &Snapshot) -> Result<Vec<Object<Uplink>>> {
     specs.filter_map(|record| object::by_key(state, record.key.as_str()).transpose()).collect()
 }
 
-fn desired_uplink(node: &Node, state: &Snapshot, uplink: &Object<Uplink>) -> DesiredUplink {
-    let tag = |network_key: &Key| {
-        let spec = object::get_spec::<Network>(state, network_key.as_str()).ok()??.spec;
-        if spec.uplink?.as_str() == uplink.name() { spec.vlan } else { None }
-    };
-
+fn desired_uplink(node: &Node, state: &Snapshot, uplink: &Object<Uplink>) -> Result<DesiredUplink> {
     let nics = uplink.spec.nics_of(node.name()).to_vec();
-    DesiredUplink {
+    Ok(DesiredUplink {
         name: uplink.name().to_owned(),
         uid: uplink.meta.uid,
         settings: UplinkSettings { nics, bond: uplink.spec.bond, mtu: uplink.spec.mtu },
-        vlans: super::network_keys(state).iter().filter_map(tag).collect(),
+        vlans: vlan_tags(state, uplink.name())?,
+    })
+}
+
+/// The VLAN tags of an uplink's networks. The driver removes all other VLANs, so this decodes only
+/// the two fields that it needs, and fails if they are unreadable.
+fn vlan_tags(state: &Snapshot, uplink: &str) -> Result<BTreeSet<u16>> {
+    #[derive(Deserialize)]
+    struct NetworkRecord {
+        spec: VlanFields,
     }
+    #[derive(Deserialize)]
+    struct VlanFields {
+        uplink: Option<String>,
+        vlan: Option<u16>,
+    }
+
+    let mut tags = BTreeSet::new();
+    for network_key in super::network_keys(state) {
+        if let Some(network) = state.read::<NetworkRecord>(network_key.as_str())?
+            && network.spec.uplink.as_deref() == Some(uplink)
+        {
+            tags.extend(network.spec.vlan);
+        }
+    }
+    Ok(tags)
 }
 
 /// Stands in for an uplink that could not be observed. That is no fault on a node without its NICs.
@@ -258,4 +278,24 @@ pub(super) fn check(
         "uplink \"{name}\" {problem} on node \"{}\"",
         node.name()
     ))))
+}
+
+#[cfg(test)]
+mod tests {
+    use novacron_store::{MemStore, Put, Store, Txn};
+    use serde_json::json;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_undecodable_network_keeps_its_vlan() {
+        let network_key = Key::from(key::object::<Network>(Some(Uuid::from_u128(1)), "app"));
+        let record = json!({"spec": {"kind": 0, "uplink": "lan", "vlan": 20}});
+        let mut txn = Txn::new();
+        txn.puts.push(Put::json(network_key, &record).unwrap());
+        let store = MemStore::new();
+        store.commit(txn).await.unwrap();
+
+        assert_eq!(vlan_tags(&store.snapshot(), "lan").unwrap(), BTreeSet::from([20]));
+    }
 }
