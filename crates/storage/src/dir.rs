@@ -188,6 +188,7 @@ impl DirPool {
         let geometry = wanted.geometry(size);
         let format = wanted.format;
 
+        // Only a qcow2 volume gets a backing file, and in a shared pool only one inside the pool.
         // The backing file's name is relative to the volume's final place, not to `path`.
         let backing = match self.backing_of(wanted) {
             Some(base) => {

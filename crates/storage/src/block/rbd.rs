@@ -250,10 +250,13 @@ impl Sharing for Rbd {
         self.change(&["image-meta", "set", &self.spec(name), key, value], TIMEOUT).await
     }
 
-    /// Blocklists the image's watchers, the owners of its locks and its recorded clients.
+    /// Fences the image's clients, so that Ceph rejects their further I/O. It blocklists the
+    /// watchers, the lock owners, and the clients that `record_clients` stored in the image's
+    /// metadata before their guest was frozen.
     ///
-    /// A client that Ceph has not heard from for 30 s is no longer a watcher, but keeps its lock. If
-    /// it has never written, it has no lock either, and only the record names it.
+    /// All three are needed. A client that Ceph has not heard from for 30 s is no longer a watcher,
+    /// but keeps its lock. If it has never written, it has no lock either, and only the record
+    /// names it.
     async fn evict_clients(&self, name: &str) -> Result<()> {
         // A query returns `None` for a missing image, which has no clients.
         let status = self.query(&["status"], name).await?.unwrap_or_default();

@@ -31,9 +31,12 @@ pub fn folder(pool: &Path, volume: Uuid) -> PathBuf {
     pool.join(FOLDER).join(volume.to_string())
 }
 
-/// Records that a VM opens the volume with this epoch, and removes the claims that this one
-/// supersedes. Fails if the VM has a claim with a later epoch, which means that another node has
-/// taken it over. On a full pool, it may succeed without a record.
+/// Records a VM's claim on a volume of a shared pool, so that two nodes do not run the VM at once.
+/// A claim is an empty file named after the VM and its epoch, a fencing token that increases
+/// whenever the VM moves to another node. Older claims and those of other VMs are removed.
+///
+/// Fails if the VM has a claim with a later epoch, which means that another node has taken it over.
+/// On a full pool, it may succeed without a record.
 pub fn claim(pool: &Path, volume: Uuid, claim: &Claim) -> Result<()> {
     let folder = folder(pool, volume);
     let own = folder.join(name(claim));

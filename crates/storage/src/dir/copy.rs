@@ -76,8 +76,11 @@ impl DirPool {
         .await
     }
 
-    /// Receives a volume's file, adapts it to this pool, and replaces the volume with it. See
-    /// [`DirPool::receive_volume`].
+    /// Receives the file of a volume that is moving here, points it at this pool's copy of its base
+    /// image, and returns its final path. `keep` selects all content or only the qcow2 snapshots.
+    ///
+    /// An existing file is replaced, but not atomically. Callers first ensure with
+    /// [`DirPool::prepare_incoming`] that such a file can only be a leftover of the same move.
     pub(super) async fn receive_file(
         &self,
         wanted: &VolumeRequest,
@@ -136,8 +139,8 @@ async fn reflink(from: &BackingImage, to: &Path, cluster_size: Bytes) -> Result<
     blocking(move || {
         let source = File::open(&from.path).map_err(io_error::at(&from.path, "read"))?;
         if from.format == DiskFormat::Qcow2 {
-            // The copy must not contain internal snapshots that do not belong to its VM. And a
-            // reflink cannot change the cluster size.
+            // A reflink would copy the internal snapshots, which belong to the original's VM, and
+            // cannot change the cluster size.
             let header = qcow2::Header::read(&source)?;
             if header.snapshots > 0 || header.cluster_size != cluster_size {
                 return Ok(false);
