@@ -57,8 +57,12 @@ pub(crate) fn plan(
     plan_for_lost_node(state, &node, vms, now, cache)
 }
 
-/// Fails over the first of `vms` that can move. If none can, records why each of them stays. `vms`
-/// are in restart order. The planner runs again for the remaining ones after each failover.
+/// Fails over the first of `vms` that can move. If none can, records why each of them stays, and
+/// wakes up for the earliest retry. `vms` are in restart order. The planner runs again for the
+/// remaining ones after each failover.
+///
+/// A running VM with a SAN volume moves only once the node is fenced (confirmed to be off), because
+/// the host's kernel may send queued writes even after the guest has stopped.
 fn plan_for_lost_node(
     state: &Snapshot,
     node: &Object<Node>,

@@ -254,7 +254,8 @@ pub(crate) fn plan(state: &Snapshot, hypervisor_key: &str, now: Time) -> Result<
     require_unchanged(&mut txn, None, &hypervisor);
     require_unchanged_record(&mut txn, state, &key::section(hypervisor_key, GATEWAY));
     if let Some(old) = old {
-        // The old gateway gets no new lease while this record says that it is lost.
+        // A gateway may call the hypervisor only while it holds its node lease, and a lost node has
+        // none. If the old one returns first, this commit fails, so the two never act at once.
         let node_key = key::object::<Node>(None, old.node.as_str());
         require_unchanged_record(&mut txn, state, &key::section(&node_key, HEALTH));
 
@@ -270,6 +271,7 @@ pub(crate) fn plan(state: &Snapshot, hypervisor_key: &str, now: Time) -> Result<
         events::note(&mut txn, now, event)?;
     }
 
+    // The epoch counts takeovers, so that a node that is chosen again opens a new session.
     let gateway = HypervisorGateway { node, epoch: old.map_or(1, |old| old.epoch + 1) };
     object::put_section(&mut txn, state, hypervisor_key, GATEWAY, &gateway, Vec::new())?;
     Ok(Plan::commit(txn))

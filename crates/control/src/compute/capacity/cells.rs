@@ -358,7 +358,9 @@ fn split_evenly(
     request: &ResourceRequest,
     parts: usize,
 ) -> Result<Vec<CellShare>, NumaMisfit> {
-    // Allow more vCPUs than physical CPUs per cell only if the VM already spans all cells.
+    // A VM's vCPUs should not have to share physical CPUs with each other while it could spread
+    // over more cells. So unless it spans all cells, each part needs a cell with one physical CPU
+    // for each vCPU (`max_vcpus`).
     let spans_subset = parts < capacities.len();
 
     let mut shares: Vec<CellShare> = Vec::with_capacity(parts);
