@@ -223,21 +223,25 @@ impl SanPool {
     }
 
     /// Shrinks a closed logical volume to the end of its qcow2 image plus two margins. A margin is
-    /// the room that a writer has left when its volume begins to grow. Succeeds without shrinking
-    /// if the volume is gone, is shared with another node, or is written meanwhile. The caller has
-    /// locked the volume.
+    /// the room that a writer has left when its volume begins to grow, so with only one the next
+    /// allocation would grow it again.
+    ///
+    /// Succeeds without shrinking if the volume is gone, is shared with another node, or is written
+    /// meanwhile. The caller has locked the volume.
     pub(super) async fn trim(&self, mapping: &Mapping) -> Result<()> {
         let layout = self.group.read_pinned().await?;
         let Some(volume) = layout.with_id(&mapping.id).cloned() else { return Ok(()) };
 
-        // Another node may be writing to the extents, or may still map them.
+        // LVM tags name the nodes that may use the volume (holders), and those that have lost it
+        // but may still map it (evicted). Extents that another node maps must not be freed.
         let is_only_holder = volume.nodes(HOLDER) == [self.holder.clone()];
         if !is_only_holder || !volume.nodes(EVICTED).is_empty() {
             return Ok(());
         }
 
-        // The image is measured on a device that covers all of the logical volume. The layout is
-        // then unpinned, because the change below would wait for it.
+        // The image is measured on a device that covers all of the logical volume. The pinned
+        // layout blocks this node's LVM changes while the device is being mapped. It must then be
+        // dropped, or it would block the change below too.
         let mapping = self.map(&volume).await?;
         let extent = layout.extent;
         drop(layout);

@@ -40,7 +40,8 @@ fn plan_release(
 ) -> Option<Change> {
     let mut stale_tags = Vec::new();
     let mut may_be_mapped = false;
-    // An evicted node must not use the volume, but may still map it, just as a holder may.
+    // A `HOLDER` tag names a node that may map and use the volume. An `EVICTED` tag names one that
+    // must no longer use it, but may still have it mapped.
     for prefix in [HOLDER, EVICTED] {
         for node in volume.nodes(prefix) {
             // Another node's mappings cannot be seen from here, so they count until that node is
@@ -83,9 +84,10 @@ impl SanPool {
     /// Trims and releases a volume that nothing has open. Trimming frees its unused extents, and
     /// releasing removes this node's device and tag, so that another node can map it.
     ///
-    /// One that is no longer assigned to this node is released at once, because its next node may
-    /// be waiting. An assigned one takes two calls: it is trimmed after [`TRIM_DELAY`], and
-    /// released after a further [`RELEASE_DELAY`].
+    /// A volume is assigned to this node if the node owns it, or needs it for a migration or a
+    /// copy. An unassigned one is released at once, because its next node may be waiting. An
+    /// assigned one takes two calls: it is trimmed after [`TRIM_DELAY`], and released after a
+    /// further [`RELEASE_DELAY`]. It can then move to another node even if this one is lost.
     async fn release_if_idle(&self, mapping: &Mapping) -> Result<()> {
         // Waiting for another operation on this volume would delay the release of all others.
         let Some(mut local) = self.try_lock_volume(mapping.volume) else { return Ok(()) };

@@ -54,21 +54,24 @@ impl SanPool {
         Ok(self.group.read().await?.ready(uid).map(layout::LogicalVolume::size).unwrap_or_default())
     }
 
-    /// Creates the volume with a copy of its base, unless it exists.
+    /// Creates the volume, unless it exists. It is a full copy of its base image if it has one, and
+    /// is otherwise empty.
     pub async fn ensure_volume(&self, wanted: &VolumeRequest) -> Result<()> {
         if wanted.format != Qcow2 {
             return Err(Error::unsupported("volumes in a SAN pool are qcow2"));
         }
 
         let size = volume_size(wanted)?;
-        let base_data = if wanted.base.is_some() {
+        // The logical volume is sized for the data to copy, not for the virtual size. At worst, the
+        // base is fully allocated.
+        let max_copied_size = if wanted.base.is_some() {
             // For a request of size zero, `volume_size` returns the size of the base image.
             let base_size = volume_size(&VolumeRequest { size: Bytes(0), ..wanted.clone() })?;
             full_image_size(base_size)
         } else {
             Bytes(0)
         };
-        let estimate = DataEstimate::AtMost(base_data);
+        let estimate = DataEstimate::AtMost(max_copied_size);
         let Some(partial) = self.begin_creation(wanted, size, estimate).await? else {
             return Ok(());
         };
@@ -102,7 +105,9 @@ impl SanPool {
         let size = wanted.size.max(device::required_size(&from).await?);
         let data_size = on_device(&from, device::image_end).await?;
 
-        // With larger clusters, scattered data takes more space than in the original.
+        // The estimate sets the initial size of the logical volume. With equal or smaller qcow2
+        // clusters, the copy is about as large as the original. With larger ones, each of the
+        // original's clusters may take a whole new cluster.
         let original_cluster_size = geometry(&from).await?.cluster_size;
         let estimate = match wanted.geometry(size).cluster_size.0 / original_cluster_size.0 {
             0 | 1 => DataEstimate::About(data_size),
@@ -131,8 +136,10 @@ impl SanPool {
     }
 
     /// Creates and maps a logical volume with an empty qcow2 image of the virtual `size`, for the
-    /// caller to fill and pass to [`Self::finish_creation`]. `None` if the volume exists. The
-    /// result keeps the device open; once it is closed, or after an error, [`Self::reclaim`]
+    /// caller to fill and pass to [`Self::finish_creation`]. `estimate` is how much the caller will
+    /// write, and sets the initial allocation. Returns `None` if the volume exists.
+    ///
+    /// The result keeps the device open; once it is closed, or after an error, [`Self::reclaim`]
     /// removes the unfinished logical volume.
     async fn begin_creation(
         &self,
@@ -152,7 +159,8 @@ impl SanPool {
             self.reclaim_volume(earlier).await?;
         }
 
-        // Without a holder from the start, another node would reclaim the unfinished volume.
+        // The holder tag says that this node uses the logical volume. It is set at creation,
+        // because other nodes remove an unfinished volume that no node holds.
         let mut tags = vec![format!("{HOLDER}{}", self.holder)];
         if let Some(task) = migration_owner::read(&self.state_dir, uid)? {
             // A task is moving the volume here. With this tag, any node can undo that move.
@@ -172,8 +180,8 @@ impl SanPool {
         let volume = layout.volumes.iter().find(|volume| volume.name == name);
         let mapping = self.map(volume.ok_or_else(|| missing(uid))?).await?;
 
-        // The header is marked complete at once, because a SAN pool tells a filled volume by its
-        // tag `ready` instead.
+        // The qcow2 header is marked complete before any data is copied. In a SAN pool, it is the
+        // LVM tag `ready` that records whether the volume has been filled.
         let key = wanted.key.clone();
         let path = mapping.path();
         let file = on_device(&path, move |path| {
@@ -183,6 +191,7 @@ impl SanPool {
         })
         .await?;
 
+        // Watch for writes near the end of the device, so that it grows while it is being filled.
         self.set_threshold(&mapping).await?;
         Ok(Some(PartialVolume { mapping, file }))
     }
@@ -205,7 +214,8 @@ impl SanPool {
         let layout = self.group.read().await?;
         match layout.with_id(&mapping.id) {
             Some(volume) if volume.is_ready() => {
-                // The device gets its final name.
+                // The device's name still marks it as unfinished, and mapping it again gives it the
+                // final name. `touch` restarts the idle time after which it is trimmed.
                 self.map(volume).await?;
                 local.touch();
                 Ok(())
