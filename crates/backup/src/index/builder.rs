@@ -115,7 +115,9 @@ impl RunBuilder {
         write: impl FnOnce(&File) -> io::Result<()>,
     ) -> io::Result<Arc<Run>> {
         let mut memory_permit = None;
-        // Only a builder that holds the cache's lock leaves its runs in the directory.
+        // Only a builder that holds the cache's lock leaves its runs in the directory. Otherwise
+        // the run is temporary: its file is unlinked at once, `path` is `None`, and `publish` skips
+        // the rename to the final name.
         let stays_in_cache = self.lock.is_some();
         if stays_in_cache || size > SMALL_RUN_BYTES {
             let stem = random_name().map_err(io::Error::other)?;

@@ -75,8 +75,12 @@ impl IndexCache {
     /// Downloads the segments of the repository's stored index that the cache lacks, and returns
     /// the cache's runs: the sorted local files that are built from segments. Returns `None` if the
     /// namespace has no complete stored index.
+    ///
+    /// A segment is an object that lists the chunks in many packs, the objects with the data.
     pub(super) async fn update(&self, namespace: &Namespace) -> Result<Option<Vec<Arc<Run>>>> {
-        // Without the lock, the cached runs are still used, but the new ones are only temporary.
+        // The file lock admits one update of the cache directory at a time. It is `None` after a
+        // timeout, or if the directory is not writable. The cached runs are then still used, but
+        // the new ones are only temporary.
         let lock = self.lock().await;
         let SegmentListing { sizes: mut wanted, is_complete } = segment::list(namespace).await?;
         if !is_complete {

@@ -137,7 +137,8 @@ fn context(name: &str) -> String {
 /// Concurrent calls can only leave duplicates.
 pub(crate) async fn rebuild(namespace: &Namespace, writers: &BTreeSet<String>) -> Result<()> {
     // Segments are listed before packs, so a pack that a segment names but the listing lacks has
-    // been deleted. `is_complete` means that the index also covers the packs from before format 2.
+    // been deleted. `is_complete` means that the index also covers the packs from before the
+    // upgrade to repository format 2, which adds the stored index.
     let SegmentListing { sizes: listed, is_complete } = list(namespace).await?;
     let mut uncovered: BTreeSet<PackRef> = list_packs(namespace).await?.into_iter().collect();
 
