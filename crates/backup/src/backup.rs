@@ -109,7 +109,8 @@ impl BackupRequest {
         )))
     }
 
-    /// Builds the manifest. `maps` are in the order of the disks.
+    /// Builds the manifest, which describes the backup at the start of its object in the
+    /// repository. `maps` are in the order of the disks.
     fn build_manifest(&self, maps: &[BuiltMap], statistics: Statistics) -> Manifest {
         // A map lists a disk's chunks. It is inline in the backup object, or stored as separate
         // nodes.
@@ -136,7 +137,8 @@ impl BackupRequest {
             statistics,
         };
 
-        // The maps and attachments in the backup object count too.
+        // The caller has counted only the uploaded chunk data. Add the maps and attachments, which
+        // follow the manifest in the backup object.
         manifest.statistics.stored_bytes += manifest.section_sizes().iter().sum::<u64>();
         manifest
     }
@@ -163,6 +165,8 @@ impl Namespace {
     }
 
     /// Stores the new chunks that `read` finds on each disk, and then commits the backup object.
+    /// Chunks are the deduplicated pieces of a disk, and are uploaded in larger objects called
+    /// packs. The backup object holds the manifest and each disk's map of chunks.
     ///
     /// If a backup with this id and source exists, that is returned instead, so a request can be
     /// repeated.
@@ -178,8 +182,8 @@ impl Namespace {
             return request.adopt_existing(manifest);
         }
 
-        // If a step before the commit fails, dropping the writer ends its session in the
-        // repository.
+        // The writer's session holds a lease, which keeps prune from deleting the packs that it
+        // uses. If a step before the commit fails, dropping the writer releases the lease.
         let mut writer = BackupWriter::start(self, transfer).await?;
         let plans = self.plan_disks(&request).await?;
         transfer.progress.add_total(plans.iter().map(DiskPlan::read_bytes).sum());

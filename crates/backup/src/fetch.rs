@@ -43,8 +43,9 @@ struct ChunkRead {
     copy: ChunkCopy,
 }
 
-/// Fills the empty slots of `chunks`, which are in the order of `ids`. A chunk without an intact copy
-/// stays `None`. Returns whether all slots are filled.
+/// Downloads chunks into the empty slots of `chunks`, which are in the order of `ids`. `form`
+/// selects decoded data, or the compressed and encrypted bytes as stored. A chunk without an intact
+/// copy stays `None`. Returns whether all slots are filled.
 pub(crate) async fn fetch(
     namespace: &Namespace,
     index: &Arc<Index>,
@@ -52,7 +53,8 @@ pub(crate) async fn fetch(
     form: Form,
     chunks: &mut [Option<Bytes>],
 ) -> Result<bool> {
-    // For each id, in the same order: its copies in the packs, with the preferred one first.
+    // A chunk may be in several packs, the objects that store chunks. `copies[slot]` lists its
+    // locations, and those in packs that are damaged or about to be pruned come last.
     let copies = index.locate(ids.to_vec()).await?;
 
     // Each attempt reads the next copy of every chunk that is still missing.
@@ -134,8 +136,10 @@ async fn decode_adjacent(
 ) -> Result<Vec<(usize, Bytes)>> {
     let cipher = namespace.cipher.clone();
     let data_offset = reads[0].copy.offset;
-    // Someone who cannot change a locked pack can still add another with a forged chunk. So in a
-    // repository with object lock, each chunk is hashed and compared with its id.
+    // Decryption authenticates a chunk, but someone with the key can forge one. S3 Object Lock
+    // protects only existing objects, and does not keep a forged copy from being added. So with
+    // Object Lock, each chunk is also hashed and compared with its id. `is_intact` always does
+    // that.
     let must_verify_ids = namespace.storage().object_lock().is_some();
 
     let decode = move || -> Result<Vec<(usize, Bytes)>> {
@@ -211,8 +215,10 @@ impl ChunkReader {
         Ok(Self { filter, ..Self::new(namespace, index) })
     }
 
-    /// Reads chunks, in the order of `ids`. A chunk without an intact copy is `None`. Each `fetch`
-    /// reads only those that are still missing, and returns whether it has found them all.
+    /// Reads chunks, in the order of `ids`. A chunk without an intact copy is `None`. It looks for
+    /// them in the loaded indexes, then in a reloaded one, and last by a scan of all packs, the
+    /// objects that store chunks. Each `fetch` reads only those that are still missing, and returns
+    /// whether it has found them all.
     pub async fn read_intact(&self, ids: &[ChunkId], form: Form) -> Result<Vec<Option<Bytes>>> {
         let namespace = &self.namespace;
         let mut chunks = vec![None; ids.len()];
@@ -238,7 +244,8 @@ impl ChunkReader {
             tracing::warn!(?namespace, "clearing the cache of a backup index that lacks chunks");
             namespace.cache().clear().await?;
         } else {
-            // Later backups must then check that the chunks which they inherit still exist.
+            // Some chunks have no intact copy. This flag in the repository makes later incremental
+            // backups check that the chunks which they inherit still exist.
             flag_missing_chunks(namespace).await;
         }
         Ok(chunks)

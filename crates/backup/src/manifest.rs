@@ -328,9 +328,10 @@ impl Namespace {
             return Err(Error::Locked(format!("backup \"{id}\""), until));
         }
 
-        // This may be the last backup, and prune trusts an empty listing only if it has the marker.
-        // Releases up to 0.2.0 created namespaces without one. A full repository must still allow
-        // the deletion.
+        // This may be the last backup. A listing without backups would let prune delete all data,
+        // so it trusts one only if it shows the marker, an empty object among the backups. Releases
+        // up to 0.2.0 created namespaces without one. A full repository must still allow the
+        // deletion.
         match self.storage().put_new(&self.path(BACKUPS, LISTING_MARKER), Bytes::new()).await {
             Ok(_) | Err(Error::Full(_)) => {}
             Err(error) => return Err(error),

@@ -75,14 +75,19 @@ enum Action {
 }
 
 impl Namespace {
-    /// Marks unused and sparse packs, and deletes those marked by an earlier run that no writer
-    /// can still use. Freeing space therefore takes two runs, [`PruneOptions::grace`] apart.
+    /// Frees the space of deleted backups by mark and sweep of packs, the immutable objects that
+    /// store chunks. A mark announces the deletion of a pack, so that writers stop reusing it.
+    ///
+    /// A run marks the unused packs, and the sparsely used ones once it has copied their used
+    /// chunks to new packs. It deletes those marked by an earlier run that no writer can still use.
+    /// Freeing space therefore takes two runs, [`PruneOptions::grace`] apart.
     ///
     /// Fails without deleting any pack if a backup object or a map node is damaged or absent, because
     /// its chunks are then unknown. In a full repository, a run does as much as fits.
     pub async fn prune(&self, options: &PruneOptions) -> Result<PruneReport> {
         // Prune writes packs, so it holds a lease like any writer. An early return drops the
-        // session, which releases the lease.
+        // session, which releases the lease. The survey revokes expired leases, and finds the marks
+        // that all remaining writers have seen.
         let session = Session::start(self).await?;
         let survey = session.survey(options.lease_timeout).await?;
         self.delete_temporary_files(survey.now, options.lease_timeout).await?;
@@ -198,8 +203,11 @@ impl Namespace {
         Ok(())
     }
 
-    /// Copies the used chunks out of the packs to repack, a few packs at a time. It then deletes
-    /// those packs if they are `due` for deletion, and otherwise marks them.
+    /// Compacts the packs (objects that store chunks) whose action is `Repack`, by copying their
+    /// used chunks to new packs. An old pack is then deleted if it is in `due`. Otherwise it is
+    /// marked for a later run to delete, and counts in `report.pending_bytes`.
+    ///
+    /// It works on a few packs at a time, so that it makes progress with little free space.
     async fn repack(
         &self,
         writer: &mut PackWriter,
@@ -252,6 +260,7 @@ impl Namespace {
         options: &PruneOptions,
     ) -> Result<Vec<String>> {
         let ids: BTreeSet<String> = self.backup_ids().await?.into_iter().collect();
+        // `expected` has the backups that the caller knows to exist.
         let unlisted: Vec<String> = options.expected.difference(&ids).cloned().collect();
         if !unlisted.is_empty() {
             return Err(Error::Unlisted(unlisted));
@@ -323,7 +332,8 @@ impl Namespace {
     }
 
     /// Copies the used chunks of `packs` to new packs. Returns the old packs whose used chunks
-    /// could all be read.
+    /// could all be read. Packs, the objects that store chunks, are given by their positions in
+    /// `scan.packs`.
     async fn copy_used_chunks(
         &self,
         writer: &mut PackWriter,

@@ -136,14 +136,17 @@ impl Namespace {
                 repair_nodes(&mut copier, nodes).await?;
             }
         } else if let Some(backup) = readable(copier.read_backup(id).await)? {
-            // The backup object itself is lost. As in a commit, it is written after its chunks.
+            // The backup object itself is lost. It is written after its chunks, and only if the
+            // writer still has its lease, without which prune may have deleted them.
             repair_nodes(&mut copier, backup.maps.concat()).await?;
             copier.writer.session.check_lease().await?;
             self.put_object(BACKUPS, id, backup.object).await?;
         }
 
-        // The packs that the repair wrote or reused must be locked for as long as the backup is.
-        // `until` is `None`, and nothing is locked, if the backup is absent or has no active lock.
+        // The repair fails if its lease has expired, because prune may then delete the packs
+        // (objects with chunks) that it wrote or reused. Under S3 Object Lock, these must also be
+        // locked for as long as the backup is. `until` is `None`, and nothing is locked, if the
+        // backup is absent or has no active lock.
         let writer = copier.writer;
         writer.session.check_lease().await?;
         let until = optional(self.locked_until(id).await)?.flatten();

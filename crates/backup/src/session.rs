@@ -83,6 +83,9 @@ impl Session {
 
     /// Writes a backup object. Returns false if one with this id exists. `packs` are the paths of
     /// the backup's packs, which are locked first if the repository has Object Lock.
+    ///
+    /// Until the backup object exists, this session's lease keeps prune from deleting those packs,
+    /// which hold the backup's data. The commit therefore fails if the lease has been revoked.
     pub async fn commit(&mut self, id: &str, object: Bytes, packs: Vec<String>) -> Result<bool> {
         self.check_lease().await?;
 

@@ -174,7 +174,8 @@ impl<'a> Copier<'a> {
         }
         self.copy_nodes(nodes).await?;
 
-        // The pin precedes the commit, so that the copy is never unprotected.
+        // A pin protects a backup from deletion. It is set before the commit, so that the copy
+        // never exists without it.
         if self.source.is_pinned(id).await? {
             self.writer.namespace.set_pinned(id, true).await?;
         }

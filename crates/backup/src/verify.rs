@@ -69,8 +69,9 @@ impl Namespace {
             other => Some(other?),
         };
 
-        // A chunk can have copies in several packs. If each chunk's preferred copy is in an intact
-        // pack, the other copies need not be found.
+        // A chunk can have copies in several packs, the objects that store chunks. Its preferred
+        // copy is the one that a restore reads first. If all of those are in intact packs, the
+        // other copies need not be found.
         let mut verifier = Verifier::new(self, transfer);
         if let Some(nodes) = &nodes
             && verifier.check_preferred_copies(nodes).await?
@@ -205,7 +206,8 @@ impl<'a> Verifier<'a> {
                 other => other?,
             };
 
-            // Only intact packs enter the journal, so a resumed scrub reports the damage again.
+            // The journal lists the packs that an interrupted scrub (a check of all packs) skips
+            // when it resumes. Damaged ones are left out, so that it reports them again.
             if damage.is_some() {
                 flag_damaged(namespace, &pack.name).await;
                 self.report_damaged(&pack);

@@ -84,8 +84,8 @@ impl BackupWriter {
     /// Writes a backup object. Returns false if one with this id exists.
     ///
     /// `inherited` are the parts of the backup that reuse the chunks of an earlier backup, their
-    /// parent. Prune keeps those chunks only while the parent exists. Like the lease, the parent is
-    /// therefore checked before and after the write.
+    /// parent. Prune keeps those chunks only while the parent exists. The parent is therefore
+    /// checked both before and after the write.
     pub async fn commit(
         &mut self,
         id: &str,

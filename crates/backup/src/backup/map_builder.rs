@@ -39,12 +39,14 @@ impl MapBuilder {
     /// A map lists a disk's chunks in nodes, each for `NODE_BYTES` of the disk. The nodes are
     /// either all inline in the backup object, or each stored as a chunk that backups can share.
     pub fn new(writer: &BackupWriter, disk_size: u64, parent: Option<&ParentDisk>) -> Self {
+        // Repository format 1 has only inline maps. Format 2 stores the nodes separately, unless a
+        // single one covers the disk.
         let is_inline = writer.namespace.format() == Format::V1 || disk_size <= NODE_BYTES;
         let changed = parent.map(|parent| parent.changed.clone()).unwrap_or_default();
 
         // A node of the parent is shared unless its part of the disk has changed, or it is inline
-        // in only one of the two maps. The others are `outdated`, and are rebuilt as the new rows
-        // arrive.
+        // in only one of the two maps. The others are `outdated`, and are rebuilt as the backup
+        // reads the disk and adds rows (a chunk number with its id).
         let mut nodes = DiskMap::new();
         let mut outdated = DiskMap::new();
         for node in parent.iter().flat_map(|parent| &parent.map) {

@@ -67,7 +67,8 @@ impl Drop for DemandFetch<'_> {
 
 impl Namespace {
     /// Opens a disk of a backup for a running guest. It is like [`Self::open_disk_without`], but
-    /// prefetches by profiles, which record the order of the reads in earlier boots.
+    /// prefetches by profiles, which record the order of the reads in earlier boots. `lost` has the
+    /// byte ranges that are known to be damaged, which read as zeros.
     pub async fn open_disk_for_guest(
         &self,
         id: &str,
@@ -80,7 +81,7 @@ impl Namespace {
             hex(&self.cipher.chunk_id(format!("profile/{source}/{disk}").as_bytes()));
 
         // Profiles are only hints, so the guest does not wait long for them. If they are late,
-        // missing or damaged, the model starts without any.
+        // missing or damaged, the model that predicts the next reads starts without any.
         let earlier = tokio::time::timeout(PROFILE_TIMEOUT, self.read_profiles(&profile_name));
         let earlier = earlier.await.ok().flatten().unwrap_or_default();
         let mut state = State::default();
