@@ -2,31 +2,31 @@
 
 #[cfg(test)]
 mod commit_tests;
+mod filter;
 mod repeats;
 
 use std::fmt::{Debug, Write};
 use std::io::{self, IsTerminal, stderr};
 use std::sync::Arc;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use novacron_agent::NODE_SPAN;
 use novacron_cluster::clock;
 use novacron_node_services::log_ring::LogRing;
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Subscriber};
+use tracing_subscriber::fmt;
 use tracing_subscriber::layer::{Context as Scope, Layer, SubscriberExt};
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
-use tracing_subscriber::{EnvFilter, fmt};
 
 use crate::config::{Log, LogFormat};
 use repeats::RepeatLimit;
 
 /// Installs the global subscriber and returns the ring that it writes to.
 pub fn start(log: &Log) -> Result<LogRing> {
-    let filter = EnvFilter::try_new(&log.level)
-        .with_context(|| format!("[log] level = \"{}\" is not a filter", log.level))?;
+    let filter = filter::parse(&log.level)?;
 
     let ring = LogRing::new();
     let filtered = tracing_subscriber::registry().with(filter).with(RepeatLimit::default());
@@ -241,7 +241,7 @@ mod tests {
     fn ring_subscriber(filter: &str) -> (LogRing, impl Subscriber + Send + Sync + 'static) {
         let ring = LogRing::new();
         let layer = RingLayer { ring: ring.clone() };
-        (ring, tracing_subscriber::registry().with(EnvFilter::new(filter)).with(layer))
+        (ring, tracing_subscriber::registry().with(filter::parse(filter).unwrap()).with(layer))
     }
 
     #[test]
@@ -274,6 +274,32 @@ mod tests {
             let log = text(&ring, node);
             assert!(log.contains("daemon-wide line"), "{log}");
             assert_eq!(log.matches("the agent has started").count(), 1, "{node}: {log}");
+        }
+    }
+
+    #[test]
+    fn released_filter_targets_select_the_moved_modules() {
+        for (filter, expected) in [
+            ("novacron_directory", "bind"),
+            ("novacron_node=debug", "status"),
+            ("novacron_node::status=debug", "status"),
+            ("novacron_node_services::status=debug", "status"),
+            ("info,novacron_remote::feed=debug", "feed"),
+            ("novacron_api::auth=debug", "guard ldap"),
+            ("novacron_api::auth::directory=off,novacron_api::auth=debug", "guard"),
+            ("novacron_api::identity=off,novacron_api::auth=debug", "guard"),
+        ] {
+            let (ring, subscriber) = ring_subscriber(filter);
+            with_default(subscriber, || {
+                tracing::debug!(target: "novacron_ldap", "bind");
+                tracing::debug!(target: "novacron_node_services::status", "status");
+                tracing::debug!(target: "novacron_remote_hypervisors::feed", "feed");
+                tracing::debug!(target: "novacron_api::auth::guard", "guard");
+                tracing::debug!(target: "novacron_api::identity::ldap", "ldap");
+            });
+            let log = text(&ring, "n1");
+            let messages: Vec<_> = log.lines().filter_map(|line| line.rsplit(' ').next()).collect();
+            assert_eq!(messages.join(" "), expected, "{filter}");
         }
     }
 }
