@@ -49,16 +49,18 @@ impl Guest {
 
     /// Ends the instant restore of the disk at block node `node`, which has been filled with all
     /// data of its backing image, the backup. Removes the disk's NBD export and its backing image.
+    /// In an instant restore, the guest already runs on the disk while that data is being copied.
     ///
     /// Only a `block-stream` job can drop that image: `blockdev-reopen` would make QEMU open the
-    /// disk's file again, which it may not do after it has dropped its privileges.
+    /// disk's file again, which is not permitted after it has dropped its privileges.
     pub(super) async fn finish_fill(&self, node: &str) -> Result<()> {
         let id = fill_id(node);
         self.call("block-export-del", json!({"id": id, "mode": "hard"})).await?;
 
         // The job would visit every block of the backing image, although nothing is left to copy.
-        // So before the job starts, the image's node is shrunk to one sector. A guest that an older
-        // daemon has started lacks a node of this name, and its job is running already.
+        // So before the job starts, the image's format node (`served`, above the `nbd` client node)
+        // is shrunk to one sector. A guest that an older daemon has started lacks a node of this
+        // name, and its job is running already.
         let backing_node = helper("served", node);
         let can_shrink = self.node_names().await?.contains(&backing_node);
         if can_shrink && self.fill_job(&id).await?.is_none() {
@@ -147,7 +149,8 @@ fn copy_error(reason: &dyn std::fmt::Display) -> Error {
 }
 
 /// Makes QEMU copy into the exported disk the data that only its backing image has. Each window of
-/// [`WINDOW_BYTES`] is checked and flushed before the next one starts.
+/// [`WINDOW_BYTES`] is checked and flushed before the next one starts. Data that the disk already
+/// has is skipped, so an interrupted copy resumes where it stopped.
 async fn copy_windows(export: NbdExport, mut throttle: Throttle) -> novacron_backup::Result<()> {
     let dirty_bitmap = None;
     let client = NbdClient::connect(export.stream, &export.name, dirty_bitmap).await?;
@@ -185,5 +188,7 @@ async fn copy_windows(export: NbdExport, mut throttle: Throttle) -> novacron_bac
         }
         client.flush().await?;
     }
+
+    // A skipped window may hold data that an interrupted copy has not flushed.
     client.flush().await
 }

@@ -151,7 +151,8 @@ impl Guest {
     }
 
     /// Exports a disk over NBD twice: as it was when the capture started (`view`), and as it is now
-    /// (`current`). The view alone cannot tell holes from the data of a backing image.
+    /// (`current`). The backup needs both to find the empty ranges that it can skip, because the
+    /// view's block status cannot tell holes from the data of a backing image.
     ///
     /// `release` removes the exports and helper nodes, also after an error, so the returned `close`
     /// has nothing to do.
@@ -160,6 +161,7 @@ impl Guest {
         node: &str,
         disk: &CaptureDisk,
     ) -> Result<DiskExport> {
+        // The view reads through the disk's copy-before-write filter, which preserves the old data.
         let view = helper("view", node);
         let options = json!({
             "driver": "snapshot-access", "node-name": view, "file": helper("filter", node),

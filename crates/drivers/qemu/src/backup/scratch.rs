@@ -96,7 +96,9 @@ impl QemuHypervisor {
     /// during a backup. `disks` has each disk with the name of its block node, and `limit` is per
     /// disk.
     ///
-    /// The images' space stays claimed until the capture is released, also after an error.
+    /// The files are sparse, so the backup claims the space that they may grow to, and other
+    /// backups do not count it as free. The claim lasts until `release_capture`, also after an
+    /// error.
     pub(super) async fn add_scratch_images(
         &self,
         guest: &Arc<Guest>,
@@ -190,7 +192,8 @@ impl Guest {
             size.ok_or_else(|| Error::internal(format!("QEMU reports no size of {node}")))?;
 
         let create = || {
-            // A daemon that died here left a file that QEMU may have open.
+            // A daemon that crashed in this function may have left a file that QEMU still has open,
+            // so it is not reused. If it cannot be removed, `create_new` fails.
             let _ = fs::remove_file(path);
             let file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
             let backing = None;
@@ -199,10 +202,11 @@ impl Guest {
         };
         create().map_err(|error| io_failed("create", path, &error))?;
 
-        // A daemon that died here may also have left QEMU a descriptor of that old file.
+        // Such a crash may also have left QEMU a descriptor of that old file.
         self.remove_fdset(path).await?;
 
         // The file is a separate node, so that QEMU does not open it again when the window grows.
+        // It needs no flushes, because its data does not outlive QEMU.
         let file = json!({"driver": "file", "filename": path, "cache": {"no-flush": true}});
         let file_node = json!({"driver": "raw", "node-name": helper("file", node), "file": file});
         let added = self.add_block(file_node).await;
@@ -228,6 +232,10 @@ impl Guest {
 
     /// Doubles each window (the part of a scratch file that QEMU may write) that is half full, up
     /// to its own maximum, and as long as all windows together fit into `claim_mib`.
+    ///
+    /// `claim_mib` is the space reserved for the whole backup. Growing on demand gives it to the
+    /// disks that the guest overwrites most. A window must grow before it is full, or the backup
+    /// fails.
     async fn grow_windows(&self, windows: &mut [Window], claim_mib: u64) -> Result<()> {
         let mut spare_mib = claim_mib - total_mib(windows);
         let nodes = self.call("query-blockstats", json!({"query-nodes": true})).await?;

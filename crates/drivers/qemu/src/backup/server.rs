@@ -40,7 +40,8 @@ impl QemuHypervisor {
     }
 
     /// Connects to the NBD server process that serves a volume's backup, and makes it reachable for
-    /// the guest of `vm`. Returns `None` if no server is running.
+    /// the guest of `vm`. Returns `None` if no server is running. During an instant restore, this
+    /// export is the volume's backing image.
     ///
     /// The returned `exited` future holds the connection, which keeps the server running.
     pub(super) async fn connect_server(
@@ -63,7 +64,8 @@ impl QemuHypervisor {
             Err(error) => return Err(io_failed("connect to", &socket, &error)),
         };
 
-        // The guest's link may still lead to the socket of an earlier server.
+        // QEMU reconnects through a hard link to the socket in its own working directory. That link
+        // may still lead to the socket of an earlier server, so it is replaced.
         if let Some(vm) = vm
             && let Some(guest) = self.shared.find(vm)?
         {
