@@ -29,6 +29,7 @@ impl Guest {
         max_downtime: Duration,
     ) -> Result<()> {
         let bits: u64 = self.block_nodes().await?.iter().map(bitmap_bits).sum();
+        // So few bits fit into the downtime even at the bandwidth of an idle stream.
         if bits < NEGLIGIBLE_BITS {
             return Ok(());
         }
@@ -46,7 +47,9 @@ impl Guest {
             "allowing for dirty bitmaps in the downtime"
         );
         self.call("migrate-set-parameters", json!({"downtime-limit": downtime_ms})).await?;
-        self.set_switchover_bandwidth(bandwidth + bits * 1000 / downtime_ms).await;
+        // At this additional rate, one byte for each bit is sent within the downtime.
+        let bitmap_bandwidth = bits * 1000 / downtime_ms;
+        self.set_switchover_bandwidth(bandwidth + bitmap_bandwidth).await;
         Ok(())
     }
 
