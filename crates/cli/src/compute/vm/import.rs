@@ -13,6 +13,7 @@ mod report;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use novacron_model::Code;
 use novacron_model::compute::import::{ImportDisk, ImportNetwork, ImportPlan, ImportRequest};
 use novacron_model::compute::vm::{Run, VmSpec};
 use novacron_model::storage::image::ImageFormat;
@@ -181,17 +182,21 @@ async fn plan(
     body.set_if_true(field!(start), args.start);
     body.set_some(field!(discovered_vm), remote.map(RemoteVm::object_name));
 
-    let is_unknown = |failure: &Failure| {
-        let is_about = |field| failure.message == format!("there is no field {field}");
-        is_about(field!(ImportRequest, start).name())
-            || is_about(field!(ImportRequest, discovered_vm).name())
-    };
     match session.client.call(ApiRequest::post(path, &body)).await {
-        Err(failure) if is_unknown(&failure) => {
+        Err(failure) if refuses_optional_field(&failure) => {
             session.client.call(ApiRequest::post(path, &basic)).await
         }
         response => response,
     }
+}
+
+/// Whether the server does not know `start` or `discovered_vm`. A server that knows them reports
+/// neither as invalid.
+fn refuses_optional_field(failure: &Failure) -> bool {
+    let optional =
+        [field!(ImportRequest, start).name(), field!(ImportRequest, discovered_vm).name()];
+    failure.code == Some(Code::Invalid)
+        && failure.field.as_deref().is_some_and(|field| optional.contains(&field))
 }
 
 /// The images of an earlier import outlive its VM, so a name that the user has not chosen gets a
@@ -439,5 +444,13 @@ mod tests {
         let failure = name_disk(Failure::usage("the image is empty"), Some(&disk));
         assert_eq!(failure.message, "disk \"disk1\" (data.img): the image is empty");
         assert_eq!(name_disk(Failure::silent(1), Some(&disk)), Failure::silent(1));
+    }
+
+    #[test]
+    fn an_unknown_field_is_recognized_in_any_wording() {
+        let invalid = |field: &str| Failure::from(novacron_model::Error::invalid(field, "unknown"));
+        assert!(refuses_optional_field(&invalid("start")));
+        assert!(refuses_optional_field(&invalid("discovered_vm")));
+        assert!(!refuses_optional_field(&invalid("name")));
     }
 }
