@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use clap::Args;
 use novacron_model::kind::KindId;
 use novacron_model::request::NewToken;
-use novacron_model::{Meta, Scope};
+use novacron_model::{Meta, Scope, missing_object};
 use serde_json::{Value, json};
 use similar::TextDiff;
 
@@ -216,11 +216,8 @@ impl Applier<'_> {
 }
 
 /// Whether a dry run failed only because it did not create one of the `planned` objects.
-///
-/// Only the message names the missing object. The code and the field are the same for a mistyped
-/// name, which must stay an error.
 fn is_missing(failure: &Failure, planned: &[String]) -> bool {
-    planned.iter().any(|name| failure.message.contains(&format!("\"{name}\" does not exist")))
+    planned.iter().any(|name| missing_object::is_reported(&failure.message, name))
 }
 
 /// A unified diff of the object's labels, annotations and spec.

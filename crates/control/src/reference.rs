@@ -11,7 +11,9 @@ pub(crate) mod recorded;
 
 use novacron_model::storage::catalogue::ImageName;
 use novacron_model::storage::image::{ImageSource, ImageState};
-use novacron_model::{Error, Group, Image, Kind, Name, Network, Object, Pool, Result, Time, key};
+use novacron_model::{
+    Error, Group, Image, Kind, Name, Network, Object, Pool, Result, Time, key, missing_object,
+};
 use novacron_store::{Snapshot, Txn, object};
 use uuid::Uuid;
 
@@ -108,7 +110,7 @@ pub(crate) fn find<K: Kind>(
 ) -> Result<Object<K>> {
     let Some(found) = object::get::<K>(state, scope, name)? else {
         let kind = key::display_kind(K::KIND);
-        return Err(Error::invalid(field, format!("{kind} \"{name}\" does not exist"))
+        return Err(Error::invalid(field, missing_object::message(kind, name))
             .hint(format!("see `novacron {}`", key::list_command(K::KIND))));
     };
     require_unchanged(txn, scope, &found);

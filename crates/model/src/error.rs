@@ -5,6 +5,7 @@
 //!
 //! Code branches on an error's [`Code`], its [`Reason`] or the type of its source, never on its
 //! message. Of those three, only the code survives the store and the network.
+//! [`crate::missing_object`] explains the exception.
 
 use std::error::Error as StdError;
 use std::sync::Arc;
@@ -126,7 +127,7 @@ impl Error {
     /// `kind` as in [`crate::Kind::KIND`].
     pub fn not_found(kind: &str, name: &str) -> Self {
         let kind = crate::key::display_kind(kind);
-        Self::new(Code::NotFound, format!("{kind} \"{name}\" does not exist"))
+        Self::new(Code::NotFound, crate::missing_object::message(kind, name))
     }
 
     pub fn conflict(message: impl Into<String>) -> Self {

@@ -17,6 +17,7 @@ pub mod json;
 pub mod key;
 pub mod kind;
 pub mod meta;
+pub mod missing_object;
 pub mod monitoring;
 pub mod name;
 pub mod network;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use novacron_model::autoscaling::group::ScalingGroupSpec;
 use novacron_model::network::balancer::{LoadBalancer, LoadBalancerStatus, TargetState};
-use novacron_model::{Error, Result, key};
+use novacron_model::{Error, Result, key, missing_object};
 use novacron_store::{Snapshot, object};
 use uuid::Uuid;
 
@@ -31,7 +31,7 @@ pub(super) fn find(
     let Some(name) = &spec.load_balancer else { return Ok(None) };
     let found = object::get::<LoadBalancer>(state, Some(project), name.as_str())?;
     let found = found.filter(|found| found.meta.deleting.is_none()).ok_or_else(|| {
-        Error::invalid("spec.load_balancer", format!("load balancer \"{name}\" does not exist"))
+        Error::invalid("spec.load_balancer", missing_object::message("load balancer", name))
             .hint("see `novacron lb list`")
     })?;
 

@@ -6,7 +6,7 @@
 use novacron_model::compute::profile::{self, ProfileSpec, ProfileStatus};
 use novacron_model::compute::vm::VmSpec;
 use novacron_model::request::Draft;
-use novacron_model::{Error, Name, Object, Profile, Result, Time};
+use novacron_model::{Error, Name, Object, Profile, Result, Time, missing_object};
 use novacron_store::version::PROFILES;
 use novacron_store::{Snapshot, Txn, object};
 use serde_json::{Value, json};
@@ -93,7 +93,7 @@ fn find_profile(state: &Snapshot, name: &str) -> Result<ProfileSpec> {
     }
 
     let Some(stored) = object::get::<Profile>(state, None, name)? else {
-        return Err(Error::invalid("spec.profile", format!("profile \"{name}\" does not exist"))
+        return Err(Error::invalid("spec.profile", missing_object::message("profile", name))
             .hint("`novacron profile list` shows the available profiles"));
     };
     Ok(stored.spec)

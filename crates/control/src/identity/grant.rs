@@ -2,7 +2,9 @@
 
 use novacron_model::identity::grant::{GRANT_SCOPE_INDEX, GRANTEE_INDEX, GrantSpec, GrantStatus};
 use novacron_model::request::Draft;
-use novacron_model::{Error, Grant, Meta, Name, Object, Project, ProjectName, Result, Role};
+use novacron_model::{
+    Error, Grant, Meta, Name, Object, Project, ProjectName, Result, Role, missing_object,
+};
 use novacron_store::{Snapshot, Txn, object};
 use uuid::Uuid;
 
@@ -85,7 +87,7 @@ pub(crate) fn add(
 
 pub(crate) fn role_row(state: &Snapshot, txn: &mut Txn, role: &Name) -> Result<Row> {
     let Some(found) = object::get::<Role>(state, None, role.as_str())? else {
-        let message = format!("role \"{role}\" does not exist");
+        let message = missing_object::message("role", role);
         return Err(
             Error::invalid("spec.role", message).hint("list roles with `novacron role list`")
         );
@@ -110,7 +112,7 @@ pub(crate) fn scope_row(
         (None, Some(name)) => {
             let found = object::get::<Project>(state, None, name.as_str())?;
             let found = found.ok_or_else(|| {
-                Error::invalid("spec.project", format!("project \"{name}\" does not exist"))
+                Error::invalid("spec.project", missing_object::message("project", name))
             })?;
             require_unchanged(txn, None, &found);
             Ok(row(GRANT_SCOPE_INDEX, &found.meta.uid))

@@ -3,7 +3,9 @@
 use novacron_model::identity::grant::GRANT_SCOPE_INDEX;
 use novacron_model::identity::token::{HASH_INDEX, TokenPurpose, TokenSpec, TokenStatus};
 use novacron_model::request::Draft;
-use novacron_model::{Error, Object, Project, Result, Role, Seconds, Time, Token, User};
+use novacron_model::{
+    Error, Object, Project, Result, Role, Seconds, Time, Token, User, missing_object,
+};
 use novacron_store::{Precondition, Snapshot, Txn, object};
 
 use crate::admission::{Admitted, Request, Resource, check_immutable, require_unchanged};
@@ -116,7 +118,7 @@ fn check_restrictions(state: &Snapshot, txn: &mut Txn, spec: &TokenSpec) -> Resu
     if let Some(role) = &spec.role
         && object::get::<Role>(state, None, role.as_str())?.is_none()
     {
-        let message = format!("role \"{role}\" does not exist");
+        let message = missing_object::message("role", role);
         return Err(
             Error::invalid("spec.role", message).hint("list roles with `novacron role list`")
         );
@@ -124,7 +126,7 @@ fn check_restrictions(state: &Snapshot, txn: &mut Txn, spec: &TokenSpec) -> Resu
 
     let Some(name) = &spec.project else { return Ok(None) };
     let Some(project) = object::get::<Project>(state, None, name.as_str())? else {
-        let message = format!("project \"{name}\" does not exist");
+        let message = missing_object::message("project", name);
         return Err(Error::invalid("spec.project", message));
     };
     require_unchanged(txn, None, &project);

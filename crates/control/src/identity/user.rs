@@ -9,7 +9,7 @@ pub mod sign_in;
 use novacron_model::identity::user::{UserSpec, UserStatus};
 use novacron_model::request::{DeletePreview, Draft};
 use novacron_model::tenancy::quota::QuotaSubject;
-use novacron_model::{Error, Name, Object, Result, Token, User, UserRef};
+use novacron_model::{Error, Name, Object, Result, Token, User, UserRef, missing_object};
 use novacron_store::{Key, Snapshot, Txn, object};
 
 use crate::admission::{
@@ -51,7 +51,7 @@ pub(crate) fn resolve_user(state: &Snapshot, txn: &mut Txn, user: &UserRef) -> R
 
 /// The error for a user that does not exist or is not visible to the caller.
 pub fn unknown(name: &str) -> Error {
-    Error::invalid("spec.user", format!("user \"{name}\" does not exist"))
+    Error::invalid("spec.user", missing_object::message("user", name))
         .hint("list users with `novacron user list`")
 }
 

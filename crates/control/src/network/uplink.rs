@@ -7,7 +7,7 @@ use novacron_model::network::uplink::{
     UplinkState, UplinkStatus, link_id,
 };
 use novacron_model::request::Draft;
-use novacron_model::{Error, Node, Object, Result, Uplink, key};
+use novacron_model::{Error, Node, Object, Result, Uplink, key, missing_object};
 use novacron_store::version::UPLINKS;
 use novacron_store::{Key, Precondition, Snapshot, Txn, object};
 
@@ -125,7 +125,7 @@ fn check(state: &Snapshot, name: &str, spec: &UplinkSpec, old: &UplinkSpec) -> R
     let nodes = object::list::<Node>(state, None);
     for entry in spec.overrides.iter().filter(|entry| !old.overrides.contains(entry)) {
         if nodes.iter().all(|node| node.name() != entry.node.as_str()) {
-            let message = format!("node \"{}\" does not exist", entry.node);
+            let message = missing_object::message("node", &entry.node);
             return Err(Error::invalid("spec.overrides", message).hint("see `novacron node list`"));
         }
     }

@@ -3,7 +3,7 @@
 use novacron_model::request::Draft;
 use novacron_model::tenancy::organization::{self, OrganizationStatus};
 use novacron_model::tenancy::quota::QuotaSubject;
-use novacron_model::{Error, Name, Object, Organization, Result};
+use novacron_model::{Error, Name, Object, Organization, Result, missing_object};
 use novacron_store::{Precondition, Snapshot, Txn, object};
 
 use crate::admission::{
@@ -17,7 +17,7 @@ use crate::tenancy::quota;
 /// unchanged at commit.
 pub(crate) fn kept_by(state: &Snapshot, txn: &mut Txn, name: &Name, field: &str) -> Result<Row> {
     let Some(found) = object::get::<Organization>(state, None, name.as_str())? else {
-        return Err(Error::invalid(field, format!("organization \"{name}\" does not exist"))
+        return Err(Error::invalid(field, missing_object::message("organization", name))
             .hint("list organizations with `novacron organization list`"));
     };
     require_unchanged(txn, None, &found);

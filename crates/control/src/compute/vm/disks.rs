@@ -6,7 +6,7 @@ use novacron_model::storage::image::ImageDisk;
 use novacron_model::storage::pool;
 use novacron_model::storage::snapshot::MEMORY_OF;
 use novacron_model::storage::volume::{DiskFormat, VolumeSpec, VolumeState, VolumeStatus};
-use novacron_model::{Bytes, Error, Image, Name, Object, Result, Volume, key};
+use novacron_model::{Bytes, Error, Image, Name, Object, Result, Volume, key, missing_object};
 use novacron_store::{Snapshot, Txn, object};
 
 use crate::admission::{ProjectRef, Request};
@@ -165,7 +165,7 @@ pub(super) fn resolve_free_volume(
     field: &str,
 ) -> Result<Object<Volume>> {
     let Some(volume) = object::get::<Volume>(state, Some(project.uid), name.as_str())? else {
-        return Err(Error::invalid(field, format!("volume \"{name}\" does not exist"))
+        return Err(Error::invalid(field, missing_object::message("volume", name))
             .hint("list volumes with `novacron volume list`"));
     };
 

@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 
 use novacron_model::compute::vm::{Disk, MigratingDisk};
 use novacron_model::storage::volume::{DiskFormat, VolumeState};
-use novacron_model::{Bytes, Error, Image, Name, Object, Pool, Result, Snapshot, Vm};
+use novacron_model::{
+    Bytes, Error, Image, Name, Object, Pool, Result, Snapshot, Vm, missing_object,
+};
 use novacron_store::{Precondition, Snapshot as StateSnapshot, Txn, object};
 
 use super::migrate::refused;
@@ -26,7 +28,7 @@ pub(super) fn check_pool(
     let Some(name) = pool else { return Ok(()) };
     let refuse = |message: String| Err(Error::invalid("pool", message));
     let Some(pool) = object::get::<Pool>(state, None, name.as_str())? else {
-        let error = Error::invalid("pool", format!("pool \"{name}\" does not exist"));
+        let error = Error::invalid("pool", missing_object::message("pool", name));
         return Err(error.hint("see `novacron pool list`"));
     };
 

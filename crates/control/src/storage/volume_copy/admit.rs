@@ -2,7 +2,7 @@
 
 use novacron_model::storage::snapshot::SnapshotState;
 use novacron_model::storage::volume::{Copying, DiskFormat, VolumeSource, VolumeSpec};
-use novacron_model::{Bytes, Error, Kind, Object, Result, Snapshot, Volume};
+use novacron_model::{Bytes, Error, Kind, Object, Result, Snapshot, Volume, missing_object};
 use novacron_store::{Txn, object};
 
 use super::{attached_vm, failure, snapshot_of_vm};
@@ -27,7 +27,7 @@ pub(crate) fn resolve_source(
     let source_volume =
         object::get::<Volume>(request.state, Some(project.uid), source.volume.as_str())?;
     let source_volume = source_volume.ok_or_else(|| {
-        Error::invalid(&field, format!("volume \"{}\" does not exist", source.volume))
+        Error::invalid(&field, missing_object::message("volume", &source.volume))
             .hint("list volumes with `novacron volume list`")
     })?;
 

@@ -4,7 +4,9 @@ use novacron_model::compute::vm::Ha;
 use novacron_model::storage::pool::PoolKind;
 use novacron_model::storage::volume::{DiskFormat, VolumeSpec};
 use novacron_model::storage::volume_move::{MoveRequest, VolumeMove};
-use novacron_model::{Bytes, Code, Error, Image, Name, Object, Pool, Result, Snapshot, Vm, Volume};
+use novacron_model::{
+    Bytes, Code, Error, Image, Name, Object, Pool, Result, Snapshot, Vm, Volume, missing_object,
+};
 use novacron_store::version::POOL_BACKENDS;
 use novacron_store::{Snapshot as StateSnapshot, Txn, object};
 use uuid::Uuid;
@@ -30,7 +32,7 @@ pub(super) fn resolve(
     version::require(state, POOL_BACKENDS, "moving a volume")?;
     check_bandwidth(wanted)?;
     let to = object::get::<Pool>(state, None, wanted.pool.as_str())?.ok_or_else(|| {
-        Error::invalid("pool", format!("pool \"{}\" does not exist", wanted.pool))
+        Error::invalid("pool", missing_object::message("pool", &wanted.pool))
             .hint("see `novacron pool list`")
     })?;
 
