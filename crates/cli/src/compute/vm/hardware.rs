@@ -207,11 +207,11 @@ pub async fn images(session: &Session, isos: &[String]) -> Result<Vec<String>> {
 /// are left empty.
 pub fn cdroms(current: &[Partial<Cdrom>], isos: &[String]) -> Vec<Partial<Cdrom>> {
     let drives = (0..current.len().max(isos.len())).map(|index| {
-        let mut drive = Partial::<Cdrom>::new();
-        match current.get(index) {
-            Some(existing) => drive.set_some(field!(name), existing.get(field!(name)).as_str()),
-            None => drive.set(field!(name), format!("cd{index}")),
-        }
+        let mut drive = match current.get(index) {
+            Some(existing) => existing.clone(),
+            None => Partial::<Cdrom>::new().with(field!(name), format!("cd{index}")),
+        };
+        drive.remove(field!(image));
         drive.set_some(field!(image), isos.get(index));
         drive
     });
@@ -263,5 +263,11 @@ mod tests {
         let lines = "CPUs 2 → 4 after restart\ndisk \"data\" added after restart (no slot)";
         assert_eq!(format_pending(&decode::<Vec<Pending>>(&changes).unwrap()), lines);
         assert_eq!(format_pending(&[]), "");
+    }
+
+    #[test]
+    fn a_drive_keeps_its_unknown_fields() {
+        let current = [Partial::from_json(json!({"name": "dvd", "image": "old", "future": 1}))];
+        assert_eq!(json!(cdroms(&current, &[])), json!([{"name": "dvd", "future": 1}]));
     }
 }
