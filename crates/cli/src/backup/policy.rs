@@ -14,6 +14,7 @@ use serde_json::Value;
 use super::{choose_repository, key};
 use crate::args::{LabelArgs, WaitArgs, bandwidth, storage_size, typed};
 use crate::client::ApiRequest;
+use crate::decode::decode;
 use crate::failure::{Failure, Result};
 use crate::partial::{Partial, field};
 use crate::resource_kind::ResourceKind;
@@ -283,13 +284,27 @@ pub async fn run(session: &Session, command: PolicyCommand) -> Result<()> {
 }
 
 async fn change(session: &Session, args: &PolicyArgs, unset: &[Setting]) -> Result<()> {
-    let mut patch = args.spec();
-    if !args.vms.is_empty() {
-        let policy = session.get(&NOUN, &args.policy).await?;
-        let has_new_selector = !args.selector.is_empty();
-        patch.set(field!(vms), changed_vms(&policy.spec, &args.vms, has_new_selector)?);
+    let no_labels = LabelArgs::default();
+    if args.vms.is_empty() {
+        let patch = clear_settings(args.spec(), unset);
+        return set::set(session, &NOUN, &args.policy, &no_labels, patch).await;
     }
 
+    let has_new_selector = !args.selector.is_empty();
+    let changed = set::read_and_patch(session, &NOUN, &args.policy, &no_labels, |current| {
+        let policy: Object<BackupPolicy> = decode(current)?;
+        let mut patch = args.spec();
+        patch.set(field!(vms), changed_vms(&policy.spec, &args.vms, has_new_selector)?);
+        Ok(clear_settings(patch, unset))
+    })
+    .await?;
+    set::report(session, &NOUN, &args.policy, &changed)
+}
+
+fn clear_settings(
+    mut patch: Partial<BackupPolicySpec>,
+    unset: &[Setting],
+) -> Partial<BackupPolicySpec> {
     for setting in unset {
         match setting {
             Setting::Vms => patch.clear(field!(vms)),
@@ -301,8 +316,7 @@ async fn change(session: &Session, args: &PolicyArgs, unset: &[Setting]) -> Resu
             Setting::ExcludeDisks => patch.clear(field!(exclude_disks)),
         }
     }
-
-    set::set(session, &NOUN, &args.policy, &LabelArgs::default(), patch).await
+    patch
 }
 
 async fn create(session: &Session, args: PolicyArgs) -> Result<()> {

@@ -1,9 +1,12 @@
 //! Commands that change some items of a list, which a merge patch replaces as a whole.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use http::Method;
 use serde_json::{Value, json};
 
 use crate::program::run;
-use crate::server::{RecordedRequest, Reply, Server, meta};
+use crate::server::{RecordedRequest, Reply, Server, meta, ok, problem};
 
 /// The patch that the command sends for an object named `lan` with this spec.
 async fn sent_patch(spec: Value, line: &str) -> RecordedRequest {
@@ -44,4 +47,69 @@ async fn other_uplink_overrides_keep_their_unknown_fields() {
 async fn a_change_of_uplink_overrides_is_conditional() {
     let request = sent_patch(json!({}), "uplink set lan --node-nics b=eno2 --no-wait").await;
     assert_eq!(request.headers["if-match"], "\"7\"");
+}
+
+/// A server whose object changes its spec from `before` to `after` right after the first read.
+fn server_with_concurrent_change(before: Value, after: Value) -> Server {
+    let was_read = AtomicBool::new(false);
+    Server::start(move |request| {
+        if request.method == Method::PATCH {
+            let is_stale = request.headers.get("if-match").is_some_and(|etag| etag != "\"8\"");
+            return if is_stale {
+                problem(412, "precondition_failed", "changed")
+            } else {
+                ok(json!({}))
+            };
+        }
+
+        let (revision, spec) =
+            if was_read.swap(true, Ordering::SeqCst) { (8, &after) } else { (7, &before) };
+        let mut object = json!({"meta": meta("web"), "spec": spec});
+        object["meta"]["revision"] = json!(revision);
+        ok(object)
+    })
+}
+
+#[tokio::test]
+async fn a_concurrent_change_of_a_list_is_kept() {
+    for (line, before, after, expected) in [
+        (
+            "set web --add-nic b",
+            json!({}),
+            json!({"nics": [{"network": "a"}]}),
+            json!({"nics": [{"network": "a"}, {"network": "b"}]}),
+        ),
+        (
+            "set web --eject",
+            json!({}),
+            json!({"cdroms": [{"name": "dvd", "image": "a"}]}),
+            json!({"cdroms": [{"name": "dvd"}]}),
+        ),
+        (
+            "set web --env B=2",
+            json!({}),
+            json!({"container": {"env": ["A=1"]}}),
+            json!({"container": {"env": ["A=1", "B=2"]}}),
+        ),
+        (
+            "backup policy set web --vm b",
+            json!({"repository": "vault", "vms": []}),
+            json!({"repository": "vault", "vms": ["a"]}),
+            json!({"vms": ["a", "b"]}),
+        ),
+    ] {
+        let server = server_with_concurrent_change(before, after);
+        let result = run(&server, line).await;
+        assert_eq!(result.code, 0, "{line}: {result:?}");
+        let patch = server.shared.seen.lock().unwrap().last().unwrap().json();
+        assert_eq!(patch["spec"], expected, "{line}");
+    }
+}
+
+#[tokio::test]
+async fn a_retry_does_not_remove_another_nic() {
+    let before = json!({"nics": [{"network": "a"}, {"network": "b"}]});
+    let server = server_with_concurrent_change(before, json!({"nics": [{"network": "b"}]}));
+    assert_eq!(run(&server, "set web --remove-nic 0").await.code, 4);
+    assert_eq!(server.shared.only("PATCH").headers["if-match"], "\"7\"");
 }

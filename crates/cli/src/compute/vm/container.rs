@@ -6,6 +6,7 @@ use novacron_model::compute::vm::{ContainerMount, ContainerSpec, Disk, VmSpec};
 use novacron_model::{Bytes, Name, Object, Vm};
 
 use crate::args::{memory_size, storage_size};
+use crate::decode::decode;
 use crate::failure::{Failure, NOT_FOUND, Result};
 use crate::partial::{Partial, field};
 use crate::session::Session;
@@ -61,12 +62,11 @@ impl ContainerArgs {
         Ok(settings)
     }
 
-    /// Adds the given flags to the merge patch `spec`, and returns whether there are any. Variables
-    /// are added to the current ones, and one without a value is removed.
+    /// Adds the given flags to the merge patch `spec`, and returns whether there are any.
+    /// [`Self::patch_env`] completes the variables.
     pub async fn patch(
         &self,
         session: &Session,
-        name: &str,
         image: Option<&str>,
         spec: &mut Partial<VmSpec>,
     ) -> Result<bool> {
@@ -81,14 +81,23 @@ impl ContainerArgs {
             }
         }
 
-        if !self.env.is_empty() {
-            let current = session.get(&super::NOUN, name).await?.spec.container;
-            patch.set(field!(env), merge_env(current.unwrap_or_default().env, &self.env));
-        }
-
         let is_given = !patch.is_empty();
         spec.set_nonempty(field!(container), patch);
         Ok(is_given)
+    }
+
+    pub fn changes_env(&self) -> bool {
+        !self.env.is_empty()
+    }
+
+    /// Sets the variables in the merge patch `spec` to the `current` ones with the given ones
+    /// added. One that is given without a value is removed.
+    pub fn patch_env(&self, current: &Partial<VmSpec>, spec: &mut Partial<VmSpec>) -> Result<()> {
+        if self.changes_env() {
+            let env: Option<Vec<String>> = decode(current.get(field!(container?.env)))?;
+            spec.set(field!(container?.env), merge_env(env.unwrap_or_default(), &self.env));
+        }
+        Ok(())
     }
 }
 

@@ -17,7 +17,7 @@ use super::ha::HaArgs;
 use super::{NOUN, create, hardware, placement};
 use crate::args::{LabelArgs, memory_size, typed, whole_mib};
 use crate::decode::decode;
-use crate::failure::{Failure, Result};
+use crate::failure::{CONFLICT, Failure, Result};
 use crate::network::nic::{ClearPortArgs, PortArgs};
 use crate::output;
 use crate::partial::{Partial, field};
@@ -104,21 +104,52 @@ pub struct SetArgs {
     container: ContainerArgs,
 }
 
+impl SetArgs {
+    fn first_nic_settings(&self) -> Partial<Nic> {
+        let mut settings = self.port.fields(&self.clear_port);
+        if self.no_ports || !self.ports.is_empty() {
+            settings.set(field!(ports), create::ports(&self.ports));
+        }
+        settings
+    }
+
+    fn configures_nics(&self) -> bool {
+        !self.first_nic_settings().is_empty() || !self.networks.is_empty()
+    }
+
+    fn changes_nics(&self) -> bool {
+        let changes_count = self.remove_nic.is_some() || !self.add_nics.is_empty();
+        let changes_links = !self.disconnect_nics.is_empty() || !self.connect_nics.is_empty();
+        self.configures_nics() || changes_count || changes_links
+    }
+
+    fn changes_media(&self) -> bool {
+        self.eject || !self.hardware.isos.is_empty()
+    }
+
+    fn needs_current_spec(&self) -> bool {
+        self.changes_nics()
+            || self.changes_media()
+            || self.container.changes_env()
+            || !self.placement.is_empty()
+    }
+}
+
 /// Patches the VM and waits for hot-plugged changes, then adds a disk if one is given.
 pub async fn set(session: &Session, args: SetArgs) -> Result<()> {
     let mut spec = local_changes(&args)?;
     let changes_cloud_init = spec.has(field!(cloud_init));
     let image = args.image.as_deref();
-    let changes_container = args.container.patch(session, &args.name, image, &mut spec).await?;
-    add_list_changes(session, &args, &mut spec).await?;
+    let changes_container = args.container.patch(session, image, &mut spec).await?;
 
-    let only_adds_disk = args.disk.is_given() && spec.is_empty() && args.labels.patch().is_none();
+    let changes_spec = !spec.is_empty() || args.needs_current_spec();
+    let only_adds_disk = args.disk.is_given() && !changes_spec && args.labels.patch().is_none();
     if !only_adds_disk {
         let changes_guest = spec.has(field!(cpus))
             || spec.has(field!(memory))
             || spec.has(field!(devices))
-            || spec.has(field!(nics));
-        let mut vm = set::patch(session, &NOUN, &args.name, &args.labels, spec).await?;
+            || args.changes_nics();
+        let mut vm = patch_vm(session, &args, spec).await?;
         if changes_guest {
             vm = wait_for_hotplug(session, &args.name, vm).await?;
         }
@@ -163,44 +194,54 @@ fn local_changes(args: &SetArgs) -> Result<Partial<VmSpec>> {
     if args.anywhere {
         spec.clear(field!(on));
     }
+    args.placement.apply(&mut spec, None);
     Ok(spec)
+}
+
+/// Sends `spec` with the changes that depend on the current spec, and returns the changed VM.
+async fn patch_vm(session: &Session, args: &SetArgs, spec: Partial<VmSpec>) -> Result<Value> {
+    if !args.needs_current_spec() {
+        return set::patch(session, &NOUN, &args.name, &args.labels, spec).await;
+    }
+
+    let isos = hardware::images(session, &args.hardware.isos).await?;
+    let mut nic_to_remove: Option<Value> = None;
+    set::read_and_patch(session, &NOUN, &args.name, &args.labels, |vm| {
+        let current = field!(Object<Vm>, spec).partial(vm);
+        // After a concurrent change, the index may belong to another NIC.
+        if let Some(index) = args.remove_nic {
+            let nic = &current.get(field!(nics))[index];
+            if *nic_to_remove.get_or_insert_with(|| nic.clone()) != *nic {
+                let message = format!("NIC {index} was changed by another request");
+                return Err(Failure::new(CONFLICT, message).hint("check the index and try again"));
+            }
+        }
+
+        let mut patch = spec.clone();
+        add_list_changes(args, &isos, &current, &mut patch)?;
+        Ok(patch)
+    })
+    .await
 }
 
 /// Adds the fields that depend on the VM's current spec. A merge patch replaces lists as a whole,
 /// so they start from the current ones. They stay JSON to keep the fields that this version does
 /// not know.
-async fn add_list_changes(
-    session: &Session,
+fn add_list_changes(
     args: &SetArgs,
+    isos: &[String],
+    current: &Partial<VmSpec>,
     spec: &mut Partial<VmSpec>,
 ) -> Result<()> {
-    let mut first_nic = args.port.fields(&args.clear_port);
-    if args.no_ports || !args.ports.is_empty() {
-        first_nic.set(field!(ports), create::ports(&args.ports));
-    }
-
-    let changes_media = args.eject || !args.hardware.isos.is_empty();
-    let configures_nics = !first_nic.is_empty() || !args.networks.is_empty();
-    let changes_nic_count = args.remove_nic.is_some() || !args.add_nics.is_empty();
-    let changes_links = !args.disconnect_nics.is_empty() || !args.connect_nics.is_empty();
-    let changes_nics = configures_nics || changes_nic_count || changes_links;
-    if !changes_media && !changes_nics && args.placement.is_empty() {
-        args.placement.apply(spec, None);
-        return Ok(());
-    }
-
-    let isos = hardware::images(session, &args.hardware.isos).await?;
-    let vm = session.read(&NOUN, &args.name).await?;
-    let current = field!(Object<Vm>, spec).partial(&vm);
-
+    args.container.patch_env(current, spec)?;
     args.placement.apply(spec, Some(&current.nested(field!(on?))));
-    if changes_media {
-        spec.set(field!(cdroms), hardware::cdroms(&current.items(field!(cdroms)), &isos));
+    if args.changes_media() {
+        spec.set(field!(cdroms), hardware::cdroms(&current.items(field!(cdroms)), isos));
     }
-    if changes_nics {
+    if args.changes_nics() {
         let mut nics = current.items(field!(nics?));
-        if configures_nics {
-            configure_nics(&mut nics, first_nic, &args.networks);
+        if args.configures_nics() {
+            configure_nics(&mut nics, args.first_nic_settings(), &args.networks);
         }
         remove_and_add_nics(&mut nics, args)?;
         set_links(&mut nics, args)?;
