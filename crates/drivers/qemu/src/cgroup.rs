@@ -115,9 +115,9 @@ impl Cgroups {
     }
 
     /// Moves a guest's process into its own cgroup in each hierarchy, unless it is already there.
-    /// Failures are ignored: the guest then stays in the daemon's cgroup. A move can take ten
-    /// milliseconds or more, so callers should not wait for it. `is_alive` is checked just before
-    /// the move, to guard against pid reuse.
+    /// This lets it outlive the daemon's service. Failures are ignored: the guest then stays in the
+    /// daemon's cgroup. A move can take ten milliseconds or more, so callers should not wait for
+    /// it. `is_alive` is checked just before the move, to guard against pid reuse.
     pub fn add_process(&self, uid: Uuid, pid: u32, is_alive: impl Fn() -> bool) {
         for parent in &self.parents {
             let group = parent.join(uid.to_string());
@@ -135,7 +135,9 @@ impl Cgroups {
                 let _ = fs::remove_dir(&group);
             }
 
-            // A fencing watchdog may have frozen the cgroup for the VM's previous guest.
+            // The fencing watchdog may have frozen this cgroup for the VM's previous QEMU process,
+            // which would freeze the new one too. Thawing does not resume a fenced process, because
+            // the watchdog also stops it with `SIGSTOP`.
             let freezer = group.join("cgroup.freeze");
             if fs::read_to_string(&freezer).is_ok_and(|state| state.trim() == "1") {
                 tracing::debug!(%uid, pid, "thawing the cgroup of the VM's previous guest");
