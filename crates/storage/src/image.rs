@@ -207,7 +207,8 @@ impl Importer {
         progress: Progress<'_>,
     ) -> Result<Uploaded> {
         // A complete upload is reported without the lock, which its slow import may hold. The check
-        // is repeated because the upload may complete during the wait for the lock.
+        // is repeated because the upload may complete during the wait for the lock. The lock is
+        // shared with the sink's writer thread, which outlives a cancelled request.
         if let Some(completed) = self.completed_upload(image)? {
             return Ok(completed);
         }
@@ -218,6 +219,7 @@ impl Importer {
 
         let staging = self.pool.staging(image);
         if part.offset == 0 {
+            // Start with an empty directory, and keep it after this call for the later parts.
             Staging::fresh(staging.clone())?.keep();
         }
         let mut sink = self.open_part(image, &staging, &part, &lock).inspect_err(|_| {
@@ -377,6 +379,8 @@ impl Importer {
             return Ok(());
         }
 
+        // Both directories are removed on drop. On success, `publish_image` has synced `work` and
+        // renamed it to the image's directory before that.
         let staging = Staging::fresh(self.pool.staging(image))?;
         let work = Staging::fresh(staging.path.join(WORK))?;
         transfer::take(&work.path, stored, files, progress).await?;

@@ -66,6 +66,8 @@ pub fn is_container(path: &Path) -> Result<bool> {
 /// paths by their names in the archive. Links and directories are skipped.
 pub fn unpack(extractor: &mut Extractor, from: &Path, to: &Path) -> Result<Files> {
     let file = File::open(from).map_err(io_error::at(from, "read"))?;
+
+    // The `tar` crate holds an entry's headers in memory, so the reader fails after `budget` bytes.
     let budget = Cell::new(METADATA_MAX);
     let mut archive = Archive::new(Budgeted { file, budget: &budget });
 
@@ -86,8 +88,7 @@ pub fn unpack(extractor: &mut Extractor, from: &Path, to: &Path) -> Result<Files
             files.insert(name.strip_prefix("./").unwrap_or(&name).to_owned(), path);
         }
 
-        // Headers are held in memory, so reading them has a budget. `unpack_entry` lifts it for the
-        // data, and it is renewed here for the next entry.
+        // `unpack_entry` lifts the limit to read the data. Restore it for the next entry's headers.
         budget.set(METADATA_MAX);
     }
     Ok(files)

@@ -36,9 +36,9 @@ struct Build<'a> {
 }
 
 impl Importer {
-    /// Builds an image from the source in `staging`, and publishes it. `format` is the format that
-    /// the source must have. With `None`, any supported format is accepted. The directories `work`
-    /// and `unpacked` are removed on every return.
+    /// Builds an image from the received source file in `staging`, and publishes it in the pool
+    /// with its metadata record. `format` is the format that the source must have. With `None`, any
+    /// supported format is accepted.
     pub(super) async fn build_image(
         &self,
         image: Uuid,
@@ -47,6 +47,8 @@ impl Importer {
         format: Option<ImageFormat>,
         progress: Progress<'_>,
     ) -> Result<()> {
+        // `work` becomes the image's directory, and `unpacked` holds intermediate files. What is
+        // left of them is removed on every return.
         let work = Staging::fresh(staging.join(WORK))?;
         let unpacked = Staging::fresh(staging.join(UNPACKED))?;
         let source = staging.join(SOURCE);
@@ -64,8 +66,8 @@ impl Importer {
         let files = FileSet::downloaded(staging)?;
         let mut build = Build { work: &work.path, unpacked: &unpacked.path, files, progress };
 
-        // The image is unconverted if it uses the source file itself: neither decompressed,
-        // unpacked nor converted.
+        // `main` is the file that the image is built from, after decompressing and unpacking. The
+        // image is unconverted if that is still the source file, and is used unchanged.
         record.unconverted = if format.is_some_and(ImageFormat::is_raw) {
             // The format is `Raw` or `RawCompressed`, and only the latter is decompressed. A raw
             // disk may begin with anything, even a tar archive, so neither is unpacked.
@@ -123,6 +125,8 @@ impl Importer {
             let from = (options.as_str(), Format::Vmdk);
             let target = (to.as_path(), Format::Qcow2);
             let convert = Box::pin(self.qemu_img.convert_options(from, target, size, &mut percent));
+
+            // Syncing during the conversion shortens the image's final sync.
             early_sync::during(&to, convert).await?;
 
             declared.size = size;
@@ -184,9 +188,10 @@ impl Importer {
         decompress(from, build.unpacked.join(name), self.limits, started).await
     }
 
-    /// Builds the image's files from its main file, and describes them in `record`. Fails if the
-    /// file's format differs from `required_format`. Returns whether the file became the image's
-    /// disk or ISO unchanged.
+    /// Builds the image's files in `build.work`, and describes them in `record`. `main` is the
+    /// decompressed source, or the disk or descriptor that was chosen from its archive. Fails if
+    /// its format differs from `required_format`. Returns whether it became the image's disk or ISO
+    /// unchanged; a container's archive is neither.
     async fn make_content(
         &self,
         main: &MainFile,
@@ -194,6 +199,8 @@ impl Importer {
         build: &Build<'_>,
         record: &mut Record,
     ) -> Result<bool> {
+        // A raw disk may begin with any bytes, so detection is skipped if the image's spec or the
+        // file's name states that it is raw.
         let is_raw = main.stated.is_some_and(ImageFormat::is_raw);
         let main = main.path.as_path();
         let detected = detect::detect_unless_raw(main, is_raw)?;
@@ -244,8 +251,8 @@ impl Importer {
         Ok(false)
     }
 
-    /// Describes the VM of an OVF descriptor as a bundle, and puts an uncompressed file for each of
-    /// its disks into `build.unpacked`.
+    /// Reads an OVF descriptor, and puts an uncompressed file for each of its disks into
+    /// `build.unpacked`. Returns the VM's definition and the list of those files.
     async fn read_ovf(&self, path: &Path, build: &Build<'_>) -> Result<Bundle> {
         let ovf = Ovf::parse(&descriptor::text_of(&read_descriptor(path)?))?;
         let machine = ovf.machine()?;
@@ -323,10 +330,12 @@ impl Importer {
     ) -> Result<Disk> {
         let mut from = from.to_owned();
         let (format, size, is_usable_as_is) = match detected {
+            // A plain qcow2 disk was closed cleanly, and has no internal snapshots or bitmaps.
             Detected::Qcow2(header) => (Format::Qcow2, header.virtual_size, header.is_plain()),
             Detected::Raw(size) => (Format::Raw, size, true),
             Detected::Vmdk(size) => (Format::Vmdk, size, false),
             Detected::Vhdx(size) => (Format::Vhdx, size, false),
+            // VHD, VDI, QED, QCOW version 1 or Parallels.
             Detected::Foreign(format, size) => (format, size, false),
             Detected::VmdkDescriptor => {
                 // The original descriptor could name any file, so QEMU gets a generated one.
@@ -344,7 +353,8 @@ impl Importer {
         };
         self.check_virtual_size(size)?;
 
-        // A qcow2 disk with damaged tables is refused here. One with leaked clusters is converted.
+        // A qcow2 disk with damaged tables is refused here. One with leaked clusters has intact
+        // data, and is converted, which drops those clusters.
         let from = from.as_path();
         let is_clean = format != Format::Qcow2 || self.qemu_img.check(from).await? == Check::Clean;
 
@@ -362,6 +372,8 @@ impl Importer {
         let to = path_for(DiskFormat::Qcow2);
         let target = (to.as_path(), Format::Qcow2);
         let convert = Box::pin(self.qemu_img.convert((from, format), target, size, &mut percent));
+
+        // Syncing during the conversion shortens the image's final sync.
         early_sync::during(&to, convert).await?;
         Ok(Disk { format: DiskFormat::Qcow2, size, unconverted: false })
     }

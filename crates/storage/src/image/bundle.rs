@@ -147,14 +147,15 @@ impl Unpacker {
         for entry in entries {
             let mut entry = entry.map_err(|error| invalid(&error.to_string()))?;
             let name = plain_name(&entry)?;
-            let Some((file_name, max)) = expected.remove(&name) else {
+            let Some((file_name, max_size)) = expected.remove(&name) else {
                 let message = format!("\"{name}\" is named twice or not at all in {MANIFEST}");
                 return Err(invalid(&message));
             };
 
-            // The budget is for headers, which are held in memory. `max` limits the data.
+            // The reader fails after `budget` bytes, which bounds the tar headers that are held in
+            // memory. That limit is lifted for the entry's data, which `max_size` bounds.
             budget.set(u64::MAX);
-            self.unpack_entry(&mut entry, &name, &self.to.join(file_name), max)?;
+            self.unpack_entry(&mut entry, &name, &self.to.join(file_name), max_size)?;
             budget.set(METADATA_MAX);
         }
         if let Some(name) = expected.keys().next() {

@@ -123,7 +123,8 @@ pub fn detect(path: &Path) -> Result<Detected> {
     let mut head = [0; 512];
     read_at(&file, &mut head, 0).map_err(io_error::at(path, "read"))?;
 
-    // QCOW version 1 has the same magic as qcow2, so it is recognized first.
+    // The foreign formats are VHD, VDI, QED, Parallels and QCOW version 1. They are checked first,
+    // because QCOW version 1 has the same magic as qcow2.
     if let Some(format) = foreign::format_of(&head) {
         return Ok(Detected::Foreign(format, foreign::check(format, &head, &file, length)?));
     }
@@ -193,7 +194,8 @@ fn is_tar(head: &[u8; 512]) -> bool {
     head[257..].starts_with(b"ustar")
 }
 
-/// Accepts a qcow2 image that is standalone, unencrypted and not marked as corrupt.
+/// Accepts a qcow2 image that is standalone, unencrypted and not marked as corrupt. The image is
+/// untrusted: through a backing file or a data file, it could make QEMU read any file of the host.
 fn check_qcow2(file: &File) -> Result<Detected> {
     let header = Header::read(file)?;
 

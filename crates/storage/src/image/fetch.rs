@@ -32,8 +32,9 @@ const TRIES_MAX: u32 = 100;
 const UNTRUSTED: &str = "invalid peer certificate";
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(2));
 
-/// Downloads a small text file of at most `limit` bytes. It makes one attempt. A failure that may
-/// pass, including the status 429 or 5xx, is reported as `Unreachable`.
+/// Downloads a small text file of at most `limit` bytes, in one attempt. A transient failure,
+/// including the status 429 or 5xx, is reported as `Unreachable`. An untrusted certificate is not
+/// transient, and gets an error of its own.
 pub async fn text(url: &str, limit: u64) -> Result<String, TextFetchError> {
     let url = check_url(url)?;
     let host = url.host_str().unwrap_or_default().to_owned();
@@ -80,8 +81,9 @@ impl From<Error> for TextFetchError {
     }
 }
 
-/// Downloads `url` into `sink`, and resumes or restarts after a transient failure.
-/// [`FetchError::Broken`] means that several attempts failed.
+/// Downloads `url` into `sink`, and resumes or restarts after a transient failure. Gives up with
+/// [`FetchError::Broken`] after `STALLED_ATTEMPTS_MAX` consecutive attempts without progress, or
+/// after `TRIES_MAX` attempts in total.
 pub async fn fetch(url: &str, sink: &mut Sink, progress: Progress<'_>) -> Result<(), FetchError> {
     let url = check_url(url)?;
     let client = client()?;
@@ -154,6 +156,7 @@ impl Fetch {
 
     /// Makes one request for the data that `sink` still lacks, and appends the response to it.
     async fn resume(&mut self, sink: &mut Sink, progress: Progress<'_>) -> Result<(), FetchError> {
+        // Ask for no HTTP compression, so that lengths and ranges refer to the file's own bytes.
         let mut request = self.client.get(self.url.clone()).header(ACCEPT_ENCODING, "identity");
         if sink.size > 0
             && let Some(validator) = self.validator.clone()

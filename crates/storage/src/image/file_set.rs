@@ -237,6 +237,8 @@ pub async fn download_referenced(
     // the build reports them as missing.
     for index in 0..FILES_MAX {
         let Some(name) = names.get(index).cloned() else { break };
+
+        // The slashes of a name are replaced, so that all files are stored in one directory.
         let path = directory.join(name.replace('/', STORED_SLASH));
         let mut sink = Sink::create(&path, limit)?;
         let fetched = fetch::fetch(sibling_url(url, &name)?.as_str(), &mut sink, progress).await;
@@ -258,6 +260,7 @@ pub async fn download_referenced(
         }
     }
 
+    // The directory's entries must be durable before the caller records the source as received.
     let synced = File::open(&directory).and_then(|directory| directory.sync_all());
     synced.map_err(io_error::at(&directory, "write"))
 }

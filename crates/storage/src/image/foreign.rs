@@ -132,6 +132,8 @@ impl Header<'_> {
         let size = self.big_endian(24, 8);
         let cluster_bits = self.bytes[32];
         let table_bits = self.bytes[33];
+
+        // QEMU accepts clusters and L2 tables of 512 bytes to 64 KiB. A table entry has 8 bytes.
         if !(9..=16).contains(&cluster_bits) || !(6..=13).contains(&table_bits) {
             return Err(self.damaged("its cluster size is impossible"));
         }

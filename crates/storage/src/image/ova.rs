@@ -26,9 +26,10 @@ pub struct Ova {
     pub disks: Vec<Range<u64>>,
 }
 
-/// Locates the disks in an OVA. Returns `None` if the file is anything else, is damaged, or has a
-/// disk that cannot be converted in place. Errors are dropped, because the caller then unpacks or
-/// inspects the file, which reports them.
+/// Finds the byte range of each disk in an OVA, so that `qemu-img` can convert it without unpacking
+/// the archive. Returns `None` if the file is anything else, is damaged, or has a disk that cannot
+/// be converted that way. Errors are dropped, because the caller then unpacks or inspects the file,
+/// which reports them.
 pub fn find_disks(path: &Path) -> Option<Ova> {
     let file = File::open(path).ok()?;
     let length = file.metadata().ok()?.len();
@@ -36,6 +37,9 @@ pub fn find_disks(path: &Path) -> Option<Ova> {
 
     let mut ovf = None;
     let mut ranges_by_name = BTreeMap::new();
+
+    // In raw mode, PAX and GNU extension headers are not read into memory. They appear as entries
+    // of their own type, so such an archive is left to the caller.
     for (position, entry) in archive.entries_with_seek().ok()?.raw(true).enumerate() {
         let entry = entry.ok()?;
         if position >= FILES_MAX || entry.header().entry_type() != EntryType::Regular {
@@ -47,8 +51,8 @@ pub fn find_disks(path: &Path) -> Option<Ova> {
         let size = entry.size();
         let end = start.checked_add(size).filter(|end| *end <= length)?;
 
-        // An OVA starts with its descriptor. Every other entry that matters must be a single-file
-        // VMDK.
+        // An OVA starts with its descriptor. The manifest, its signature and the NVRAM file are
+        // ignored, and every other entry must be a single-file VMDK.
         if position == 0 {
             ovf = Some(read_ovf(entry, size)?);
         } else if !IGNORED.iter().any(|extension| name.ends_with(extension)) {

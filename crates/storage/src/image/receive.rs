@@ -69,6 +69,8 @@ pub async fn receive(
             file_set::download_referenced(&url, &source, staging, remaining, progress).await?;
             received
         }
+
+        // An image from the catalogue must also match its publisher's checksum.
         ImageInput::Published(published) => {
             let (received, sum) = download_published(staging, published, limit, progress).await?;
             check_published(&staging.join(PART), &received, sum).await?;
@@ -84,6 +86,7 @@ pub async fn receive(
         }
     };
 
+    // This is the commit point: it compares `sha256`, and gives the file `PART` its final name.
     accept(staging, &received, sha256).await?;
     Ok(received)
 }
@@ -110,7 +113,8 @@ async fn download_published(
 
     tracing::info!(entry = %name, reason = %error, "downloading from the fallback location");
     let second_attempt = async {
-        // The fallback's checksum file decides, unless the entry has a fixed checksum.
+        // `sums` is the URL of the fallback's checksum file. It is `None` if the catalogue has a
+        // fixed checksum for the image, which then applies to both locations.
         let sum = match &fallback.sums {
             Some(sums) => fetch_sum(&name, &fallback.url, sums).await?,
             None => sum,

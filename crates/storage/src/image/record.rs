@@ -225,10 +225,13 @@ impl Record {
         disks
     }
 
-    /// Resolves an image's record to the paths of its files in `dir`. `stored`, their disk space,
-    /// is left at zero for the caller to measure.
+    /// Turns an image's stored metadata into a description with the paths of its files in `dir`.
+    /// `stored`, their disk space, is left at zero for the caller to measure.
     fn into_files(self, dir: &Path) -> ImageFiles {
         let disks = self.named_disks(dir);
+
+        // The default disk is the backing file for volumes of this image: the first of a whole VM's
+        // named disks, or else the image's only disk, which has no name.
         let is_diskless = self.virtual_size == Bytes(0);
         let default_disk = if is_diskless {
             None

@@ -72,7 +72,7 @@ impl Manifest {
     }
 
     /// Checks that the manifest has the fields that its format requires, and none that it forbids.
-    /// Format 1 describes a kernel with an optional disk, and format 2 a whole VM.
+    /// Format 1 describes a kernel with an optional disk, and format 2 ([`FORMAT`]) a whole VM.
     fn check_fields(&self) -> Result<()> {
         let whole_vm = self.format == FORMAT;
         let needs_cmdline = !whole_vm || self.kernel.is_some();
