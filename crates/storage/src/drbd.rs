@@ -136,8 +136,10 @@ impl DrbdPool {
                 self.attach(uid, record, *resync_rate, *condition).await
             }
             Action::SetResyncRate(rate) => {
-                // Setting the rate makes DRBD check all disk options again, and without this limit
-                // it would stop using discards for resyncs. Growing the volume resets the limit.
+                // Setting the rate makes DRBD check all disk options again. A thin volume's maximum
+                // discard size overflows in that check, and resyncs then stop using discards. So
+                // the maximum is lowered first, because the kernel resets it whenever the volume
+                // grows.
                 if let Some(devices) = self.backing.activate(uid).await? {
                     setup::limit_discards(&devices.data)?;
                 }
@@ -207,7 +209,9 @@ impl DrbdPool {
             Some(resource) if resource.disk != DiskState::Diskless => return Ok(()),
             Some(_diskless) => {}
             None => {
-                // The marker may be from before a boot, and the replica set may have changed since.
+                // The marker file `PeerFenced` lets DRBD continue writing without its peer. One
+                // from before a reboot is cleared, because the peer may be back in the replica set
+                // and must then receive every write.
                 dir.set(Marker::PeerFenced, false)?;
                 setup::create_resource(dir.resource(), record.minor).await?;
             }

@@ -50,8 +50,9 @@ struct Marker {
 }
 
 /// Opens the marker file that identifies a directory as a node-local pool. An empty or missing
-/// directory becomes a new pool. `node` is this node's name, given if another node might mount the
-/// directory too; the pool then belongs to the first of them.
+/// directory becomes a new pool; one with other files and no marker is refused. `node` is this
+/// node's name, given if another node might mount the directory too; the pool then belongs to the
+/// first of them.
 pub fn open_local(path: &Path, node: Option<&str>) -> Result<File> {
     if !path.is_absolute() {
         let message = format!("\"{}\" is not an absolute path", path.display());
@@ -77,7 +78,8 @@ pub fn open_local(path: &Path, node: Option<&str>) -> Result<File> {
         check_owner(path, node)?;
     }
 
-    // The marker comes first, so that a crash leaves no folders that look like foreign files.
+    // The marker is created before the pool's folders. Otherwise a crash could leave a directory
+    // with folders and no marker, which the next attempt would refuse.
     let marker = open_or_create_marker(path)?;
     make_folders(path)?;
     Ok(marker)

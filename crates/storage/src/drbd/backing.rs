@@ -134,8 +134,9 @@ impl Backing {
             return Ok(size);
         }
 
-        // Only the partial metadata volume proves that a creation was interrupted. Without it, the
-        // data may be a guest's, and must not be replaced.
+        // The metadata volume has a temporary (partial) name until `create` finishes, so only that
+        // name proves that a creation was interrupted. Without it, the data may be a guest's, and
+        // must not be replaced.
         let is_unfinished = self.thin.size(&self.partial_metadata_name(uid)).await?.is_some();
         let has_lost_metadata = data_size.is_some() && !is_unfinished;
         if content == InitialContent::Existing || has_lost_metadata {

@@ -121,6 +121,9 @@ impl DrbdPool {
     ) -> Result<()> {
         let from = self.device(original.uid)?;
         let size = wanted.size.max(device::required_size(&from).await?);
+
+        // `begin_image` writes an empty image that is marked as incomplete. It returns `None` if
+        // the device already has a complete one.
         let Some(to) = self.begin_image(wanted, size).await? else { return Ok(()) };
 
         // The device stays open, so that this descriptor sees the errors of the copy's writeback.

@@ -46,6 +46,7 @@ fn plan_hold(
     let unassigned = || Error::unavailable("the volume is not assigned to this node");
     let assignment = coordinator.assignment(volume.volume).ok_or_else(unassigned)?;
 
+    // An `EVICTED` tag names a former holder that must not use the volume, but may still map it.
     let holders = volume.nodes(HOLDER);
     let mut remove = vec![format!("{EVICTED}{own}")];
     let mut add = vec![format!("{HOLDER}{own}")];
@@ -59,8 +60,9 @@ fn plan_hold(
         match &assignment {
             // Both nodes of a live migration map the volume.
             Assignment::Migrating { peer } if *peer == other.node => {}
-            // Two holders remain from a migration, and the guest has ended up on this node. The
-            // other node may still map the extents, so it keeps a tag that protects them.
+            // Two holders remain from a migration. The volume is assigned to this node and open
+            // here, so the guest has ended up here. The other node may still map the extents, so it
+            // gets an `EVICTED` tag, which keeps them from being freed.
             Assignment::Owner if is_open && holders.contains(own) => {
                 remove.push(format!("{HOLDER}{other}"));
                 add.push(format!("{EVICTED}{other}"));
@@ -130,12 +132,13 @@ impl SanPool {
             plan_hold(&*coordinator, &own, volume, is_open)
         };
 
-        // While the layout is pinned, this node changes no metadata, so it cannot remove the tag or
-        // the extents that are being mapped.
+        // The layout is the volume group's LVM metadata. Pinning it takes a local read lock, so
+        // that no other task of this node removes the tag or the extents that are being mapped.
         let mut layout = self.group.read_pinned().await?;
         let needs_change = plan(&layout)?.is_some();
         if needs_change {
-            // A change waits for every pinned layout, including this one.
+            // `change` needs the write lock, so the pin must be released first. It runs `plan`
+            // again under the cluster's lock, because another node may have changed the tags.
             drop(layout);
             self.group.change(plan).await?;
             layout = self.group.read_pinned().await?;
@@ -154,6 +157,9 @@ impl SanPool {
         }
 
         let name = mapping::device_name(&self.prefix, volume);
+
+        // An older logical volume may still be mapped under this name, or this one under the name
+        // that it had while being filled.
         self.remove_conflicting_mappings(&name, &volume.id).await?;
 
         let is_new = Mapping::find(&self.prefix, &name)?.is_none();

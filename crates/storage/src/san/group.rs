@@ -363,7 +363,8 @@ impl VolumeGroup {
 
         match change {
             Change::Create { name, size, tags } => {
-                // LVM never activates the volume, so it cannot zero or wipe it either.
+                // LVM only allocates the extents, and each node maps them itself with
+                // device-mapper. LVM cannot zero or wipe a volume that it does not activate.
                 let size = bytes(size);
                 let mut args = vec!["lvcreate", "--activate", "n", "--zero", "n", "--size", &size];
                 args.extend(["--wipesignatures", "n", "--name", name, &self.name]);
@@ -487,6 +488,7 @@ impl VolumeGroup {
         // `SanPool::check_vacant`.
         let content = self.check_vacant(lun, initialization, &[]).await?;
         if content == LunContent::Foreign {
+            // This host's device-mapper devices for old partitions would keep the LUN claimed.
             partitions::unmap(Path::new(&self.device)).await?;
 
             // Without `--force`, `wipefs` refuses a LUN that is mounted or otherwise claimed.
@@ -499,6 +501,9 @@ impl VolumeGroup {
         // The physical volume gets the pool's UID, so a retry recognizes its own signature.
         if content != LunContent::Own {
             let id = self.pool.simple().to_string();
+
+            // The end of the LUN stays unused, because a host could mistake a guest's data there
+            // for a RAID superblock or a partition table.
             let size = format!("--setphysicalvolumesize={}b", lun.0 - UNUSED_END);
             let create = ["pvcreate", "--yes", "--norestorefile", "--uuid", &id, &size];
             self.write(&[&create[..], &["--metadatasize", METADATA, &self.device]].concat(), lock)
