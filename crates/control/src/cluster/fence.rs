@@ -54,8 +54,9 @@ pub(super) struct Confirmation<'a> {
     pub loss: u64,
 }
 
-/// Marks a node as fenced: its machine is confirmed to be off. The fence applies only to the loss
-/// whose number `confirmation` gives, so it ends when the node returns.
+/// Marks a node as fenced: its machine is confirmed to be off. The times that a node is declared
+/// lost are numbered. The fence applies only to loss number `confirmation.loss`, so it ends when
+/// the node returns.
 pub(super) fn record(
     txn: &mut Txn,
     state: &Snapshot,
@@ -73,7 +74,8 @@ pub(super) fn record(
     require_unchanged_record(txn, state, &key::section(&node_key, FENCE));
     object::put_section(txn, state, &node_key, FENCE, &Fence { since: now, loss }, Vec::new())?;
 
-    // After a cluster recovery, VMs no longer need to wait for this node to report.
+    // After a recovery from a lost quorum, no VM starts while a missing node may still run guests.
+    // A fenced node runs none, so the cluster stops waiting for it.
     member::stop_awaiting(txn, state, name);
 
     let draft = EventDraft {

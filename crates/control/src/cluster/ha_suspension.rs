@@ -36,7 +36,9 @@ const CHECKPOINT_INTERVAL: Duration = Duration::from_mins(1);
 /// the node ends the suspension when it returns.
 const RESTART_SUSPENSION: Seconds = Seconds(30 * 60);
 
-/// The suspensions of HA, and which nodes have extended their leases or have yet to.
+/// Lists the suspensions of HA, which turn failover off during planned work. A suspension asks each
+/// node to extend its lease, so that its HA guests keep running while it cannot reach the leader.
+/// The result also lists the nodes that have done so, and those that have yet to.
 pub fn status(state: &Snapshot) -> Result<HaStatus> {
     let mut suspensions = Vec::new();
     for record in state.scan(PREFIX, PREFIX) {
@@ -233,9 +235,9 @@ impl Countdown {
                 continue;
             }
 
-            // Every suspension but the one that users request covers the restart of a voter that
-            // the quorum needs. If this commits, there is a quorum, so a short grace period is
-            // enough.
+            // A suspension that no user requested covers the loss of quorum while a voter restarts.
+            // If this transaction commits, the cluster has a quorum, so the suspension is cut to
+            // the grace period of a normal daemon restart.
             let is_for_restart = key.as_str() != REQUESTED;
             if is_for_restart {
                 remaining = remaining.min(RESTART_GRACE);

@@ -216,7 +216,8 @@ impl LeaseTable {
             NodeState::Unknown
         };
 
-        // Write `ready` again if a transaction that declares the node lost may still be in flight.
+        // A transaction that declares the node lost may still be in flight. It requires an
+        // unchanged health record, so writing `ready` again keeps it from committing later.
         let lease = self.nodes.entry(node.name().to_owned()).or_default();
         let must_revoke_loss = lease.declared_lost && node_state == NodeState::Ready;
         if node_state == previous && !must_revoke_loss {
@@ -256,7 +257,8 @@ impl LeaseTable {
             return deadline;
         }
 
-        // The outage that took the quorum has probably cut this node off too.
+        // A node that has not renewed since the cluster regained its quorum was probably cut off by
+        // the same outage, so it gets extra time to reconnect.
         if let Some(returned) = self.quorum_returned
             && lease.last_renewal.is_none_or(|renewal| renewal < returned)
         {
@@ -301,8 +303,9 @@ impl LeaseTable {
         }
     }
 
-    /// Builds the transaction that stores a node's health with an event. It requires this leader's
-    /// tenure record, so it cannot commit after another leader has taken over.
+    /// Builds the transaction that stores a node's health with an event. Each new leader rewrites
+    /// the tenure record. The transaction requires this leader's revision of that record, so it
+    /// cannot commit after another leader has taken over.
     fn health_txn(
         &self,
         state: &Snapshot,
@@ -319,7 +322,8 @@ impl LeaseTable {
             .require(Precondition::At(Key::new(tenure::KEY), self.tenure))
             .require(Precondition::Present(Key::new(&node_key)));
 
-        // A node that records an absence meanwhile extends its lease, and must not become lost.
+        // `ABSENCE` is where a node announces an extension of its lease. A node that does so before
+        // this commits must not be declared lost.
         for section in [HEALTH, ABSENCE] {
             require_unchanged_record(&mut txn, state, &key::section(&node_key, section));
         }

@@ -110,7 +110,8 @@ fn become_only_member(
     let members = object::list::<Member>(state, None);
     let mut txn = Txn::new();
     if let Some(existing) = members.iter().find(|member| member.name() == name.as_str()) {
-        // Members that joined after the backup may still be running with the next numbers.
+        // Members that joined after the backup may still be running, so a range of Raft IDs is
+        // skipped to avoid assigning theirs again.
         numbers::skip_ahead(&mut txn, state)?;
         let is_only_member = members.len() == 1 && existing.spec.number == number;
         if is_only_member {
@@ -149,7 +150,7 @@ fn create_first_member(
         super::settings::initialize(&mut txn, state)?;
     } else {
         // A restored state keeps its version and settings. Members that joined after the backup may
-        // still be running with the next numbers.
+        // still be running, so a range of Raft IDs is skipped to avoid assigning theirs again.
         numbers::skip_ahead(&mut txn, state)?;
     }
 

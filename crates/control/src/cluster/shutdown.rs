@@ -104,6 +104,7 @@ fn stop_guests_until_next_boot(
             stop,
             released: false,
             deferred_vms: Some(deferred),
+            // The shutdown's deadline assumes `stop.timeout`, so no VM gets a longer timeout.
             use_vm_timeouts: false,
         };
         put_hold_section(txn, state, node.name(), &hold)?;
@@ -133,9 +134,9 @@ pub(super) fn plan(state: &Snapshot, operation: HostOperation, now: Time) -> Res
     let mut nodes = host_operation::hosts(state);
     let deadline = before.order_ends_at.plus(before.guest_timeout_seconds).plus(STOP_MARGIN);
 
-    // A shutdown that is long overdue, or whose hosts have booted since, was interrupted by the
-    // power cut. Continuing it would turn off a cluster that has just come back. The reboot of a
-    // minority does not show that the power is back.
+    // A UPS may have requested the shutdown, and the power may have failed before it finished. That
+    // is assumed if it is long overdue, or if most hosts have booted since; a minority may have
+    // rebooted for other reasons. Continuing would turn off a cluster that has just come back.
     let is_power_back = now > deadline.plus(EXPIRY) || most_have_booted(&nodes);
 
     // A host without a hold has booted or was released, and takes no further part.
@@ -245,7 +246,8 @@ fn guests_of(state: &Snapshot, node: &Object<Node>) -> Vec<Object<Vm>> {
 
 /// Powers all hosts off at once, because nothing can be committed after the first voters are gone.
 /// Returns the task's error if a responding host stays on; a silent one is only a warning. `guests`
-/// are those that still run. They become warnings too, and do not keep their hosts on.
+/// are those that still run although the shutdown's deadline has passed. They are not waited for
+/// any longer, and become warnings too.
 fn power_off(
     txn: &mut Txn,
     state: &Snapshot,

@@ -45,6 +45,7 @@ pub fn dry_run(
             .push(format!("task {} is updating or shutting down the cluster", task.name()));
     }
 
+    // A request that continues a recently interrupted update skips the nodes that it finished.
     let finished = finished_earlier(state, body, now)?;
     for node in &selected_nodes(state, view, &body.nodes)? {
         if finished.iter().any(|entry| entry.node.as_str() == node.name()) {
@@ -69,6 +70,7 @@ pub fn dry_run(
         });
     }
 
+    // Witnesses, which vote but run no VMs, are not updated even by a request for all nodes.
     let selects_all_nodes = body.nodes.is_empty();
     if selects_all_nodes {
         plan.warnings.extend(checks::witnesses(view));

@@ -50,7 +50,8 @@ pub(super) fn plan(
             NextStep::Stay(reason) => keep_on_node(state, vm, away, reason, now)?,
             NextStep::Return if at_limit => continue,
             NextStep::Return => {
-                // A refused migration is not retried: the VM stays where it is, with a warning.
+                // Only a migration that started and then failed is retried. If admission refuses
+                // it, the VM stays where it is, with a warning, and the maintenance can end.
                 match requests::migrate_and_record(state, vm, Some(&away.home), away.clone(), now) {
                     Ok(txn) => txn,
                     Err(reason) => keep_on_node(state, vm, away, Some(reason), now)?,

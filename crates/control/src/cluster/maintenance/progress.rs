@@ -123,8 +123,9 @@ impl DrainStatus {
 
 /// The status of the VMs that have left the node, followed by those still on it.
 fn drain_statuses(state: &Snapshot, name: &str, now: Time) -> Vec<(Object<Vm>, DrainStatus)> {
-    // The scheduler's reasons are only a shorter wording. If they cannot be computed, `describe`
-    // uses the error of the refused migration.
+    // `reasons` holds the scheduler's short explanation for each VM that fits on no other node.
+    // Errors are ignored, because `describe` falls back to the longer error of the refused
+    // migration.
     let node = object::get::<Node>(state, None, name).ok().flatten();
     let reasons = node.and_then(|node| Reasons::for_node(state, &node).ok()).unwrap_or_default();
 
@@ -142,7 +143,8 @@ fn drain_statuses(state: &Snapshot, name: &str, now: Time) -> Vec<(Object<Vm>, D
             (None, Some(failure)) => DrainStatus::Retrying(failure.error),
             (None, None) => match requests::dry_run_move(state, &vm, None, now) {
                 Ok(_) => DrainStatus::Queued,
-                // Another driver may not migrate at all, which the scheduler's reason would hide.
+                // A driver other than QEMU may not support migration at all. The error says so, but
+                // the scheduler's explanation would not.
                 Err(error) if !vm.spec.driver.is_qemu() => DrainStatus::Blocked(error.message),
                 Err(error) => DrainStatus::Blocked(reasons.describe(vm.meta.uid, &error)),
             },

@@ -64,8 +64,9 @@ pub fn join(request: &mut Request<'_>, token_hash: &str, joining: &Joining) -> R
     Ok(Joined { txn, number, role, replica })
 }
 
-/// Admits a worker again under its old number, so that it can get a new certificate and keep its
-/// VMs. Fails with [`Code::Unavailable`] while that node still renews its lease.
+/// Readmits a worker (a member without a replica of the store) whose certificate is lost or
+/// unusable. It keeps its member ID, `number`, and its VMs. Fails with [`Code::Unavailable`] while
+/// that node still renews its lease.
 pub fn rejoin(
     request: &mut Request<'_>,
     token_hash: &str,

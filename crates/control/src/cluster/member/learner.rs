@@ -36,8 +36,9 @@ pub fn add_learner(state: &Snapshot, now: Time, members: &[Object<Member>]) -> R
     Ok(txn)
 }
 
-/// The first member without a replica of the store that voter selection would choose. Returns
-/// `None` if there is none, or if the cluster version cannot promote workers.
+/// Chooses the next Raft learner: the first member that should be a voter but has no replica of the
+/// store. A learner receives the log and the cluster's keys. Returns `None` if there is no such
+/// member, or if the cluster version is too old to give a replica to an existing member.
 fn next_learner<'a>(state: &Snapshot, members: &'a [Object<Member>]) -> Option<&'a Object<Member>> {
     let eligible = members.iter().filter(|member| member.spec.role.may_vote());
     let without_replica: Vec<_> = eligible.clone().filter(|member| !member.spec.replica).collect();

@@ -23,7 +23,7 @@ const AWAITED: &str = "awaited";
 /// the quorum is lost for good. That replica may lack the latest changes.
 pub fn recover(state: &Snapshot, now: Time, survivor: &str) -> Result<Txn> {
     let mut txn = Txn::new();
-    // The lost members may have admitted new members, so skip member numbers.
+    // The lost changes may have admitted members, whose Raft IDs must not be assigned again.
     numbers::skip_ahead(&mut txn, state)?;
 
     // The others may still run guests, so no VM starts until each is back, fenced or removed.
@@ -36,12 +36,13 @@ pub fn recover(state: &Snapshot, now: Time, survivor: &str) -> Result<Txn> {
         }
     }
 
-    // Every VM's epoch must exceed any that the lost changes may have assigned.
+    // A VM's epoch is the fencing token of its placement, so it must exceed any that the lost
+    // changes may have assigned.
     raise_vm_epochs(&mut txn, state, now)?;
 
     // Operations that are unfinished in this replica may have ended since, and must not write data
-    // again. Stopping them needs this cluster version, which cannot be raised here, because a
-    // member with an older binary may return.
+    // again. Stopping them needs cluster version `VOLUME_SEARCH`. An older cluster skips this step:
+    // its version cannot be raised here, because a member with an older binary may return.
     if version::active(state.state()) >= version::VOLUME_SEARCH {
         unfinished::stop_all(&mut txn, state, now)?;
     }

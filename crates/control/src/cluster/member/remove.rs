@@ -29,6 +29,7 @@ pub(super) fn remove(
     let name = member.name();
     check_other_voters(state, member, "name")?;
 
+    // A removal frees more space than it uses, so it may commit when the store's disk is full.
     let mut txn = Txn::new().allow_when_store_full();
     if options.force {
         check_no_shared_writes(state, &mut txn, member)?;
@@ -36,8 +37,8 @@ pub(super) fn remove(
         check_empty(state, &mut txn, name)?;
     }
 
-    // Every membership change writes this record, so two concurrent removals cannot each count on
-    // the other member to remain as a voter.
+    // Every membership change rewrites the record of member numbers, so only one of two concurrent
+    // removals commits. Otherwise each could count on the other member to remain as a voter.
     numbers::touch(&mut txn, state)?;
     object::remove(&mut txn, state, None, member);
     if let Some(node) = object::get::<Node>(state, None, name)? {

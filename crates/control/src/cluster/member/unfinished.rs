@@ -53,7 +53,8 @@ fn stop(txn: &mut Txn, state: &Snapshot, activity: Activity, now: Time) -> Resul
         Activity::SnapshotRestore => {
             object::iter::<Vm>(state, None).try_for_each(|vm| cancel_rollback(txn, state, &vm, now))
         }
-        // A later deletion with `force` may have chosen to keep the archive.
+        // The volume is deleted, but its archive stays in the repository: a user may since have
+        // repeated the deletion with `force` to keep it.
         Activity::VolumeDeletion => object::iter::<Volume>(state, None)
             .filter(|volume| volume.meta.deleting.is_some())
             .try_for_each(|volume| archive::abandon(state, txn, &volume, now)),
@@ -68,9 +69,10 @@ fn stop(txn: &mut Txn, state: &Snapshot, activity: Activity, now: Time) -> Resul
         | Activity::FailingRestore => Ok(()),
         // `raise_vm_epochs` also aborts migrations, with every cluster version.
         Activity::Migration => Ok(()),
-        // These keep a result that exists already.
+        // If the backup or copy exists already, running these again does not overwrite it.
         Activity::Backup | Activity::VolumeCopy | Activity::TemplateCopy => Ok(()),
-        // A rotation writes only while the stored key opens the disk.
+        // A rotation changes a disk only if the key in this state still opens it, so it cannot undo
+        // a later rotation.
         Activity::KeyRotation => Ok(()),
         // A deletion cannot be cancelled, so it is safe to finish.
         Activity::VmDeletion | Activity::SnapshotDeletion => Ok(()),

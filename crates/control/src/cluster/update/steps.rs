@@ -146,7 +146,8 @@ impl Updater<'_> {
         match progress {
             Progress::Requested => entry.is_step_requested = true,
             Progress::Working(summary) => {
-                // Such work has a time limit of its own, so the node timeout does not apply.
+                // The step waits for something with its own time limit, such as the update command
+                // or a migration, so the node timeout does not apply.
                 self.update.summary = summary;
                 return Ok(None);
             }

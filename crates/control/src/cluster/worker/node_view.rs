@@ -44,7 +44,8 @@ impl NodeViewBuilder {
 }
 
 impl ViewBuilder for NodeViewBuilder {
-    /// Collects everything that the worker may read in this state.
+    /// Collects everything that the worker may read in this state. A worker is a node without a
+    /// replica of the store; it receives only this view.
     fn build(&mut self, state: &Snapshot) -> NodeView {
         let mut view = NodeView::default();
         let node = self.node.as_str();
@@ -60,9 +61,10 @@ impl ViewBuilder for NodeViewBuilder {
             workload.extend(state.indexed(name, node, ""));
         }
 
-        // The worker must see that a guest's VM was given to another node, so that it kills the
-        // guest. The search may scan all VMs, so it is done once: it empties `guests`, and later
-        // builds reuse `foreign_vms`.
+        // `guests` holds the UIDs of the VMs that may be running on the worker. If one is now
+        // assigned to another node, the worker must see that, so that it kills the guest. The
+        // search may scan all VMs, so it is done once: it empties `guests`, and later builds reuse
+        // `foreign_vms`.
         if !self.guests.is_empty() {
             self.foreign_vms = find_foreign_vms(state, &workload, std::mem::take(&mut self.guests));
         }
@@ -94,8 +96,10 @@ impl NodeViewBuilder {
         }
     }
 
-    /// Adds the objects that those in `pending` refer to, and follows further references where the
-    /// kinds' rules say so.
+    /// Adds to the worker's view the objects that those in `pending` refer to, by key or through an
+    /// index. Their own references are added in turn only if they are listed in `followed`, or are
+    /// found through an index and their kind sets `follow_from_index`. Each object's references are
+    /// cached between builds until the object changes.
     fn add_references(&mut self, state: &Snapshot, view: &mut NodeView, mut pending: Vec<Key>) {
         let mut visited = BTreeMap::new();
         // Most VMs of a node refer to the same project, network and image.
