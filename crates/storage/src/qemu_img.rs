@@ -253,13 +253,15 @@ impl QemuImg {
         self.remove_bitmaps(path, key, |bitmap| !bitmap.consistent).await?;
 
         let length = tokio::fs::metadata(path).await.map_err(io_error::at(path, "read"))?.len();
-        // Allow for the tables of the new part; snapshots keep their own tables as well.
+        // `output` limits the file size that `qemu-img` may reach. A resize adds only qcow2 tables,
+        // which get 0.1% of the new size and 64 MiB on top of the file's current length.
         let output = length.saturating_add(size.0 / 1000).saturating_add(64 << 20);
         let limits = Limits { output, time: TIMEOUT };
 
-        // A compromised QEMU can name any file as the backing file. If that is larger than the disk,
-        // the resize copies a cluster of it into the disk. The real image is never larger, so an
-        // empty one gives the right result.
+        // A compromised QEMU can name any host file as the backing file. If that is larger than the
+        // disk, the resize copies a cluster of it into the disk. So an empty backing file overrides
+        // the name. The result is the same as with the volume's base image, which is never larger
+        // than the disk.
         let disk = top_layer(path, key) + EMPTY_BACKING_FILE;
         let bytes = size.0.to_string();
         let args = ["resize", "-q", "--image-opts", &disk, &bytes].map(OsStr::new);

@@ -121,6 +121,8 @@ pub fn image_end(path: &Path) -> Result<Bytes> {
 
     let cluster_bits = u32_at(&header, field::CLUSTER_BITS);
     let refcount_order = u32_at(&header, field::REFCOUNT_ORDER);
+
+    // QEMU supports clusters of 512 bytes to 2 MiB, and refcounts of up to 64 bits.
     if !(9..=21).contains(&cluster_bits) || refcount_order > 6 {
         return Err(ErrorKind::InvalidData.into());
     }
@@ -131,6 +133,8 @@ pub fn image_end(path: &Path) -> Result<Bytes> {
     };
     let cluster_size = 1 << cluster_bits;
     let table_clusters = u64::from(u32_at(&header, field::REFCOUNT_TABLE_CLUSTERS));
+
+    // QEMU accepts no larger table, so the cap only bounds the memory used for a damaged header.
     let table_length = (table_clusters * cluster_size).min(REFCOUNT_TABLE_MAX);
     let table = read(u64_at(&header, field::REFCOUNT_TABLE_OFFSET), table_length)?;
 

@@ -172,6 +172,7 @@ impl Fields<'_> {
     }
 
     /// Checks that the sizes are possible, and that the tables lie in a file of `length` bytes.
+    /// QEMU supports clusters of 512 bytes to 2 MiB, and refcounts of up to 64 bits (order 6).
     fn check_layout(&self, version: u32, length: u64) -> Result<()> {
         let cluster_bits = self.u32(field::CLUSTER_BITS);
         if !(9..=21).contains(&cluster_bits) {

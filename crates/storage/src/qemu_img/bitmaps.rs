@@ -96,6 +96,8 @@ impl QemuImg {
         command.args(["--image-opts", "--"]).arg(top_layer(path, key)).args(bitmap_name);
         command.env("LC_ALL", "C");
 
+        // There is no timeout, but cancellation or the daemon's exit still kills the command.
+        // QEMU's `in-use` flag then stays on the open bitmaps, so they are listed as inconsistent.
         let limit = Limit::Never("a kill leaves the bitmaps of the disk inconsistent");
         let output = tool::run(command, Kill::OnDropOrParentExit, limit).await;
         let output = output.map_err(|error| self.spawn_error(error))?;
