@@ -3,7 +3,7 @@
 
 pub mod body;
 pub mod commit;
-mod dry_run;
+pub(crate) mod dry_run;
 pub mod idempotency;
 pub mod list;
 pub mod mask;

@@ -102,6 +102,9 @@ impl Row {
         alerting::prepare_draft(api, caller, self, project, &mut body)?;
         crate::autoscaling::check_queries(api, self.id, &body)?;
 
+        if self.id == KindId::BackupKey {
+            return backup::keys::preview_create(api, caller, project, &body);
+        }
         let state = backup::keys::state_for_dry_run(api, caller, self.id, project, &body)?;
         self.ops.preview_create(api, &state, caller, project, body).await
     }

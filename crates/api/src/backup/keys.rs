@@ -17,7 +17,7 @@ use crate::entropy;
 use crate::problem::ApiResult;
 use crate::resource::idempotency::Claim;
 use crate::resource::typed::create_from;
-use crate::resource::{RenderedObject, Target, Written, body, commit, mask, to_json};
+use crate::resource::{RenderedObject, Target, Written, body, commit, dry_run, mask, to_json};
 use crate::state::Api;
 
 fn spec_of(key: &Key) -> BackupKeySpec {
@@ -36,26 +36,49 @@ pub async fn create(
     body: Value,
     claim: Option<Claim>,
 ) -> ApiResult<Written> {
-    mask::refuse_sealed(&body)?;
-    let Draft::<BackupKey> { meta, spec } = body::strict(&body)?;
+    let draft = parse_draft(&body)?;
+    let name = draft.meta.name.clone();
+    create_from::<BackupKey>(api, caller, project, claim, name, |request| {
+        admit_key(request, &draft)
+    })
+    .await
+}
+
+/// The dry run of [`create`].
+pub fn preview_create(
+    api: &Api,
+    caller: &Caller,
+    project: Option<&str>,
+    body: &Value,
+) -> ApiResult<RenderedObject> {
+    let draft = parse_draft(body)?;
+    let target = Target { project, name: &draft.meta.name };
+    dry_run::preview::<BackupKey>(api, &api.store.snapshot(), caller, "create", target, |request| {
+        admit_key(request, &draft)
+    })
+}
+
+fn parse_draft(body: &Value) -> ApiResult<Draft<BackupKey>> {
+    mask::refuse_sealed(body)?;
+    body::strict(body)
+}
+
+fn admit_key(request: &mut Request<'_>, draft: &Draft<BackupKey>) -> ApiResult<Admitted> {
+    let Draft { meta, spec } = draft;
     let key = match &spec.key {
         Some(Secret::Plain(text)) => {
             text.parse::<Key>().map_err(|error| Error::invalid("spec.key", error.to_string()))?
         }
         _ => generate()?,
     };
+    let mut admitted =
+        BackupKey::create(request, Draft { meta: meta.clone(), spec: spec_of(&key) })?;
 
     // The caller already has a copy of an imported key, so it counts as exported.
-    let is_imported = spec.key.is_some();
-    create_from::<BackupKey>(api, caller, project, claim, meta.name.clone(), |request| {
-        let draft = Draft { meta: meta.clone(), spec: spec_of(&key) };
-        let mut admitted = BackupKey::create(request, draft)?;
-        if is_imported {
-            admission::mark_exported(request, &mut admitted.txn, &meta.name)?;
-        }
-        Ok(admitted)
-    })
-    .await
+    if spec.key.is_some() {
+        admission::mark_exported(request, &mut admitted.txn, &meta.name)?;
+    }
+    Ok(admitted)
 }
 
 /// Generates the project's default key if the draft of a backup needs it.

@@ -83,3 +83,14 @@ async fn a_dry_run_neither_needs_nor_stores_the_default_key() {
     policy["spec"]["key"] = "absent".into();
     assert!(server.post(path, policy).await.status.is_client_error());
 }
+
+#[tokio::test]
+async fn the_dry_run_of_a_generated_key_stores_nothing() {
+    let server = Server::start().await;
+    let draft = json!({"meta": {"name": "spare"}, "spec": {}});
+    server
+        .post("/v1/projects/default/backup-keys?dry_run=true", draft)
+        .await
+        .expect(StatusCode::OK);
+    server.get("/v1/projects/default/backup-keys/spare").await.expect(StatusCode::NOT_FOUND);
+}
