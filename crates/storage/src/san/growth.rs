@@ -46,7 +46,7 @@ pub(super) fn resting_size(image_end: Bytes, geometry: Geometry) -> Bytes {
     Bytes(image_end.0 + 2 * margin(geometry).0)
 }
 
-/// The size with room for `wanted` more bytes. It takes at most half of the free space, which
+/// The size to grow to, up to `wanted`. The growth takes at most half of the free space, which
 /// running guests need too; a writer that needs more makes the volume grow as a guest does.
 pub(super) fn reserved_size(current: Bytes, wanted: Bytes, layout: &Layout) -> Bytes {
     let available = current.0 + layout.free.0 / 2;
