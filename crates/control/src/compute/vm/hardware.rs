@@ -80,9 +80,9 @@ fn check_boot_order(boot: &[String], drives: &BTreeSet<&str>) -> Result<()> {
 /// Resolves the objects that a VM's spec refers to, and returns all its index rows except label
 /// rows. `vm_key` is the VM's key, if it already exists.
 ///
-/// The rows record which images, groups, device classes, networks, MAC addresses and host ports the
-/// VM uses. `txn` gets the preconditions for them, and each NIC without a network gets the default
-/// one.
+/// An index row is an entry in one of the store's secondary indexes. A VM's rows let other requests
+/// see which images, groups, device classes, networks, MAC addresses and host ports it uses. `txn`
+/// gets the preconditions for them, and each NIC without a network gets the default one.
 pub(super) fn resolve_references(
     state: &Snapshot,
     txn: &mut Txn,
@@ -122,8 +122,9 @@ pub(super) fn resolve_references(
         add_row(&mut rows, row);
     }
 
-    // A restore's claim on an SMBIOS UUID does not follow from the spec. It must stay, because it
-    // stops a concurrent restore that has not seen this VM.
+    // A VM that was restored from a backup with the original's SMBIOS UUID has a row that stops a
+    // concurrent restore from taking the same UUID. The spec does not show whether the VM has that
+    // row, so it is copied from the stored rows.
     if let Some(vm_key) = vm_key {
         let stored = stored_rows(state, vm_key);
         rows.extend(stored.into_iter().filter(|(name, _)| name == index::SMBIOS_UUID));

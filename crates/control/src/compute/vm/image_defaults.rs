@@ -66,10 +66,11 @@ fn merge(into: &mut Value, from: &Value) {
     }
 }
 
-/// The image's disks with the draft's overrides, followed by the draft's other disks.
+/// Returns the disks of a VM that is created from the image of an exported VM: the image's disks,
+/// followed by the additional disks in the request.
 ///
-/// `machine` is the definition in an image of a whole VM, and `drafted` is the draft's `spec.disks`
-/// as JSON. A drafted disk overrides the image's disk of the same name.
+/// `machine` is the exported VM's definition, and `drafted` is the request's `spec.disks` as JSON.
+/// A requested disk overrides the settings of the image's disk of the same name.
 fn disks(machine: &ImageMachine, drafted: Value) -> Vec<Value> {
     let Value::Array(mut others) = drafted else {
         return machine.disks.iter().map(|disk| merge_disk(disk, None)).collect();

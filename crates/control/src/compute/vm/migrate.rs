@@ -39,6 +39,9 @@ const MIGRATION_CAPABILITY: &str = "migration";
 const POST_COPY_CAPABILITY: &str = "post_copy";
 
 /// Admits the migration of a VM to the requested node, or else to the best one.
+///
+/// A stopped VM with no data to copy moves in the returned transaction. For any other VM, the
+/// transaction records a migration that is carried out later.
 pub fn migrate(
     request: &mut Request<'_>,
     vm: &Object<Vm>,
@@ -52,9 +55,9 @@ pub fn migrate(
     // `no_conflict` makes the commit fail if a conflicting activity begins meanwhile.
     let subject = Subject::vm(request.state, vm)?;
     let mut no_conflict = subject.admit(migration_operation(vm))?;
-    // A clone or template of a SAN volume is made by the node that has the volume, so the VM cannot
-    // leave meanwhile. `MigrateDisks` is the operation that is refused during such work. For local
-    // volumes, `disks_to_move` checks it.
+    // A SAN volume must stay on its node while that node copies it for a clone or template. Local
+    // disks have the same restriction, so their conflict rule, `MigrateDisks`, is applied here
+    // although no SAN data moves.
     if crate::storage::san::volume_of_vm(request.state, vm)?.is_some() {
         no_conflict.merge(subject.admit(Operation::MigrateDisks)?);
     }
@@ -178,7 +181,7 @@ fn ineligible_nodes(
         let reason = if name == *from {
             Some("it is there already".to_owned())
         } else if node.status.active_hold().is_some() {
-            // After `stop-guests`, the node keeps all its guests stopped for a host shutdown.
+            // A hold is a request to keep all of a node's guests stopped before a host shutdown.
             Some("it has shut its guests down".to_owned())
         } else if needs_post_copy && !supports_post_copy(&node) {
             Some("it may not use userfaultfd, which a post-copy needs".to_owned())
@@ -188,7 +191,7 @@ fn ineligible_nodes(
             // If the source node was removed, there is nothing to compare the target with.
             source.as_ref().and_then(|source| incompatibility(vm, source, &node))
         } else {
-            // A stopped VM boots anew on the target, so the two nodes need not be compatible.
+            // A stopped VM boots on the target, so the two nodes need not be compatible.
             None
         };
         if let Some(reason) = reason {
@@ -234,6 +237,7 @@ fn incompatibility(vm: &Object<Vm>, source: &Object<Node>, node: &Object<Node>) 
     }
 
     let hardware = vm.status.runtime.as_ref().and_then(|runtime| runtime.hardware.as_ref());
+    // The platform is the guest's machine type and the devices that depend on the QEMU build.
     let platform = from.guest_platform(hardware.and_then(|hardware| hardware.platform.as_ref()));
     if let Some(mismatch) = platform.and_then(|platform| platform.mismatch(to)) {
         return Some(mismatch);
@@ -247,7 +251,8 @@ fn incompatibility(vm: &Object<Vm>, source: &Object<Node>, node: &Object<Node>) 
     // emulated, and the host's CPU model does not matter.
     let same_model =
         from.accelerator != "kvm" || source_report.cpu_model == target_report.cpu_model;
-    // Not every version of NovaCron reports `Cpu::kvm`, so the comparison leaves that field out.
+    // `Cpu::kvm` has the CPUID family, model and stepping and the paravirtual features. Not every
+    // version of NovaCron reports it, so the comparison leaves it out.
     let features = |cpu: Option<&Cpu>| cpu.map(|cpu| Cpu { kvm: None, ..cpu.clone() });
     if same_model && features(from.cpu.as_ref()) == features(to.cpu.as_ref()) {
         return None;
@@ -386,13 +391,15 @@ fn start_migration(
         require_unchanged_record(&mut txn, state, &key::section(&vm_key, "runtime"));
     }
 
-    // Rewrite the spec, so that concurrent requests for this VM are retried and then rejected.
+    // Writing the unchanged spec makes concurrent requests for this VM fail to commit. When they
+    // are retried, they are checked against this migration.
     let new = put_spec(&mut txn, state, vm, vm.clone(), None)?;
     require_unchanged_record(&mut txn, state, &key::section(&vm_key, PLACEMENT));
 
     let Assignment { node: to, allocation } = assignment;
     require_unchanged(&mut txn, None, to);
-    // The failover reservation may be on the target, where the VM would count twice.
+    // A VM with replicated volumes may have CPUs and memory reserved for failover on another node.
+    // They are released, because the VM would count twice if that node is the target.
     super::replicas::release_reservation(&mut txn, state, &vm_key, vm);
     txn.counters.extend(capacity::allocate(to, allocation));
 
@@ -400,7 +407,7 @@ fn start_migration(
     // A node may have reported on an earlier migration after it ended. That report must not be
     // taken for the progress of this one.
     migration::clear(&mut txn, state, &vm_key);
-    // Each placement raises the epoch, so the task waits for the next epoch.
+    // The epoch counts the VM's placements, so the task waits for the next one, on the target.
     let epoch_on_target = placement.epoch + 1;
     let task = task::start(request, &mut txn, Action::Migrate, &new, epoch_on_target)?;
 

@@ -77,6 +77,7 @@ pub(super) fn plan(state: &Snapshot, vm_key: &str, vm: &Object<Vm>, now: Time) -
     let mut txn = Txn::new();
     require_unchanged(&mut txn, Some(ProjectRef::of(state, vm)?.uid), vm);
     require_unchanged_record(&mut txn, state, &key::section(vm_key, PLACEMENT));
+    // A release only deletes a record, so it is allowed when the store's disk is almost full.
     let mut release_only = txn.clone().allow_when_store_full();
     release_reservation(&mut release_only, state, vm_key, vm);
     let Some((peer, reservation)) = wanted else { return Ok(Plan::commit(release_only)) };
@@ -85,6 +86,7 @@ pub(super) fn plan(state: &Snapshot, vm_key: &str, vm: &Object<Vm>, now: Time) -
     // reservation's record, which `reserve` overwrites.
     txn.counters.clone_from(&release_only.counters);
     reserve(&mut txn, state, vm_key, &peer, &reservation)?;
+    // `after` is a dry run of the commit, which fails if the peer's capacity would be exceeded.
     let fits_on_peer = state.after(&txn).is_ok();
     if fits_on_peer {
         return Ok(Plan::commit(txn));

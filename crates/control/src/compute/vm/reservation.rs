@@ -78,7 +78,8 @@ pub(super) fn acquire(
     vm: &Object<Vm>,
     now: Time,
 ) -> Result<()> {
-    if !is_required(state, vm) {
+    let needs_cpus_and_memory = is_required(state, vm);
+    if !needs_cpus_and_memory {
         return Ok(());
     }
 
@@ -90,6 +91,8 @@ pub(super) fn acquire(
         return Ok(());
     }
 
+    // The VM is still placed on its node, with no CPUs or memory. Resizing that allocation to the
+    // spec reserves them there.
     match resize(state, txn, project, vm) {
         // A failed `resize` has left `txn` unchanged, so another node can be tried.
         Err(error) if error.code == Code::Exhausted && vm.spec.run != Run::Stopped => {
@@ -183,6 +186,7 @@ fn allocation_on(
 
     // A running guest may be larger than `spec`, and then its present size counts.
     let resources = hardware::required_resources(vm, spec);
+    // This adds QEMU's memory overhead, and counts a pinned vCPU as a whole physical CPU.
     let size = capacity::charged_size(node, &resources);
 
     // Only growth is checked, so that a VM can shrink on a node that is over its capacity.

@@ -45,8 +45,8 @@ pub fn restore(
     let with_memory = body.memory.unwrap_or(data.memory.is_some());
 
     let mut new = vm.clone();
-    // Enrolling Secure Boot certificates makes an active BitLocker ask for its recovery key. The
-    // user may have suspended BitLocker only after the snapshot was taken.
+    // Enrolling Secure Boot certificates makes BitLocker ask for its recovery key unless it was
+    // suspended first. It may be active on the restored disks, so enrollment is turned off.
     new.spec.enroll_certificates = false;
     // Saved memory can be loaded only into the hardware that it was saved from.
     if body.hardware || with_memory {
@@ -57,8 +57,8 @@ pub fn restore(
         new.spec.revert_to(hardware);
     }
 
-    // The node restores the snapshot when it sees that `restore` is ahead of its completed
-    // restores.
+    // `orders` counts the VM's requests of each kind. The node restores the snapshot when it sees
+    // that `restore` is ahead of its count of completed restores.
     let mut orders = RequestCounters {
         restore: vm.status.orders.restore + 1,
         restore_from: Some(snapshot.meta.name.clone()),
@@ -67,16 +67,18 @@ pub fn restore(
         stop: vm.spec.stop_options(),
         ..vm.status.orders.clone()
     };
+    // From this cluster version on, the change of the spec is undone if the node refuses the
+    // restore.
     let supports_undo = version::active(request.state.state()) >= version::RESTORE_UNDO;
     if with_memory {
         check_node_allows_start(request, vm)?;
         orders.restore_guest = Some(Box::new(saved_guest(&snapshot, &data, vm)?));
         new.spec.run = Run::Running;
 
-        // A guest whose memory and disks are replaced needs no clean shutdown. Nodes that are new
-        // enough to support the undo below know that, and older ones must be told. `POWER_OFF` is
-        // avoided where possible, because a stop or a restart that follows a refused restore would
-        // inherit it and cut the power.
+        // A guest whose memory and disks are replaced needs no clean shutdown. Nodes that support
+        // undo skip the shutdown on their own, so only older ones get `POWER_OFF`. Setting it has a
+        // risk: it stays in `orders` after a refused restore, where it would make a following stop
+        // or restart cut the power.
         if !supports_undo {
             orders.stop = POWER_OFF;
         }
@@ -187,11 +189,13 @@ fn replace_orders(
     object::put_section(txn, state, vm_key, ORDERS, orders, Vec::new())
 }
 
-/// Updates the hardware in a snapshot to the current names of the objects that it refers to, and
-/// gives its NICs the VM's current security groups, forwarded ports and limits.
+/// Updates the hardware in a snapshot to the current names of its networks, ISO images and security
+/// groups. Its NICs get the VM's current security groups, forwarded ports and limits, so that a
+/// restore does not reopen access that was closed after the snapshot.
 ///
-/// Fails if one of those objects was deleted and another one, its replacement, now has its name. A
-/// replacement is accepted only if the VM uses it already.
+/// Fails if one of those objects was deleted and another one, its replacement, now has its name,
+/// because the guest would get an unrelated object. A replacement is accepted only if the VM uses
+/// it already.
 fn update_references(
     request: &Request<'_>,
     snapshot: &Object<Snapshot>,

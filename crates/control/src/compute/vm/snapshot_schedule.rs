@@ -108,6 +108,9 @@ impl ScheduleContext<'_> {
     /// Advances the run of each enabled cadence, such as hourly or daily, and drops the runs of
     /// disabled ones. A transaction takes or removes at most one snapshot. Returns `None` if
     /// nothing changes.
+    ///
+    /// A run is the stored progress of one cadence: when its snapshot is due, the current attempt
+    /// and the last error.
     fn update_runs(&self) -> Result<Option<Txn>> {
         let before = self.vm.status.schedule.clone().unwrap_or_default();
         let mut runs = Vec::new();
@@ -214,7 +217,7 @@ impl ScheduleContext<'_> {
                 let error = snapshot.status.data.as_ref().and_then(|data| data.error.clone());
                 let error = error.unwrap_or_else(|| Error::unavailable("it failed"));
                 self.record_failure(run, error);
-                // A retry needs the failed snapshot's name.
+                // A retry creates a snapshot of the same name, so the failed one is deleted.
                 RunAction::Remove(Box::new(snapshot.clone()))
             }
         }
@@ -248,8 +251,8 @@ impl ScheduleContext<'_> {
             Some(existing) if is_scheduled(existing, run.cadence) && has_failed(existing) => {
                 RunAction::Remove(Box::new(existing.clone()))
             }
-            // This period already has a snapshot. One that a user has created or taken over also
-            // ends the run, but is not recorded as the schedule's success.
+            // This period already has a snapshot, so the run ends. It does not count as the
+            // schedule's success if a user created it, or removed its schedule label to keep it.
             Some(existing) => {
                 if is_scheduled(existing, run.cadence) {
                     self.record_success(run, existing);

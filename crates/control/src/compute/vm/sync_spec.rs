@@ -8,9 +8,10 @@ use novacron_store::{Snapshot, Txn};
 
 use crate::events::{self, CONTROL, EventDraft, display_ref};
 
-/// Sets `spec.run` to the guest's actual state if the guest has shut itself down, or if a stop,
-/// pause or resume has failed. Returns `None` in all other cases, in which the node brings the
-/// guest to the spec.
+/// Sets the desired state, `spec.run`, to the guest's actual state in two cases: the guest has shut
+/// itself down and its restart policy lets it stay stopped, or a stop, pause or resume has failed
+/// and is given up. Returns `None` in all other cases, in which the node brings the guest to the
+/// spec.
 pub(super) fn plan(state: &Snapshot, vm: &Object<Vm>, now: Time) -> Result<Option<Txn>> {
     let Some(runtime) = &vm.status.runtime else { return Ok(None) };
     // A report that predates the latest request must not undo that request.

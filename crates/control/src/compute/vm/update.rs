@@ -94,7 +94,8 @@ pub(super) fn update_spec(
 
     let rows = hardware::changed_rows(request, &mut txn, &project, old, &mut new)?;
     if old.spec.nics != new.spec.nics {
-        // The ports depend on the new spec and on the running guest's NICs in the stored status.
+        // A `Port` object is a NIC's attachment to a network. Both the new spec's NICs and the
+        // running guest's need theirs, so the new spec is combined with the stored status.
         let changed = Object { spec: new.spec.clone(), ..old.clone() };
         crate::network::port::sync(request.state, &mut txn, &project, &changed)?;
     }

@@ -45,7 +45,8 @@ pub(super) fn check(state: &Snapshot, spec: &VmSpec) -> Result<()> {
     let nics = spec.nics.as_ref().map_or(0, Vec::len);
     let settings = [
         ("spec.nics", nics > OLD_NICS_MAX),
-        // The old limit applies only to growth by hot-plug. An unset `max_memory` compares as less.
+        // Older nodes can boot a VM with more than `OLD_MEMORY_MAX`, but cannot hot-plug memory
+        // beyond it. The comparison is false if `max_memory` is `None`.
         ("spec.max_memory", spec.max_memory > Some(spec.memory.max(OLD_MEMORY_MAX))),
     ];
     require(state, LARGE_GUESTS, &settings)?;

@@ -21,7 +21,7 @@ use crate::index::{self, row};
 
 /// Starts to manage a VM that was discovered on the hypervisor `name`, by creating a VM object for
 /// it in the request's project. Nothing changes on the hypervisor. The new object is protected
-/// against deletion.
+/// against deletion, which would destroy the VM and its disks on the hypervisor.
 pub fn adopt(request: &mut Request<'_>, name: &str, body: &AdoptRequest) -> Result<Admitted> {
     let state = request.state;
     let hypervisor = object::expect::<Hypervisor>(state, None, name)?;
@@ -53,8 +53,9 @@ pub fn adopt(request: &mut Request<'_>, name: &str, body: &AdoptRequest) -> Resu
     copy_devices(candidate, &mut spec, &mut remote);
     spec.remote = Some(remote);
 
-    // Of two concurrent adoptions of this VM, only one may commit. The index row ensures that for
-    // this hypervisor, and `serialize_adoptions` for a VM that another hypervisor lists too.
+    // Of two concurrent adoptions of this VM, only one may commit. The `counterpart` index row
+    // links an object to the VM on this hypervisor, so it must not exist yet. `serialize_adoptions`
+    // covers a VM that another hypervisor lists too.
     let counterpart = row(COUNTERPART_INDEX, &object_name(name, &candidate.id));
     let (index, value) = counterpart.clone();
     let mut txn = Txn::new().require(Precondition::NoIndex(index, value));

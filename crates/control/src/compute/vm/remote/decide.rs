@@ -121,7 +121,9 @@ impl<'a> ManagedVm<'a> {
             return Ok(step);
         }
 
-        // Snapshots wait until the VM's state is recorded, which is when the report is `Idle`.
+        // No request has work left, so the requests are marked as done and the VM's state is
+        // recorded. `Idle` means that the store has all of this already. Only then are snapshots
+        // created or deleted.
         let report = self.report_settled(info)?;
         if matches!(report, Step::Idle)
             && let Some(operation) = self.snapshot_operation()
@@ -175,6 +177,9 @@ impl<'a> ManagedVm<'a> {
 
     /// Returns the next step that brings the VM to its spec or carries out a restore, restart or
     /// reset, or `None` if nothing is left to do. `info` and `run` are the VM's actual state.
+    ///
+    /// A reset of a VM that is to stay paused or stopped needs no step; the caller marks it as
+    /// done.
     fn step_for_request(&self, info: &VmInfo, run: Run) -> Result<Option<Step>> {
         let spec = &self.vm.spec;
         // `orders` counts the requests of each kind and `done` the completed ones, so a request is

@@ -328,8 +328,11 @@ impl ManagedVm<'_> {
         Ok(if txn.is_empty() { Step::Idle } else { Step::Commit(txn) })
     }
 
-    /// Builds the transaction that writes those records of `update` that differ from the stored
-    /// ones.
+    /// Builds the transaction that stores `update`: the VM's spec, its runtime status, its last
+    /// known state on the hypervisor (`remote`) and an event. Unchanged records are not written.
+    ///
+    /// `new_generation` raises the generation even if the spec is the same, so that a recorded
+    /// failure does not apply to later tasks. `ends_relocation` removes a migration request.
     fn write(&self, update: Update) -> Result<Txn> {
         let Update { spec, mut runtime, remote, new_generation, ends_relocation, event } = update;
         let state = self.state;
@@ -358,6 +361,8 @@ impl ManagedVm<'_> {
         // `remote.vm` is absent until the VM has been created on the hypervisor.
         if let Some(info) = &remote.vm {
             if remote != self.remote {
+                // This index row marks the hypervisor's VM as managed, so it cannot be adopted
+                // again.
                 let rows = vec![row(COUNTERPART_INDEX, &object_name(self.hypervisor(), &info.id))];
                 object::put_section(&mut txn, state, self.key, REMOTE, &remote, rows)?;
             }
