@@ -34,9 +34,10 @@ pub fn for_vm(
     vm: &Object<Vm>,
     authorize: Authorize<'_>,
 ) -> Result<AvailableActions> {
-    // Each entry has the action's name, its permission, and its row in the conflict table. An
-    // action with `admitted_by` is tried through its real admission, and the transaction is
-    // discarded. For the others, only the table and the driver capability in `needs` are checked.
+    // Each entry has the action's name, its permission, and its row in the conflict table, which
+    // says what work in progress refuses or delays it. `admitted_by` validates the action as a dry
+    // run, which is possible only if it needs no arguments from the user. For the others, only the
+    // table and the driver capability in `needs` are checked.
     let checks = [
         action("start", "vm:start", Operation::Start).admitted_by(vm::start),
         action("stop", "vm:stop", Operation::ChangePower),
@@ -69,9 +70,10 @@ pub fn for_volume(
     volume: &Object<Volume>,
     authorize: Authorize<'_>,
 ) -> Result<AvailableActions> {
-    // Each entry has the action's name, its permission, and its row in the conflict table. An
-    // action with `admitted_by` is tried through its real admission, and the transaction is
-    // discarded. For the others, only the table and the driver capability in `needs` are checked.
+    // Each entry has the action's name, its permission, and its row in the conflict table, which
+    // says what work in progress refuses or delays it. `admitted_by` validates the action as a dry
+    // run, which is possible only if it needs no arguments from the user. For the others, only the
+    // table and the driver capability in `needs` are checked.
     let checks = [
         action("attach", "vm:attach", Operation::Attach),
         action("detach", "vm:detach", Operation::Detach).admitted_by(detach),

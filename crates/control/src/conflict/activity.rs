@@ -80,8 +80,9 @@ impl Activity {
     /// Returns how the activity is recognized on a VM or a volume: a check that fails while it is
     /// in progress, and its marker.
     ///
-    /// The marker is the record or index row that is written when the activity begins. A
-    /// precondition on it catches an activity that begins between the check and the commit.
+    /// The marker is what is written when the activity begins: the object's `Spec`, a `Section` of
+    /// its status, an `Index` row or a snapshot's spec. A precondition on it catches an activity
+    /// that begins between the check and the commit.
     pub(super) fn detection(self) -> Detection {
         use Detection::{Vm, Volume};
         use Marker::{Index, Section, SnapshotSpec, Spec};
@@ -89,7 +90,8 @@ impl Activity {
         match self {
             Self::Import => Vm(check_no_import, Section(ImportLock::SECTION)),
             Self::VmDeletion => Vm(|_, vm| check_not_deleting(vm), Spec),
-            // No request begins an outage, so it may begin at any time during an operation anyway.
+            // An outage can also begin just after the commit, so a marker would not protect an
+            // operation from it.
             Self::HypervisorOutage => Vm(check_state_is_known, Marker::None),
             Self::Migration => Vm(check_no_migration, Section(MIGRATION)),
             // A running guest begins with a change of `spec.run`.
@@ -105,6 +107,7 @@ impl Activity {
             Self::Search => Volume(check_found, Section(REQUESTED_AT)),
             Self::VolumeMove => Volume(check_no_move, Section(MOVING)),
             Self::Archive => Volume(check_no_archive, Section(ARCHIVE)),
+            // The volume is a read-only view of a backup, which is stored as an unfinished restore.
             Self::BackupView => Volume(check_no_backup_view, Section(RESTORING)),
             Self::BackupRestore => Volume(check_no_restore, Section(RESTORING)),
             Self::FailingRestore => Volume(check_no_failing_restore, Section(RESTORING)),

@@ -49,11 +49,17 @@ impl Operation {
     /// refused, and those during which it is accepted but may have to wait. It starts during any
     /// other.
     ///
-    /// Each list consists of groups of activities. `VM_BUSY` is an import, deletion or migration of
-    /// the VM, or an outage of its hypervisor. `WRITING` is a move or backup restore of a volume,
-    /// `NOT_IN_POOL` means that its pool may lack its content, and `COPYING` that a clone or
-    /// template is made from it. `Guest` is a VM that is not stopped, and `Search` the search for a
-    /// volume's data after a restore of the cluster's state.
+    /// Each list consists of groups of activities. The less obvious names are:
+    ///
+    /// - `VM_BUSY`: an import, deletion or migration of the VM, or an outage of its hypervisor.
+    /// - `WRITING`: a volume is being moved, or restored from a backup.
+    /// - `COPYING`: a clone or template is being made.
+    /// - `SNAPSHOT_WORK`: a snapshot is being created, deleted or restored.
+    /// - `NOT_IN_POOL`: the pool may lack a volume's data, for one of the next three reasons.
+    /// - `Search`: the nodes look for the data after a restore of the cluster's state.
+    /// - `Archive`: the data is in a backup repository or on its way there; `Recall` returns it.
+    /// - `BackupView`: the volume is a read-only view of a backup.
+    /// - `Guest`: the VM is not stopped.
     fn rule(self) -> Rule {
         match self {
             Self::Start => refused_during(&[VM_BUSY]).waits_for(&[
@@ -95,7 +101,8 @@ impl Operation {
                 SNAPSHOT_WORK,
                 &[Backup, KeyRotation],
             ]),
-            // The node restores first, so a pending backup or snapshot would get the old data.
+            // The node runs a restore before a pending backup or snapshot, which would then save
+            // the restored data instead of the data that the user asked to save.
             Self::RestoreSnapshot => {
                 refused_during(&[VM_BUSY, WRITING, COPYING, &[Backup, SnapshotCreation]])
                     .waits_for(&[&[Search, Archive, KeyRotation]])
