@@ -105,7 +105,7 @@ fn seal_password(request: &Request<'_>, ldap: &mut LdapSpec, old: Option<&LdapSp
     let hint = "give it with --password-stdin, also when a URL is added or the certificates change";
 
     // The stored password is kept only if no URL is added and the same certificates are trusted.
-    // Otherwise whoever may edit the provider could have it sent to a server of their own.
+    // Otherwise a user who may edit the provider could have it sent to a server of their own.
     let has_same_servers = |old: &&LdapSpec| {
         ldap.urls.iter().all(|url| old.urls.contains(url))
             && old.ca == ldap.ca

@@ -50,6 +50,7 @@ pub fn plan_user(
     fresh_uid: &mut (dyn FnMut() -> Uuid + Send),
 ) -> Result<Txn> {
     let mut txn = Txn::new();
+    // The identity is the user's link to a provider's account. A local user has none to update.
     let Some(old) = &user.status.identity else { return Ok(txn) };
     let new = identity_for(provider, old, account);
     if new == *old {
@@ -90,6 +91,7 @@ pub fn plan_user(
     // `grant_mapped` then takes the new groups; a blocked user gets no roles.
     put_identity(request, &mut txn, provider, new, &mut user)?;
     roles::grant_mapped(request, &mut txn, provider, &user)?;
+    // This adds the transaction's effects on references between objects and on quotas.
     finalize(state, &mut txn, now)?;
     Ok(txn)
 }
