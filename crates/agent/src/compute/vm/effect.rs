@@ -182,8 +182,9 @@ pub(super) async fn start(context: EffectContext<'_>, mode: StartMode) -> Result
         Some(permit)
     };
 
-    // The vCPUs must not run before the watchdog knows the process and `link_down` is applied. Such
-    // a guest starts paused, and `register_and_resume` does both.
+    // A VM that can fail over needs the node's lease, and the fencing watchdog stops its process
+    // when the lease expires. The vCPUs must not run before the watchdog knows the process and
+    // `link_down` is applied. Such a guest starts paused, and `register_and_resume` does both.
     let needs_preparation = lease.needed || vm.spec.nics.iter().flatten().any(|nic| nic.link_down);
 
     // A volume's limits may have changed while this actor waited for its lock.
@@ -203,8 +204,9 @@ pub(super) async fn start(context: EffectContext<'_>, mode: StartMode) -> Result
         check_ports(&machine)?;
     }
 
-    // The claim records the VM's epoch next to its disks, and fails if a later one is there. It
-    // goes first, so that a node that has lost the VM cannot evict its successor's guest.
+    // The claim records the VM's epoch, which grows with each placement, next to its disks. It
+    // fails if a later epoch is there. It goes first, so that a node that has lost the VM cannot
+    // evict the guest of the VM's new node.
     claim::record(node, state, key, vm, &vm.spec.disks).await?;
     claim::evict_earlier_guests(node, state, key, vm).await?;
 

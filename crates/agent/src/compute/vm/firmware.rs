@@ -48,6 +48,8 @@ impl Firmware<'_> {
         }
 
         let saved = self.saved(self.key.as_str())?;
+        // An epoch identifies one placement of the VM on a node. The stored copy is inherited if it
+        // was saved under another placement, for example before a failover.
         let is_inherited = saved.as_ref().is_some_and(|saved| !self.owns_epoch(saved.epoch));
         let Some(guest) = guest else {
             // A copy from an earlier placement overrides files that the VM has left here before.
@@ -159,7 +161,8 @@ impl Firmware<'_> {
         let is_saved = saved
             .is_some_and(|saved| self.owns_epoch(saved.epoch) && saved.digest == digest(&archive));
 
-        // Unchanged files are saved again if the status lacks their Secure Boot certificates.
+        // From the cluster version `WINDOWS_GUESTS` on, the VM's status lists its Secure Boot
+        // certificates. Unchanged files are saved again if that list is still missing.
         let lists_certificates =
             self.vm.spec.firmware == UefiSecure && self.node.has_version(WINDOWS_GUESTS);
         let lacks_list = lists_certificates && self.vm.status.secure_boot_certificates.is_none();
@@ -167,7 +170,8 @@ impl Firmware<'_> {
             return Ok(0);
         }
 
-        // Nothing is sealed while the cluster's version is too old to store firmware state.
+        // `seal` encrypts the files. It returns `None` while the cluster's version is too old to
+        // store firmware state.
         let Some(saved) = self.seal(&archive).await? else { return Ok(0) };
         let mut txn = report::section(self.state, self.key, SECTION, &saved)?;
         if lists_certificates && let Some(driver) = self.node.config.hypervisor.firmware_state() {

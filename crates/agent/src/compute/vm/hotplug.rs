@@ -23,7 +23,7 @@ pub(super) fn volume(context: EffectContext<'_>, change: &LiveChange) -> Option<
 pub(super) async fn perform(context: EffectContext<'_>, change: &LiveChange) -> Result<()> {
     let EffectContext { node, state, key, vm, .. } = context;
     let driver = node.driver(vm);
-    // Not an error yet: some changes use another capability of the driver.
+    // A driver without hot-plug support fails only the changes that use `hotplug?` below.
     let hotplug = driver.hotplug().ok_or_else(unsupported);
 
     match change {
@@ -36,7 +36,8 @@ pub(super) async fn perform(context: EffectContext<'_>, change: &LiveChange) -> 
             let drive = machine::cdrom(node, state, key, &vm.spec, cdrom).await?;
             hotplug?.change_medium(live_handle(context)?, &drive).await
         }
-        // These belong to the NIC's port on its network, so the hypervisor has nothing to change.
+        // The NIC's virtual switch port enforces its address, security groups and limits, so the
+        // hypervisor has nothing to change.
         LiveChange::PortSettings { .. } => Ok(()),
         LiveChange::Ports { nic, to_remove, to_add, .. } => {
             // These are forwarded host ports. A network with its own namespace forwards them

@@ -44,6 +44,7 @@ fn layout_mut(runtime: &mut Runtime) -> Option<&mut Layout> {
 pub fn next_change(view: &View<'_>, runtime: &mut Runtime) -> Option<LiveChange> {
     let wanted = view.vm.spec.hardware();
     let changes = pending_changes(runtime, &wanted)?;
+    // A refusal is obsolete once its device has no pending change.
     runtime.refused.retain(|refused| changes.iter().any(|item| item.device() == refused.device));
     record_failed_disks(view, runtime, &changes);
 
@@ -55,7 +56,7 @@ pub fn next_change(view: &View<'_>, runtime: &mut Runtime) -> Option<LiveChange>
 
     let attaching = runtime.plugging.clone().map(LiveChange::Attach);
     let is_allowed = |change: &LiveChange| {
-        // Disks are attached one at a time.
+        // Disks are attached one at a time, because `plugging` can record only one.
         let other_disk_pending =
             rollback.is_some() || attaching.as_ref().is_some_and(|attaching| attaching != change);
         let blocked = matches!(change, LiveChange::Attach(_)) && other_disk_pending;
@@ -65,9 +66,9 @@ pub fn next_change(view: &View<'_>, runtime: &mut Runtime) -> Option<LiveChange>
     };
     let change = changes.into_iter().find(is_allowed)?;
 
-    // This is reported before the change, so that the next daemon knows what may be half done. Each
-    // kind of change has its own marker: `plugging` for disks, the layout for CPUs, memory, NICs
-    // and host devices, and `begun` for media and port forwards.
+    // `runtime` is stored before the change is made, so that a restarted daemon knows what may be
+    // half done. Each kind of change has its own marker: `plugging` for disks, the hot-plug slot
+    // layout for CPUs, memory, NICs and host devices, and `begun` for media and port forwards.
     if let LiveChange::Attach(disk) = &change {
         runtime.plugging = Some(disk.clone());
     }

@@ -64,8 +64,9 @@ async fn check(node: &Node, key: &Key) -> Result<()> {
     Ok(())
 }
 
-/// Whether a volume in a directory pool of this node lacks the snapshot. Fails if that cannot be
-/// told now, so that the check is repeated.
+/// Whether the store lists a snapshot that the volume's qcow2 file lacks, for example after the
+/// cluster's state was restored from a backup. Only volumes in this node's directory pools are
+/// checked. Fails if the file cannot be inspected now, so that the check is repeated.
 async fn is_lost(
     node: &Node,
     state: &Snapshot,

@@ -104,6 +104,8 @@ fn readiness(
         return Disks::Waiting(reason);
     }
 
+    // After a restore of the cluster's state, the volume's recorded location may be outdated, so
+    // its data is searched for.
     if let Some(error) = status.search_error() {
         return Disks::Failed(format!("volume \"{name}\": {error}"));
     }
@@ -113,8 +115,8 @@ fn readiness(
 
     if let Some(archive) = status.blocking_archive() {
         let reason = format!("volume \"{name}\" must be recalled from the archive");
-        // `Archived` has the volume recalled when this VM starts. If it was archived from another
-        // VM, attaching it to this one has already started the recall.
+        // `Disks::Archived` means that starting this VM recalls the volume. If it was archived from
+        // another VM, attaching it to this one has already started the recall.
         let is_own = archive.vm_uid == Some(vm.meta.uid);
         return if is_own { Disks::Archived(reason) } else { Disks::Waiting(reason) };
     }
@@ -133,8 +135,9 @@ fn readiness(
         return Disks::Failed(format!("volume \"{name}\" is stored on another node"));
     }
 
-    // A guest must not write while a restore, a move or a clone depends on the volume's content. A
-    // served restore is exempt: the guest reads what the volume lacks from the backup.
+    // A guest must not write while a restore, a move or a clone depends on the volume's content.
+    // Instant and read-only restores are exempt: they serve the backup to the guest, which reads
+    // from it what the volume lacks.
     if status.unfinished_restore().is_some() && status.served_restore().is_none() {
         return Disks::Waiting(format!("volume \"{name}\" is being restored from a backup"));
     }
@@ -265,7 +268,8 @@ pub(super) fn for_import(
     Ok(Machine { test_boot: Some(TestBoot { disk_sizes }), devices: Vec::new(), ..machine })
 }
 
-/// Gives a machine the hot-plug slots of its guest's hardware, if that has any.
+/// Adds the hot-plug slot layout that is recorded in `hardware` to a machine, and sets the
+/// machine's size and NUMA nodes (`cells`) to match. Without a layout, it changes nothing.
 pub(super) fn with_slots(mut machine: Machine, hardware: Option<&Hardware>) -> Machine {
     let Some(hardware) = hardware else { return machine };
     let Some(layout) = hardware.layout.clone() else { return machine };
@@ -287,6 +291,7 @@ pub(super) fn with_slots(mut machine: Machine, hardware: Option<&Hardware>) -> M
 
     let mut max_cpus = machine.cpus;
     let mut max_memory = machine.memory;
+    // A guest with several NUMA nodes has a fixed size: it cannot hot-plug CPUs or memory.
     if !layout.fixed_size {
         max_cpus = hardware.max_cpus.unwrap_or(max_cpus);
         max_memory = hardware.max_memory.unwrap_or(max_memory);
@@ -294,9 +299,9 @@ pub(super) fn with_slots(mut machine: Machine, hardware: Option<&Hardware>) -> M
     if let Boot::Kernel { cmdline, .. } = &mut machine.boot
         && max_memory > machine.memory
     {
-        // Linux reserves 64 MiB for 32-bit DMA if memory can appear above 4 GiB, and virtual
-        // devices do not use it. The option goes first, so that the image's own setting overrides
-        // it.
+        // Linux reserves 64 MiB for 32-bit DMA if memory can appear above 4 GiB. Virtual devices do
+        // not use that buffer, so this option shrinks it. The option goes first, so that the
+        // image's own setting overrides it.
         *cmdline = format!("{SMALL_BOUNCE_BUFFER} {cmdline}");
     }
 
@@ -364,7 +369,8 @@ pub(crate) async fn drives(
     Ok(drives)
 }
 
-/// Resolves a disk to its file or device on this node, with its backing image and its key.
+/// Resolves a disk to its file or device on this node, with its backing image and its encryption
+/// key. Fails while a move may be about to change the volume's pool.
 pub(super) async fn drive(
     node: &Node,
     state: &Snapshot,
@@ -464,6 +470,8 @@ async fn cidata(
 
     let uid = vm.meta.uid;
     let name = vm.meta.name.clone();
+    // cloud-init recognizes a first boot by a new instance ID. The ID is the guest's system UUID,
+    // which never changes.
     let instance_id = vm.spec.smbios_uuid.unwrap_or(uid);
     let request = CidataRequest { uid, instance_id, name, cloud_init, password };
     node.config.cidata.build(&request).await.map(Some)

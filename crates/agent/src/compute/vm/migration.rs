@@ -174,12 +174,13 @@ fn source(view: &View<'_>, migration: &Migration) -> Decision {
         {
             roll_back(view, guest)
         }
-        // The post-copy has lost the guest, so the rollback ends with an error.
+        // A post-copy cannot be undone: with the source's process gone too, the guest is lost, and
+        // the rollback ends with an error.
         (MigrationStep::Release, None) if has_entered_post_copy => {
             reporter.report_with(SideState::Back, Some(guest_exited()), None)
         }
         (MigrationStep::Release, _) => reporter.report_state(SideState::Back),
-        // Wait until the target's process is gone.
+        // During `Undo`, the source waits until the target's process is gone.
         _ => unchanged(view, Step::Wait(None)),
     }
 }
@@ -307,7 +308,8 @@ fn target(view: &View<'_>, migration: &Migration) -> Decision {
     }
 }
 
-/// Waits until the incoming process has the guest's state, and then switches over.
+/// Decides on the target of a migration: waits until the incoming process has the guest's state and
+/// the source has paused (halted) its guest, and then switches over.
 fn receive(view: &View<'_>, guest: &Guest, reporter: &Reporter<'_>) -> Decision {
     let migration_state = &view.local_state.migration;
     let task = reporter.migration.task;
@@ -318,6 +320,7 @@ fn receive(view: &View<'_>, guest: &Guest, reporter: &Reporter<'_>) -> Decision 
 
     if guest.observed.phase == Phase::Incoming {
         let ready = reporter.report_state(SideState::Ready);
+        // Once the source has halted, the guest runs nowhere, so any delay adds to its downtime.
         let interval = if source_has_halted && migration_state.transferring {
             FAST_POLL_INTERVAL
         } else {

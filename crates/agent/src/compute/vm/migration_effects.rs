@@ -35,6 +35,8 @@ pub(super) async fn start_incoming(context: EffectContext<'_>) -> Result<Handle>
     migration_capability(node)?;
     storage_migration::create_disks(node, state, key, migration(vm)?).await?;
 
+    // `incoming` has the running guest's hardware, which may differ from the spec, and the
+    // placement epoch that begins on arrival.
     let incoming = incoming_vm(vm);
     let paused = true;
     let machine = machine::build(node, state, key, &incoming, paused).await?;
@@ -57,6 +59,7 @@ pub(super) async fn start_incoming(context: EffectContext<'_>) -> Result<Handle>
     context.firmware().prepare_incoming().await?;
 
     let handle = node.config.hypervisor.ensure(&machine).await?;
+    // A guest that can fail over must be registered with the fencing watchdog before it runs.
     if lease.needed {
         context.guarded_guest(&handle).register().await?;
     }
@@ -83,8 +86,8 @@ fn incoming_vm(vm: &Object<Vm>) -> Object<Vm> {
     incoming
 }
 
-/// Reports the source as ready, with the measurements for the forecast. A failed measurement is
-/// omitted and the migration proceeds; a missing disk fails it.
+/// Reports the source as ready, with the sizes and rates from which the migration's duration is
+/// forecast. A failed measurement is omitted and the migration proceeds; a missing disk fails it.
 pub(super) async fn measure(context: EffectContext<'_>) -> Result<()> {
     let EffectContext { node, state, key, vm, .. } = context;
     let migration = migration(vm)?;
@@ -222,6 +225,8 @@ pub(super) async fn switch_over(context: EffectContext<'_>) -> Result<()> {
     if context.lease.needed && !context.lease.guarded {
         context.guarded_guest(live_handle(context)?).register().await?;
     }
+
+    // This node's pools must catch up with what the source has done to the disks.
     prepare_disks(context).await?;
 
     // This is the commit point. Until it succeeds, the source may still resume its own guest.
@@ -243,8 +248,9 @@ pub(super) async fn switch_over(context: EffectContext<'_>) -> Result<()> {
     };
     report_side(context, Side::Target, &side_report).await?;
 
-    // Claim the disks after the downtime: since the switchover, no other node may start the VM. The
-    // actor claims them again in a later pass, which also covers an early return above.
+    // A claim records next to a disk which placement of the VM may open it. It can wait until after
+    // the downtime, because no other node may start the VM since the switchover. The actor claims
+    // the disks again in a later pass, which also covers an early return above.
     let arrived = incoming_vm(vm);
     let claimed = claim::record(node, state, key, &arrived, &arrived.spec.disks).await;
     if let Err(error) = claimed {

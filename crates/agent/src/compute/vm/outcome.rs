@@ -39,9 +39,10 @@ pub fn after(view: &View<'_>, effect: &Effect, error: Option<&Error>) -> (Runtim
         // attempt, so it is repeated under the next lease.
         Effect::Resume if error.is_some_and(|error| error.reason == Some(Reason::LeaseLost)) => {}
         Effect::Pause | Effect::Resume => {
-            // A pause or resume is tried once for each generation of the spec. Since the spec
-            // requests it, its failure has the order number 0.
+            // A pause or resume is tried once for each generation of the spec. It has no counter in
+            // `orders`, so its failure is recorded with the request number 0.
             local_state.pause_or_resume_generation = Some(view.vm.meta.generation);
+            // This delays the next automatic resume of a guest that an I/O error has paused.
             local_state.io_retry = io_recovery::attempt(view);
             let verb = if *effect == Effect::Pause { Action::Pause } else { Action::Resume };
             record_failure(&mut runtime, view, verb, 0, error);

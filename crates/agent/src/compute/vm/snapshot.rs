@@ -33,6 +33,8 @@ pub(super) async fn perform(context: EffectContext<'_>, work: &SnapshotWork) -> 
     let EffectContext { node, state, key, .. } = context;
     let snapshot_key = Key::from(key::object::<VmSnapshot>(Some(project_of(key)?), &work.name));
     let step = if work.delete { step::DELETE_SNAPSHOT } else { step::TAKE_SNAPSHOT };
+    // `progress` holds the work's current step and its log. Its `pause` keeps the log for the next
+    // attempt, and does not affect the guest.
     node.progress.step(work.uid, step);
 
     let txn = if work.delete {
@@ -41,6 +43,7 @@ pub(super) async fn perform(context: EffectContext<'_>, work: &SnapshotWork) -> 
             node.progress.pause(work.uid);
             return Err(error);
         }
+        // This reports the snapshot as cleaned up, and removes the `data` section of its status.
         report::cleaned(node, state, &snapshot_key, work.uid, "data")?
     } else {
         let snapshot = object::expect::<VmSnapshot>(state, Some(project_of(key)?), &work.name)?;
@@ -56,7 +59,7 @@ pub(super) async fn perform(context: EffectContext<'_>, work: &SnapshotWork) -> 
         txn
     };
 
-    // `pause` keeps the work's log, which the next attempt reports if this commit fails.
+    // If this commit fails, the next attempt reports the log.
     node.progress.pause(work.uid);
     node.commit(txn).await.map_err(|error| {
         report::warn(&snapshot_key, &error);

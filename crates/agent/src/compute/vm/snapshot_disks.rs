@@ -58,6 +58,7 @@ impl<'a> SnapshotDisks<'a> {
         // The driver snapshots all its disks with one command. Each disk whose pool takes its own
         // snapshots (LVM, RBD) needs another.
         let commands = self.in_pools.len() + usize::from(!self.in_driver.is_empty());
+        // A single command needs no pause, and repeating it with the same tag changes nothing.
         if commands <= 1 {
             return self.take_each(tag).await;
         }

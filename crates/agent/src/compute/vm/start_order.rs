@@ -168,7 +168,8 @@ fn list_predecessors(
         restart_order: i32,
     }
 
-    // A key is `vm/PROJECT/NAME`, so this prefix selects the VMs of the same project.
+    // A VM waits only for those of its own project, so that no tenant can delay another. A key is
+    // `vm/PROJECT/NAME`, so this prefix selects them.
     let prefix = key.as_str().strip_suffix(view.vm.name()).unwrap_or_default();
     let with_order = |other: Key| {
         let record: Record = serde_json::from_str(state.get(other.as_str())?.value.get()).ok()?;

@@ -225,8 +225,8 @@ fn start(view: &View<'_>, mut runtime: Runtime) -> Decision {
     // This start replaces any pending retry, which each later pass would count as another restart.
     runtime.retry_at = None;
 
-    // A VM that is held back by its node or by the start order starts once that ends, whatever its
-    // restart policy.
+    // A hold is a numbered request to keep all guests of the node stopped. With `held`, a VM that
+    // waits for a hold or for the start order starts afterwards, whatever its restart policy.
     runtime.held = view.hold.is_some() || view.predecessor.is_some();
 
     if let Some(node_shutdown) = view.hold {
@@ -245,6 +245,7 @@ fn start(view: &View<'_>, mut runtime: Runtime) -> Decision {
 
     // A stopped VM has released its CPUs and memory, and must get them back before it starts.
     let is_released = view.vm.status.placement.as_ref().is_some_and(|placed| placed.released);
+    // A VM that can fail over runs only under the node's lease, so that it never runs twice.
     let lacks_lease = view.lease.needed && view.lease.held.is_none();
     match view.disks() {
         Disks::Waiting(reason) | Disks::Archived(reason) => {

@@ -9,9 +9,9 @@ use crate::node::Node;
 
 const OVERRIDDEN: &str = "the VM has its own value";
 
-/// Sets `runtime.tuning` to the state of each tuning option: those that the driver reports, then
-/// CPU pinning and NUMA placement. Returns `false`, and changes nothing, if the driver's query
-/// fails; the caller then tries again later.
+/// Records in `runtime.tuning` which options of the guest's performance profile are in effect:
+/// those that the driver reports, then CPU pinning and NUMA placement. Returns `false`, and changes
+/// nothing, if the driver's query fails; the caller then tries again later.
 pub(super) async fn record(
     node: &Node,
     vm: &Object<Vm>,
@@ -23,14 +23,15 @@ pub(super) async fn record(
     };
     let Ok(mut states) = node.driver(vm).tuning(&guest.handle).await else { return false };
 
-    // `reason` says why an option is not in effect. Placement follows the VM's spec, which can
-    // override what `tuning` asks for.
+    // `reason` says why an option is not in effect. For pinning and NUMA placement, the VM's spec
+    // overrides the profile.
     if tuning.pinned || vm.spec.pinned {
         let reason = if vm.spec.pinned { None } else { Some(OVERRIDDEN) };
         states.push(TuningState::new("pinned", "pinned CPUs", reason));
     }
 
     let policy = match tuning.numa {
+        // This is the default, so it is not listed as an option.
         NumaPolicy::Preferred => None,
         NumaPolicy::Strict => Some("strict NUMA placement"),
         NumaPolicy::Interleave => Some("interleaved NUMA placement"),

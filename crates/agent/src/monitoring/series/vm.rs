@@ -38,6 +38,7 @@ pub(super) async fn write_all(node: &Node, out: &mut Scrape) {
             continue;
         }
 
+        // The node derives the VM's current network rates from consecutive samples.
         if let Some(traffic) = details.totals.network {
             node.metrics.record_traffic(vm.meta.uid, traffic, Instant::now());
         }

@@ -42,8 +42,8 @@ pub(super) fn before_halt(reporter: &Reporter<'_>, statistics: MigrationStats) -
     }
 }
 
-/// Decides on the source of a post-copy, once the guest can no longer resume there. Actions that
-/// need no leader come before reports.
+/// Decides on the source of a post-copy, once the guest can no longer resume there. Local actions
+/// come before reports, because a report cannot be stored while the cluster has no Raft leader.
 ///
 /// It reports `Done` when the target may take the guest over, and `Whole` when the VM is placed
 /// there and all memory has been sent.
@@ -65,7 +65,8 @@ pub(super) fn source(reporter: &Reporter<'_>) -> Decision {
         Some((TransferState::Active, _)) => unchanged(view, Step::Wait(Some(POLL_INTERVAL))),
         // The target has accepted no new stream for too long, so it has given up or is gone.
         Some((TransferState::PostCopy { .. }, _)) if timed_out => run_effect(Effect::Destroy),
-        // The lease exists to stop guests that could run, and this one cannot.
+        // The fencing watchdog would stop this process when the node's lease expires. But its guest
+        // can never run here again, and the target may still need its memory.
         _ if view.lease.guarded => run_effect(Effect::UnregisterFromWatchdog),
         // The stream has broken or the daemon has restarted, and the target still needs memory.
         Some((TransferState::PostCopy { .. }, _)) if !view.local_state.migration.transferring => {
