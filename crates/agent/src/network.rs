@@ -54,7 +54,9 @@ const WATCHED: [&str; 8] = [
     "cluster",
 ];
 
-/// Applies, inspects and reports the node's networks until the agent shuts down.
+/// Reconciles the node's networks until the agent shuts down. Each pass applies the desired state
+/// and reports each network's status, which includes an inspection of whether the host's firewalls
+/// pass its traffic. A failed pass is retried with a back-off.
 pub(crate) async fn run(node: Arc<Node>) {
     let bridges = node.drivers.enabled().into_iter().find_map(novacron_driver::Hypervisor::bridges);
     let mut links: BoxStream<'static, ()> = match bridges {
@@ -62,6 +64,7 @@ pub(crate) async fn run(node: Arc<Node>) {
         None => Box::pin(futures::stream::pending()),
     };
 
+    // Repairs have no interval of their own, and share that of the storage usage measurements.
     let repair_interval = node.config.timing.usage;
     let mut backoff = Backoff::new(2 * BACKOFF_MIN, repair_interval);
     let mut repair_at = Instant::now();

@@ -58,6 +58,7 @@ pub(super) async fn apply(node: &Node, repair: bool) -> Failures {
         return Failures::default();
     }
 
+    // A link is the connection of a replicated volume to its copy on another node.
     let links = replication::links(&state, &node.config.node);
     resolve_members(&state, &links, &mut applied.resolved, repair).await;
 
@@ -69,8 +70,9 @@ pub(super) async fn apply(node: &Node, repair: bool) -> Failures {
     // with this one.
     applied.handshake_peers = encryption::partners(&wanted);
 
-    // Only a guest that runs as root could connect to managed networks through a user-mode NIC. The
-    // search for such NICs comes last, because it reads every VM of the node.
+    // A user-mode NIC connects from the hypervisor's process. If that runs as root, it could reach
+    // managed networks, so the driver must add a rule against it. The search for such NICs comes
+    // last, because it reads every VM of the node.
     wanted.has_user_mode_guests = wanted.has_managed_networks
         && node.config.network.guests_are_root()
         && desired::has_user_mode_guests(&state, &node.config.node);

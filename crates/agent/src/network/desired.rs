@@ -96,6 +96,7 @@ pub(super) fn node_networks(state: &Snapshot, node: &Name, resolved: &Resolved) 
         let builder = Builder { state, node, resolved, network_key: &network_key };
         if let Err(error) = builder.add(&mut desired) {
             tracing::warn!(%network_key, %error, "cannot read the network");
+            // The driver leaves such a network as it is, because guests may be running on it.
             builder.add_unreadable(&mut desired);
         }
     }
@@ -160,8 +161,9 @@ impl Builder<'_> {
         let found = object::by_key::<Network>(state, self.network_key.as_str())?;
         let Some(network) = found.filter(|network| network.spec.has_ports()) else { return Ok(()) };
 
-        // Only a VXLAN overlay has a segment. The host's firewall is opened for `desired.peers`,
-        // even if this node turns out not to need the network.
+        // Only an overlay has a segment, the number from which its VXLAN identifiers are derived.
+        // Its underlay members are the nodes that can be VXLAN endpoints. The host's firewall is
+        // opened for them (`desired.peers`) even if this node turns out not to need the network.
         let members = underlay(state, self.network_key);
         let address_of = |member: &UnderlayNode| self.resolved.get(&member.address).copied();
         if network.status.segment.is_some() {
@@ -330,8 +332,9 @@ impl Builder<'_> {
             });
         }
 
-        // A node has an address on the network's router link, derived from its member number, and
-        // an underlay address for VXLAN. A peer whose underlay address is unresolved is left out.
+        // The router link is a second VXLAN that connects the network's routers on all nodes. A
+        // node has an address on it, derived from its member number, and an underlay address for
+        // VXLAN packets. A peer whose underlay address is unresolved is left out.
         let link_address = |node: &Name| {
             let member = members.iter().find(|member| member.node == *node)?;
             Some(addressing::node_address(member.number))

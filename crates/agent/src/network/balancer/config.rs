@@ -78,7 +78,9 @@ fn blocked(denied: &DeniedSource) -> Result<Blocked> {
 fn target_config(backend: &Backend, target: &Target) -> config::Target {
     let mode = match target.mode {
         TargetMode::Active => config::TargetMode::Active,
+        // While its VM migrates, a target is used only if no active one is healthy.
         TargetMode::Migrating => config::TargetMode::Standby,
+        // During the migration's switchover, requests wait for it if there is no other target.
         TargetMode::Switching => config::TargetMode::Paused,
         TargetMode::Starting | TargetMode::Draining => config::TargetMode::Disabled,
     };
@@ -96,6 +98,7 @@ fn target_config(backend: &Backend, target: &Target) -> config::Target {
 
     config::Target {
         id: target.id.clone(),
+        // The proxy derives hashes and cookies from the key, so it must not change.
         key: target.uid.to_string(),
         name: target.vm.clone(),
         weight: target.weight,

@@ -73,7 +73,8 @@ fn wanted_ports(node: &Node, state: &Snapshot, key: &Key) -> Vec<WantedPort> {
     wanted
 }
 
-/// Gives a VM's guest exactly the forwards that its load balancers need, and reports them.
+/// Gives a VM's guest exactly the host port forwards that its load balancers need, and reports
+/// them. A proxy has no other way to reach a guest with user-mode networking.
 async fn reconcile(node: &Node, state: &Snapshot, key: &Key) -> Result<()> {
     let wanted = wanted_ports(node, state, key);
     let stored = object::section::<TargetForwards>(state, key.as_str(), FORWARDS)?;
@@ -109,6 +110,7 @@ async fn reconcile(node: &Node, state: &Snapshot, key: &Key) -> Result<()> {
     }
 
     if stored.as_ref() != Some(&current) {
+        // A node that has lost the VM must not overwrite the report of the VM's new node.
         let placement = report::unchanged(state, &key::section(key.as_str(), "placement"));
         let txn = report::section(state, key, FORWARDS, &current)?.require(placement);
         commit(node, txn).await?;

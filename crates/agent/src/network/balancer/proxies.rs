@@ -97,6 +97,8 @@ fn ensure_runner(
 
 /// Stops the proxies that are no longer wanted, and reconciles the others. Returns the time until
 /// the next pass.
+///
+/// A runner manages the proxy process of one load balancer, whose UID is its key in `runners`.
 async fn reconcile_all(
     node: &Node,
     settings: &ProxySettings,

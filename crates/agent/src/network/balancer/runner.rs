@@ -94,8 +94,9 @@ impl Runner {
             return Ok(POLL_INTERVAL);
         }
 
-        // Refused listeners that have never worked are not tried again until the spec changes. A
-        // later attempt could take the port of a program that is just restarting.
+        // The proxy refuses listeners whose port or address it cannot use. Unless they have worked
+        // before, they are not tried again until the spec changes: a later attempt could take the
+        // port of a program that is just restarting.
         if let Some(refusal) = self.final_refusal(&context)? {
             store_report(&context, &refusal, events::for_new_report(balancer, &refusal)).await?;
             return Ok(POLL_INTERVAL);
