@@ -400,12 +400,15 @@ impl Guest {
             }
         }
 
-        // Keep existing forwards until the new ones are known to work.
+        // Forwards on free ports are added before any is removed, so that a failure here leaves the
+        // existing ones working.
         self.add_forwards(nic, &free).await?;
 
-        // QEMU can bind a privileged port only at its start, so such a forward is accepted only if
-        // QEMU has it already. A refusal does not roll back `free`: a guest that has migrated here
-        // gets its unprivileged forwards back through this call, and must not lose them.
+        // QEMU can bind a privileged port only at its start. So such a forward is accepted only if
+        // QEMU has it already, and `to_remove` does not close its port.
+        //
+        // A refusal keeps the forwards that were just added: a guest that has migrated here gets
+        // its unprivileged forwards back through this call, and must not lose them.
         for forward in privileged {
             if reuses_port(forward) || !self.has_forward(forward).await? {
                 let message = format!(

@@ -129,9 +129,9 @@ impl Passthrough for QemuHypervisor {
         let guest = self.guest(handle)?;
         let host = &self.shared.devices;
 
-        // A failed unplug skips the release at the end, which knows only `devices`, and so would
-        // not spare the IOMMU group of the device that is stuck in the guest. The devices that were
-        // unplugged before it are released by a later call, or when the guest exits.
+        // After a failed unplug, nothing is released. The release below keeps only members of
+        // `devices`, so it would take the stuck device from a guest that still uses it. Devices
+        // that were already unplugged are released by a later call, or when the guest exits.
         let wanted: Vec<String> = devices.iter().map(device_id).collect();
         for id in guest.host_device_ids().await?.iter().filter(|id| !wanted.contains(id)) {
             let guest = &guest;

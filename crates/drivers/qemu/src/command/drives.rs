@@ -55,8 +55,8 @@ impl Args {
             self.place_disk(index, &mut device);
         } else if index < BLK_DISKS {
             device["driver"] = json!("virtio-blk-pci");
-            // The first disk stays on the root bus. The others get root ports, so that they can be
-            // unplugged.
+            // Guests usually boot from the first disk, so it stays on the root bus, where it cannot
+            // be unplugged. The others get root ports, which allow that.
             if let Some(port) = index.checked_sub(1) {
                 device["bus"] = json!(self.disk_port(port));
             }
@@ -175,13 +175,15 @@ pub(in super::super) fn disk_block(node: &str, drive: &Drive) -> Result<Value> {
     match (&drive.backing, drive.format) {
         (Some((source, format)), DiskFormat::Qcow2) => {
             block["backing"] = backing(source, *format)?;
-            // The end of an instant restore changes these nodes.
+            // In an instant restore, the guest runs on top of a backup that is served over NBD.
+            // `finish_fill` needs these names to detach the backup once its data is copied.
             if matches!(source, DiskSource::Nbd(_)) {
                 block["backing"]["node-name"] = json!(helper("served", node));
                 block["backing"]["file"]["node-name"] = json!(helper("nbd", node));
             }
         }
-        // Never open a backing file that the file's header names.
+        // An explicit null keeps QEMU from opening a backing file that the header names. A
+        // compromised QEMU could have written the path of any host file there.
         (None, DiskFormat::Qcow2) => block["backing"] = Value::Null,
         (Some(_), DiskFormat::Raw) => {
             return Err(Error::internal(format!(

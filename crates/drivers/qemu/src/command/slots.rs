@@ -57,7 +57,8 @@ impl Args {
         });
         self.json("-device", bridge);
 
-        // QEMU's default is the CPU count at its start, which may differ on a migration target.
+        // By default, the controller has a queue for each CPU that QEMU starts with. After a CPU
+        // hot-plug, a migration target would get a different number, so it is set explicitly.
         let queues = slots.layout.boot_cpus;
         let mut scsi = json!({"driver": "virtio-scsi-pci", "id": "scsi", "num_queues": queues});
         put_on_bridge(&mut scsi, SCSI_SLOT);

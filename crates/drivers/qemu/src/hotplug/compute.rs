@@ -99,8 +99,9 @@ impl Guest {
             }
         }
 
-        // Some guests leave new memory offline. If the quick way to bring it online fails, all
-        // blocks are listed. Both ways are best effort, as they need the guest agent.
+        // Some guests leave new memory offline. The first call brings only the added modules
+        // online. The slower fallback searches all modules for offline memory. Both are best
+        // effort, as they need the guest agent.
         if !self.online_added_memory(kept).await {
             self.online_memory().await;
         }

@@ -81,8 +81,8 @@ impl Guest {
     /// Brings the modules after the first `kept` online as movable memory, which can be unplugged
     /// again. It avoids listing the guest's memory blocks, which takes the guest agent longest.
     ///
-    /// Returns whether it has succeeded for all their blocks. Errors are dropped, because the
-    /// caller then falls back to [`Self::online_memory`].
+    /// Returns `true` only if there are such modules and all their blocks were brought online.
+    /// Errors are dropped, because the caller then falls back to [`Self::online_memory`].
     pub(super) async fn online_added_memory(&self, kept: usize) -> bool {
         let dimms = self.dimms().await.unwrap_or_default();
         let Some(first_added) = dimms.get(kept) else { return false };
@@ -90,8 +90,9 @@ impl Guest {
         let start = first_added.address;
         let end = last.address + last.size;
 
-        // The kernel cannot use movable memory for itself, so only the first modules may be
-        // movable. The agent of a paused guest would not respond.
+        // The guest's kernel cannot use movable memory for itself, so at most `MOVABLE_RATIO` times
+        // the boot memory may be movable. Modules beyond that limit are left to the fallback. So is
+        // a paused guest, whose agent would not respond.
         let movable_end = dimms[0].address + self.movable_bytes(&dimms).await;
         if end > movable_end || !self.run_state().await.is_ok_and(|state| state == "running") {
             return false;
@@ -124,8 +125,10 @@ impl Guest {
         movable_bytes(dimms, sizes["base-memory"].as_u64().unwrap_or(0))
     }
 
-    /// Brings the modules' offline blocks online, as movable memory within [`MOVABLE_RATIO`].
-    /// `dimms` must be in the order of their addresses.
+    /// Brings the modules' offline blocks online. `dimms` must be in the order of their addresses.
+    ///
+    /// The first blocks become movable memory, which can be unplugged again. The guest's kernel
+    /// cannot use that for itself, so it is limited to [`MOVABLE_RATIO`] times the boot memory.
     async fn online_dimms(&self, dimms: &[Dimm]) -> Result<(), QgaError> {
         let (Some(first), Some(last)) = (dimms.first(), dimms.last()) else { return Ok(()) };
         let block_size = self.memory_block_size().await?;
