@@ -58,8 +58,9 @@ pub fn all(policy: &ScalingPolicy) -> BTreeSet<Signal> {
     signals
 }
 
-/// The query for a signal, limited to the group's project. The built-in ones read only the policy's
-/// window, so that an older sample is missing rather than stale.
+/// Builds the metrics query for a signal (a metric that the group scales on), limited to the
+/// group's project. The queries for CPU, memory and requests read only the policy's window. If the
+/// samples stop, they return no value, so the group does not scale on an outdated one.
 pub fn query(group: &Object<ScalingGroup>, signal: &Signal, now: Time) -> Query {
     let window = group.spec.policy.window.0;
     // A member's name is the group's prefix followed by a number.

@@ -64,14 +64,17 @@ impl Resource for Template {
         Ok(Admitted { txn, task })
     }
 
-    /// Adds a version if the spec has changed, and prunes old versions with their images.
+    /// Adds a version if the spec has changed. It then prunes old versions, and deletes the images
+    /// that were copied from a VM for this template and are no longer used.
     fn update(
         request: &mut Request<'_>,
         old: &Object<Self>,
         mut new: Object<Self>,
     ) -> Result<Admitted> {
-        // What a client omits or cannot read back is filled in first, or it would count as a
-        // change.
+        // A client may omit the hardware version and machine type, and cannot read back the
+        // secrets: the Windows answer file and the container registry's password. Their stored
+        // values are filled in first, so that they do not count as a change. New secrets are
+        // encrypted.
         vm::hardware_version::keep_omitted(&old.spec.vm, &mut new.spec.vm);
         vm::machine_type::resolve(request.state, Some(&old.spec.vm), &mut new.spec.vm)
             .map_err(within_template)?;
@@ -375,8 +378,10 @@ fn delete_copies(
     Ok(())
 }
 
-/// Removes the oldest versions, except those that a group uses or may fall back to. Returns their
-/// numbers.
+/// Removes the versions before the latest [`VERSIONS_KEPT`], and returns their numbers.
+///
+/// A version stays if a scaling group pins it, has a member of it, or has it as `stable`: the last
+/// version that served the whole group, to which a failed rollout falls back.
 fn prune_versions(
     request: &Request<'_>,
     txn: &mut Txn,
@@ -389,7 +394,8 @@ fn prune_versions(
             let fleet = &group.status.fleet;
             let mut references =
                 fleet.members.iter().map(|member| &member.template).chain(&fleet.stable);
-            // A group that is changing to another template pins a version of that one.
+            // The names are compared too, because a group that is switching templates refers to
+            // versions of both.
             let is_pinned = group.spec.template.as_str() == old.name()
                 && group.spec.template_version == Some(version);
             is_pinned

@@ -110,7 +110,8 @@ impl Input<'_> {
 
         let mut amount = current;
         if let Some(reading) = reading {
-            // The formula for members also gives the units that keep utilization at its target.
+            // `members_for` divides a load by a target and rounds up. Here that gives the number of
+            // CPUs or memory steps that keeps utilization at or below the target.
             let needed = members_for(reading.average * f64::from(current.max(1)), utilization);
 
             // Adding and removing members has priority over resizing them. If this metric drives
@@ -123,7 +124,8 @@ impl Input<'_> {
             }
         }
 
-        // The stabilizer records every recommendation, but only limits a decrease.
+        // An increase applies at once. A decrease stops at the largest recommendation of the
+        // stabilization window, so that a brief drop in load does not shrink the members.
         let recent_peak = stabilizer.stabilize(self.now, policy.stabilization, current, amount);
         if amount < current {
             amount = recent_peak.min(current);

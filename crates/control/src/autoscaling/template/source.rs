@@ -137,7 +137,8 @@ fn copy_disks(
         copy.snapshot = Some(snapshot_name);
     }
 
-    // `is_copy_for` recognizes the image by this prefix and label.
+    // `is_copy_for` recognizes the image by the prefix `template-` and the label. The template's
+    // name is shortened to leave room for the prefix, version and suffix.
     let project = Some(request.project_ref()?.uid);
     let stem = template[..template.len().min(32)].trim_end_matches('-');
     let mut name = format!("template-{stem}-{version}");
