@@ -96,8 +96,10 @@ impl MemorySnapshots for QemuHypervisor {
 
 impl Guest {
     /// Migrates the guest into the file at `path`, which holds `capacity` bytes, and flushes it.
-    /// Returns the size and the digest of the data. Whatever the result, the caller must roll the
-    /// migration back.
+    /// Returns the size and the digest of the data.
+    ///
+    /// The caller must roll the migration back even after a success, because a completed migration
+    /// leaves the guest paused and its disks inactive.
     async fn save_memory(&self, path: &Path, capacity: Bytes) -> Result<SavedMemory> {
         let failed = |error: io::Error| match error.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => io_error::full(path),

@@ -256,8 +256,9 @@ impl Guest {
         }
     }
 
-    /// Follows a pre-copy until its switchover or its end. Relaxes the downtime limit if it does
-    /// not converge, and completes the disk mirrors at the switchover.
+    /// Polls a pre-copy until its switchover or its end, and completes the disk mirrors at the
+    /// switchover. The transfer starts with a short downtime limit, which is raised to
+    /// `max_downtime` if it has not converged after [`SHORT_PASSES`] passes over the memory.
     ///
     /// A failed or cancelled migration is no error here: `transfer_progress` reports it.
     async fn try_drive_migration(&self, max_downtime: Duration) -> Result<()> {
@@ -278,7 +279,8 @@ impl Guest {
                 }
                 None | Some("none" | "completed" | "failed" | "cancelled") => return Ok(()),
                 Some(status) if status.starts_with("postcopy") => return Ok(()),
-                // Only dirty bitmaps can still hold up the switchover.
+                // All memory is sent, but QEMU overestimates the size of the disks' dirty bitmaps
+                // and may never switch over. Its limits are raised once, so that the bitmaps fit.
                 Some("active") if !allows_for_bitmaps && info["ram"]["remaining"] == 0 => {
                     self.allow_for_bitmaps(&info, max_downtime).await?;
                     allows_for_bitmaps = true;

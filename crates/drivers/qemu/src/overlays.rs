@@ -18,8 +18,8 @@ pub(crate) fn directory(run: &RunDir) -> PathBuf {
     run.path().join(DIRECTORY)
 }
 
-/// For a test boot, replaces each drive of `machine` with a throwaway qcow2 overlay, so that the
-/// original disk is only read. Does nothing for any other machine.
+/// Replaces each drive of `machine` with a throwaway qcow2 overlay if this is a test boot: a trial
+/// run of a guest that must not change its disks. Does nothing for any other machine.
 pub(crate) fn create(machine: &mut Machine, run: &RunDir) -> Result<()> {
     let Some(test) = &machine.test_boot else { return Ok(()) };
 
@@ -29,7 +29,8 @@ pub(crate) fn create(machine: &mut Machine, run: &RunDir) -> Result<()> {
     remove(run.path()).and_then(|()| fs::create_dir(&directory)).map_err(failed)?;
 
     for (number, drive) in machine.drives.iter_mut().enumerate() {
-        // The drive becomes the backing image, of which there can be only one.
+        // The original disk becomes the overlay's backing image. A `Drive` cannot describe a longer
+        // chain, so the original must not have a backing image itself.
         let size = match test.disk_sizes.get(number) {
             Some(size) if drive.backing.is_none() => size,
             _ => return Err(Error::internal("a drive cannot take an overlay")),

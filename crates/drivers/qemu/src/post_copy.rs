@@ -71,11 +71,13 @@ impl Guest {
         // The transfer may have completed by now, so that the target runs the guest. If the run
         // state cannot be read, the guest must therefore stay paused.
         if self.run_state().await? != "paused" {
-            // QEMU has already reached the final pre-copy pass.
+            // After `stop`, any other state means that QEMU has reached the final pre-copy pass.
             tracing::debug!(uid = %self.handle.uid, "the migration ends without post-copy");
             return Ok(());
         }
 
+        // The switch needs a transfer that is still running and disks that are in sync. This also
+        // writes the marker that keeps any daemon from resuming the guest here after the switch.
         let can_switch = self.prepare_post_copy(info, sync_result);
         if matches!(can_switch, Ok(true)) {
             self.call("migrate-start-postcopy", Value::Null).await?;

@@ -260,10 +260,11 @@ impl QemuHypervisor {
     /// option of `qemu-img snapshot`: [`CREATE`], [`APPLY`] or [`DELETE`].
     async fn snapshot_command(&self, verb: &str, drive: &Drive, tag: Uuid) -> Result<()> {
         // A compromised QEMU may have made the header name another file, which `qemu-img` would
-        // open.
+        // open. A drive with a base image may name a backing file, because `image_options`
+        // overrides that name.
         let path = drive.source.require_path()?;
-        let may_name_image = drive.backing.is_some();
-        qcow2::check_external_files((path, drive.format), may_name_image)?;
+        let may_name_backing_file = drive.backing.is_some();
+        qcow2::check_external_files((path, drive.format), may_name_backing_file)?;
 
         let mut command = Command::new(self.qemu_img_binary());
         let key = drive.key.as_ref();
