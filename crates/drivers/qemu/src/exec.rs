@@ -187,6 +187,8 @@ impl Session {
             // in polls as well as time, so that an overloaded guest can deliver its last output.
             let has_waited_enough =
                 !is_active && last_event_at.elapsed() > LINGER && empty_polls > LINGER_POLLS;
+            // The limit does not apply while the guest has yet to empty a full output file, because
+            // more output may follow once it has.
             let has_output_ended =
                 self.spool.is_drained() || (has_waited_enough && !self.spool.has_blocked_output());
             if let Some(code) = self.spool.exit_code

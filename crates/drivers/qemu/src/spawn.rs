@@ -84,7 +84,9 @@ fn detach_and_restrict_child(
         let _ = rustix::thread::sched_setaffinity(None, cpus);
     }
     if private_userfaultfd {
-        // Pre-copy does not need the device, and post-copy reports its absence before it starts.
+        // This mounts a device node that the guest's user can open over `/dev/userfaultfd`. A
+        // failure is ignored: only post-copy migration needs the device, and it reports the absence
+        // before it starts.
         let _ = super::user::use_device();
     }
 
