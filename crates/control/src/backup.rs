@@ -78,6 +78,7 @@ impl Resource for Backup {
         let key =
             reference::find::<BackupKey>(state, &mut txn, scope, spec.key.as_str(), "spec.key")?;
 
+        // `source` records the VM's UID and which of its backups precede this one.
         let source = describe_source(state, &vm, &spec.repository);
         let rows = spec_rows(project.uid, &spec, &key, meta.uid, vm.meta.uid);
         let backup = Object::<Self> { meta, spec, status: BackupStatus::default() };
@@ -121,6 +122,7 @@ impl Resource for Backup {
     ) -> Result<Admitted> {
         let mut txn = Txn::new();
         let scope = request.scope::<Self>();
+        // Even `force` is refused while a volume reads from the backup, as during a restore.
         require_no_readers(request.state, &mut txn, old)?;
 
         // This deletes no data, so the checks for pins, locks and archives below do not apply. An
@@ -152,8 +154,11 @@ impl Resource for Backup {
             return Err(Error::conflict(message)
                 .hint("--force removes it from the list of backups, and keeps its data"));
         }
+        // A repository scan may have listed the data of an archived volume as a backup. Deleting
+        // that backup would destroy the volume's data.
         check_not_archive_of_volume(request, old)?;
-        // If the repository is only a second name for another one, this would delete the original.
+        // If this repository points to the same storage as another one, the deletion would destroy
+        // that repository's backup.
         repository::check_distinct(request.state, &old.spec.repository)
             .map_err(|error| error.hint("remove the backup from the list with --force"))?;
 
@@ -353,6 +358,9 @@ fn unassign(state: &Snapshot, object_key: &str) -> Txn {
 }
 
 /// Keeps a backup assigned to a node for as long as it is being created, pinned or deleted.
+///
+/// A pin protects a backup from deletion. It is stored in the repository, so setting or removing it
+/// needs a node too.
 pub(crate) fn plan(state: &Snapshot, backup_key: &str, now: novacron_model::Time) -> Result<Plan> {
     let Some(backup) = object::by_key::<Backup>(state, backup_key)? else {
         return Ok(Plan::default());
@@ -400,8 +408,9 @@ fn is_assigned_to_vm_node(state: &Snapshot, backup_key: &str) -> bool {
     location.is_some_and(|record| record.index.iter().any(|(name, _)| name == index::BACKING_UP))
 }
 
-/// Keeps an unfinished backup on its VM's node, also after a failover. Only that node can remove
-/// the backup's traces from the guest, so this includes a cancelled backup.
+/// Keeps an unfinished backup assigned to its VM's node, also after a failover. This includes a
+/// cancelled backup, because only that node can end the export of the VM's disks and remove the
+/// backup's dirty bitmaps.
 fn assign_to_vm_node(
     state: &Snapshot,
     backup_key: &str,

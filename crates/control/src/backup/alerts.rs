@@ -78,7 +78,8 @@ fn damaged(state: &Snapshot, _now: Time) -> Vec<Finding> {
     findings
 }
 
-/// One finding for each VM and repository, about its newest backup with a problem.
+/// Finds the backups to alert on: for each VM and repository, the newest one that is damaged, is
+/// missing or has failed its boot test (a trial restore and start of the VM).
 fn damaged_backups(state: &Snapshot) -> Vec<Finding> {
     let mut backups = object::list::<Backup>(state, None);
     backups.sort_by_key(|backup| std::cmp::Reverse(backup.meta.created));
@@ -91,7 +92,7 @@ fn damaged_backups(state: &Snapshot) -> Vec<Finding> {
         let spec = &backup.spec;
         let subject = (owner, &spec.vm, &spec.repository);
 
-        // Only the boot test of the newest tested backup counts.
+        // Only the newest tested backup's result counts, so a later pass clears an earlier failure.
         let mut has_failed_test = false;
         if let Some(test) = &backup.status.boot_test {
             let is_newest_tested = tested.insert(subject);

@@ -105,8 +105,9 @@ fn check_options(spec: &BackupJobSpec) -> Result<()> {
     check_bandwidth(spec.bandwidth)
 }
 
-/// Fills in the job's keys: that of its backup, else the given ones, else all of the project.
-/// Returns the index rows that keep the keys from being deleted while the job runs.
+/// Sets `spec.keys`, the encryption keys whose backups the job works on. A job for one backup gets
+/// that backup's key. Any other keeps the given keys, or gets all of the project's if none is
+/// given. Returns the index rows that keep the keys from being deleted while the job runs.
 fn resolve_keys(
     state: &Snapshot,
     txn: &mut Txn,

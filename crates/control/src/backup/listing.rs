@@ -16,13 +16,14 @@ use crate::storage::volume_copy;
 /// The most backups that one transaction changes.
 const BATCH: usize = 200;
 
-/// Compares the project's backups with the listing of ids that a job's node has reported. The
-/// absent ones count as damaged after a scrub, and as missing after a scan. Returns the next
-/// batch of changes, the last of which deletes the listing, or `None` without a listing.
+/// Compares the project's backups with the listing: the ids that a job's node has seen in the
+/// repository. Absent backups count as damaged after a scrub (a verify or repair job), and as
+/// missing after a scan (a search for new backups). Returns the next batch of changes, the last of
+/// which deletes the listing, or `None` without a listing.
 ///
 /// Where a DR plan receives another cluster's backups, absent ones are removed from the project
-/// instead, because that cluster expires them. An empty listing proves nothing, so this needs a
-/// listing that shows some other backup of their key.
+/// instead, because that cluster expires them. The listing must then show another backup with the
+/// same encryption key, because an empty listing cannot tell expiry from the loss of all data.
 pub(super) fn apply(
     state: &Snapshot,
     job_key: &str,
@@ -82,7 +83,8 @@ pub(super) fn apply(
         return Ok(Some(txn));
     }
 
-    // The verifications of backups and archives are derived from the job's result.
+    // The absent ids are added to the job's result, from which `verification::record` later marks
+    // backups and archives as damaged.
     let mut result = result.clone();
     if is_scrub {
         ids_to_report.retain(|id| !result.damaged_backups.contains(id));

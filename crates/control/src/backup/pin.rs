@@ -47,8 +47,8 @@ pub fn set(request: &mut Request<'_>, backup: &Object<Backup>, pinned: bool) -> 
         watched.push(copy_key);
     }
 
-    // `backup` has the generation from before this change. That is harmless, because the task
-    // checks only whether any copy's pin is still pending.
+    // The task records the backup's generation from before this change, but does not use it. It
+    // waits only until no copy's pin is pending.
     let spec = task::spec(Action::Pin, backup, task::NO_ORDER);
     let task = task::create(request, &mut txn, spec, watched.into_iter())?;
     Ok(Admitted::task(txn, task))

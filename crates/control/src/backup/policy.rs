@@ -264,6 +264,10 @@ impl<'a> PolicyPass<'a> {
 }
 
 /// Starts a run when one is due, takes the next step of the current run, and stores the status.
+///
+/// A run backs up the policy's VMs, then replicates, verifies, boot-tests, expires and prunes the
+/// backups. In the status, `coverage` holds the selected VMs and the time of the next run, and
+/// `maintenance` holds the space used and the times of the last verifications.
 pub(crate) fn plan(state: &Snapshot, policy_key: &str, now: Time) -> Result<Plan> {
     let Some(policy) = object::by_key::<BackupPolicy>(state, policy_key)? else {
         return Ok(Plan::default());

@@ -43,6 +43,9 @@ pub(crate) struct RestoreSource<'a> {
 }
 
 /// Restores a backup as a new VM or volume, or over the disks of a stopped VM.
+///
+/// This admits the restore and returns its task; a node copies the data. With `instant`, the new VM
+/// can start at once, and reads from the backup until its volumes are complete.
 pub fn restore(
     request: &mut Request<'_>,
     backup: &Object<Backup>,
@@ -190,6 +193,8 @@ fn complete_data(backup: &Object<Backup>) -> Result<&BackupData> {
 /// Refuses the options that do not apply to this kind of restore.
 fn check_options(body: &BackupRestoreRequest, data: &BackupData) -> Result<()> {
     check_bandwidth(body.bandwidth).map_err(|error| error.at("bandwidth"))?;
+    // `skip_damaged` writes zeros in place of damaged data, which must not overwrite an existing
+    // disk. An archive is the backup of a single volume, and has no VM to overwrite.
     if body.in_place && (body.skip_damaged || data.is_archive) {
         let message = "damaged data and archives can be restored only as a copy";
         return Err(Error::invalid("in_place", message));
@@ -309,6 +314,7 @@ impl RestoreSource<'_> {
         let Some((_, first_volume)) = targets.first() else { return Ok(()) };
         let backup = self.backup;
         let project = request.project_ref()?.uid;
+        // `ReadOnly` only attaches a view of the backup, and an archive holds a single volume.
         let is_whole_vm =
             self.body.disk.is_none() && self.mode != RestoreMode::ReadOnly && !self.data.is_archive;
 
@@ -322,7 +328,8 @@ impl RestoreSource<'_> {
                 repository: backup.spec.repository.clone(),
                 key: backup.spec.key.clone(),
                 disk: disk.clone(),
-                // The actor of this volume does the work that concerns the whole VM.
+                // The first volume's restore also does the work that is needed only once: it
+                // verifies the backup before an in-place restore, and writes the machine state.
                 first_volume: first_volume.clone(),
                 // The machine state is the VM's UEFI variables and TPM state.
                 machine_state: is_whole_vm,

@@ -49,6 +49,7 @@ pub(super) fn import_found(
     let owner = object::expect::<Project>(state, None, project.name.as_str())?;
     let mut progress = job.status.scan.clone().unwrap_or_default();
     let mut names_in_batch = BTreeSet::new();
+    // `sources` has the current names of the VMs, and the ids of the archives that volumes own.
     let sources = Sources::read(state, project, repository);
     for mut backup in found {
         // The id comes from the manifest or, if that is damaged, from the name that the node has
@@ -68,7 +69,7 @@ pub(super) fn import_found(
             continue;
         }
 
-        // A known backup is imported again only to replace the placeholder of a damaged manifest.
+        // A known backup is imported again only if its manifest was damaged and is readable now.
         if let Some(known) = find_by_id(state, project.uid, repository, id)
             && update_known(state, &mut txn, project, job, &known, &backup)? == KnownBackup::Kept
         {
@@ -124,8 +125,11 @@ enum KnownBackup {
     Removed,
 }
 
-/// Updates a backup that the project lists already: adds a pin that it did not know, or removes the
-/// placeholder of a manifest that is no longer damaged. A pin is never removed here.
+/// Updates a backup that the project lists already with what a scan has found.
+///
+/// If its manifest was damaged and is readable now, the object is removed, so that the caller
+/// imports it again with its VM and disks. Otherwise a pin (protection from deletion) that only the
+/// repository has is added to the object. A pin is never removed here.
 fn update_known(
     state: &Snapshot,
     txn: &mut Txn,

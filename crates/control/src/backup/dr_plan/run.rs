@@ -49,7 +49,8 @@ fn recover_vms(
     readiness: &DrReadiness,
     run: &mut DrRun,
 ) {
-    // Without this, a run from a clock that was ahead would wait for its scan until that time.
+    // The run waits below for a repository scan that began after `started`. A start time from a
+    // clock that was ahead is reset, or the run would wait until that time.
     if is_future(run.started, controller.now) {
         run.started = controller.now;
     }
@@ -69,7 +70,8 @@ fn recover_vms(
     if readiness.scanned < Some(run.started) {
         return;
     }
-    // The backups of all VMs are chosen at once, so that a later scan cannot mix two generations.
+    // The backups of all VMs are chosen at once. Otherwise a scan during the run could give the
+    // later VMs newer backups than those that are already restored.
     let has_chosen_backups =
         run.vms.iter().any(|entry| entry.state == DrVmState::Waiting && entry.backup.is_some());
     if !has_chosen_backups {
@@ -146,6 +148,9 @@ fn start_vm(
             body.name = Some(boot_test::test_vm_name(&entry.name, (request.fresh_uid)())?);
             Ok((restore::restore(request, &backup, &body)?.txn, ()))
         })?;
+
+        // The original VM may still be running, so the test VM stays off the network and does not
+        // take its identity, such as the SMBIOS UUID.
         body.purpose = Some(RestorePurpose::Test);
         body.disconnected = true;
         body.keep_identity = false;

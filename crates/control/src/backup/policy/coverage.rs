@@ -85,9 +85,9 @@ impl PolicyPass<'_> {
             _ if policy.spec.paused => None,
             // A run that is due stays due until it starts, even if the spec has changed.
             Some(next) if next <= now => Some(next),
-            // The stored time stays unless it lies beyond the next two runs, which means that it
-            // was computed while the clock was ahead. Allowing the second run keeps a clock that
-            // steps back from repeating the first.
+            // A stored time beyond the next two scheduled times was computed while the clock was
+            // ahead, and is replaced. The limit is the second time and not the first: if the clock
+            // steps back just after a run starts, `upcoming` is that run, which must not repeat.
             Some(next) if !is_spec_changed && next <= schedule.after(upcoming)? => Some(next),
             _ => Some(upcoming),
         };

@@ -54,8 +54,8 @@ impl PolicyPass<'_> {
             let deleted = self.controller.submit(|request| {
                 let mut txn = Txn::new();
 
-                // If the repository is a second name for another one, this would delete the
-                // original.
+                // If this repository points to the same storage as another one, the deletion would
+                // destroy that repository's backup.
                 repository::check_distinct(request.state, &backup.spec.repository)?;
                 volume_copy::require_not_being_copied(request.state, &mut txn, &backup)?;
                 storage_placement::mark_for_deletion(request, &mut txn, &backup)?;
@@ -171,6 +171,7 @@ impl PolicyPass<'_> {
             return if is_from_scan { Some("found by a scan") } else { None };
         }
 
+        // The policy expires completed backups only in the repositories that its spec now names.
         if Some(repository) != spec.replicate_to.as_ref() {
             return Some("in another repository");
         }
@@ -179,7 +180,8 @@ impl PolicyPass<'_> {
             return Some("found by a scan");
         }
 
-        // A replica is exempt only while its original exists and is not being deleted.
+        // A replica stays while its original exists and is not being deleted, because the next
+        // replication would copy it again.
         let original = find_by_id(state, project, &spec.repository, data.id)?;
         if original.meta.deleting.is_some() { None } else { Some(ORIGINAL_KEPT) }
     }
@@ -194,12 +196,13 @@ impl PolicyPass<'_> {
         let now = self.controller.now;
         let all = backups.iter().copied().filter_map(taken).collect();
         let intact = backups.iter().copied().filter_map(taken_at_if_usable).collect();
-        // The rules run a second time on the intact backups, so that damaged ones displace none.
+        // The rules run a second time on only the intact backups, so that a damaged backup cannot
+        // take the place of an intact one and make it expire.
         let mut kept = spec.keep.select(&spec.schedule, &all, now)?;
         kept.extend(spec.keep.select(&spec.schedule, &intact, now)?);
 
-        // A wrong clock can make a recent backup look older than its predecessor. The rule `last`
-        // therefore also follows the recorded order of the backups.
+        // A wrong clock can make a recent backup look older than its predecessor. Each backup
+        // records its predecessors, so the rule `last` (keep the last N) also follows that order.
         let usable = backups.iter().filter(|backup| taken_at_if_usable(backup).is_some());
         let usable = usable.filter_map(|backup| backup.status.data.as_ref()).collect();
         for data in order::last_with_earlier_time(usable, spec.keep.last, now) {

@@ -168,7 +168,11 @@ impl PolicyPass<'_> {
         Ok(run.step_task.is_none())
     }
 
-    /// The job that carries out the current step; `None` if the step has nothing to do.
+    /// Returns the spec of the job that carries out the run's current step, or `None` if the step
+    /// needs no job.
+    ///
+    /// A sync copies backups from the policy's primary repository to its replica. A scrub reads the
+    /// data back to find damage. A prune frees the space of deleted backups.
     fn job_spec(&self, run: &PolicyRun) -> Option<BackupJobSpec> {
         let spec = &self.policy.spec;
         let maintenance = &self.maintenance;

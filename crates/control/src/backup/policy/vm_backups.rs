@@ -97,6 +97,7 @@ impl PolicyPass<'_> {
         // If the VM is gone, the backup's admission reports that below.
         let mut exclude_disks = spec.exclude_disks.clone();
         if let Some(vm) = self.controller.get::<Vm>(&entry.name) {
+            // The VM's node makes the backup, so the attempt fails if that node does not respond.
             self.controller.check_node(&vm)?;
             exclude_disks.retain(|name| vm.spec.disks.iter().any(|disk| disk.name == *name));
         }

@@ -43,6 +43,7 @@ pub(super) fn restore_in_place(
     };
     let mut targets = Vec::new();
     for disk in disks {
+        // This fails if the guest is running, or if a conflicting operation uses the volume.
         let volume = overwritten_volume(state, txn, &project, &target, disk)?;
 
         // Any volume but the one that was backed up is overwritten only if the request names its
@@ -59,7 +60,7 @@ pub(super) fn restore_in_place(
         action: Action::Restore,
         target: backup.reference(),
         generation: backup.meta.generation,
-        order: 0,
+        order: task::NO_ORDER,
         cancel: false,
     };
     let volume_key =
@@ -153,10 +154,10 @@ pub(crate) fn in_place_goal(
         let status = status.unwrap_or_default();
         let progress = status.restore_progress(task.meta.uid);
 
-        // A search error means that the node has not found the volume's data after the cluster's
-        // state was restored. The `?` leaves only the closure, if no progress has been reported
-        // yet.
-        if let Some(error) = status.search_error().or_else(|| progress?.error.as_ref()) {
+        // After the cluster's state is restored or recovered, each volume's data must be found
+        // again. A failure of that search fails the task, as does an error of the restore itself.
+        let restore_error = progress.and_then(|progress| progress.error.as_ref());
+        if let Some(error) = status.search_error().or(restore_error) {
             return Ok(Verdict::Failed(error.clone()));
         }
 
