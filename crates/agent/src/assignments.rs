@@ -86,8 +86,9 @@ fn select_all<K: Kind>() -> Selection {
     Selection::Prefix(key::prefix::<K>(None))
 }
 
-/// Wakes the actor of each object that changes. Returns `Some` when the caller must list all
-/// objects again, and `None` when the agent shuts down or a watch ends with its store.
+/// Wakes the actor (the reconciling task) of each object that changes. Returns `Some` when the
+/// caller must list all objects again, and `None` when the agent shuts down or a watch ends with
+/// its store.
 async fn watch_assignments(node: &Arc<Node>, watches: &mut Watches) -> Option<()> {
     let relist = sleep(node.config.timing.relist);
     tokio::pin!(relist);
@@ -159,7 +160,8 @@ fn work_for(object_key: &Key) -> AgentWork {
     KindId::of_key(object_key.as_str()).map_or(AgentWork::None, |kind| kind.descriptor().agent)
 }
 
-/// Wakes the actor that works on an object. An idle VM, volume or image gets no new actor.
+/// Wakes the actor, the task that reconciles an object. A VM, volume or image gets no new actor if
+/// it is idle, which means that this node has no work for it until it changes.
 ///
 /// `wake` starts an actor if there is none; `node.actors.wake` reaches only a running one.
 fn wake_if_needed(node: &Arc<Node>, object_key: &Key, records: &[&Record]) {
@@ -253,7 +255,8 @@ fn vm_key_of_snapshot(state: &Snapshot, snapshot: &Object<VmSnapshot>) -> String
     key::object::<Vm>(project.map(|project| project.meta.uid), snapshot.spec.vm.as_str())
 }
 
-/// Wakes the object's actor, or starts one.
+/// Wakes the object's actor, the task that reconciles it, or starts one unless the agent is
+/// shutting down. An actor holds its object's only slot in the registry, so two never run at once.
 pub(crate) fn wake(node: &Arc<Node>, object_key: &Key) {
     if node.actors.wake(object_key) || node.shutdown.is_cancelled() {
         return;
