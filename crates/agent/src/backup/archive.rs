@@ -53,6 +53,7 @@ pub(super) fn describe(manifest: &Manifest, mut found: FoundBackup) -> Option<Fo
         pool: Name::new(pool::DEFAULT).ok()?,
         limits: None,
         encrypted: manifest.metadata[ENCRYPTED] == true,
+        // This tells users why the whole disk was read, and not only its changes.
         rescan_reason: Some("it is an archive".to_owned()),
         cluster_size: None,
     };
@@ -91,6 +92,10 @@ pub(crate) fn pending(volume: &Object<Volume>) -> Option<&VolumeArchive> {
 
 /// Performs the [`pending`] step of archiving a volume, and reports its result. A failed upload is
 /// such a result. After any other error, the caller must try again.
+///
+/// Archiving uploads the volume to a backup repository (step `Stored`), and then deletes it from
+/// its pool (`Released`). When the volume has been restored to the pool (recalled), or the
+/// archiving is cancelled, the repository's copy is deleted (`Discarded`).
 pub(crate) async fn run(node: &Node, key: &Key, volume: &Object<Volume>) -> Result<()> {
     let Some(archive) = pending(volume) else { return Ok(()) };
     let uid = volume.meta.uid;
@@ -130,8 +135,8 @@ pub(crate) async fn run(node: &Node, key: &Key, volume: &Object<Volume>) -> Resu
             progress.step = ArchiveStep::Released;
         }
         ArchivePhase::Recalling | ArchivePhase::Discarding => {
-            // If the pool's copy was deleted, the archive goes only if the recalled volume matches
-            // it.
+            // `pending` never returns `Recalling`, so the pool has the data here. If that data came
+            // from a recall, the archive is deleted only if their size and encryption match.
             if progress.step == ArchiveStep::Released {
                 mismatch = compare_recalled(node, key, volume, archive).await?;
             }
@@ -146,7 +151,8 @@ pub(crate) async fn run(node: &Node, key: &Key, volume: &Object<Volume>) -> Resu
     report_progress(node, key, volume, &progress, mismatch).await
 }
 
-/// Stores the result of a step. `mismatch` is why an archive was kept after its recall.
+/// Stores the result of an archiving step in the volume's status. `mismatch` is why the archive was
+/// kept after the volume was restored (recalled) from it, and is reported as an event.
 async fn report_progress(
     node: &Node,
     key: &Key,
@@ -167,7 +173,8 @@ async fn report_progress(
     if progress.step == ArchiveStep::Discarded
         && let Some(mut data) = volume.status.data.clone()
     {
-        // A recall fills the volume after its used space was first reported, so measure it again.
+        // This step follows a recall, which fills the volume after its used space was first
+        // reported. So the space is measured again.
         let pool = node.pool(&state, volume.spec.pool.as_str()).await?;
         data.used = pool.volumes().volume_used(volume.meta.uid).await?;
         object::put_section(&mut txn, &state, key.as_str(), DATA, &data, Vec::new())?;
@@ -195,14 +202,16 @@ async fn delete_from_pool(
         return Ok(false);
     }
 
-    // This commit fails if the node's view is outdated. Another node may have recalled the volume
+    // The volume's data is removed from its status before the file is deleted, because this commit
+    // fails if the node's view is outdated. Another node may have recalled (restored) the volume
     // into a shared pool meanwhile, and then the file is its only copy.
     let txn = Txn::new().delete(key::section(key.as_str(), DATA));
     let txn = txn.require(report::unchanged(&state, &key::section(key.as_str(), ARCHIVE)));
     commit(node, &state, key, txn).await?;
 
-    // This record in the pool leads to the archive if an older cluster state is restored, so it
-    // precedes the deletion. Only a pool that is too full for it may do without for now.
+    // The pool records where the archive is, so that the data can be found even if the cluster's
+    // state is restored from before the archiving. The record therefore precedes the deletion. Only
+    // the error of a full pool is ignored, because the deletion frees space.
     let content = Content::Archived(archive.clone());
     let recorded = volume_record::write(node, volume, content.clone()).await;
     volume_record::unless_full(recorded.clone())?;
@@ -257,6 +266,9 @@ async fn compare_recalled(
 }
 
 /// Deletes the volume's copy in the repository, if it has one. Its chunks stay until a prune.
+///
+/// Also returns `Ok` if the copy stays because it is pinned or immutable, or if the remains of an
+/// unfinished upload cannot be deleted.
 pub(crate) async fn discard(node: &Node, key: &Key, volume: &Object<Volume>) -> Result<()> {
     let Some(archive) = &volume.status.archive else { return Ok(()) };
     let delete = async {
@@ -305,6 +317,7 @@ async fn upload(
     let open = async {
         let (opened, secret) =
             repository::open(node, key, &archive.repository, &archive.key).await?;
+        // A namespace is the part of a repository that holds one project's backups.
         opened.create_namespace(&secret).await.map_err(engine_error)
     };
     let Some(namespace) = run_while(node, is_wanted, open).await.transpose()? else {
@@ -327,7 +340,7 @@ async fn upload(
     let exported = driver(node)?.export(&capture).await.and_then(|mut exports| {
         exports.pop().ok_or_else(|| Error::internal("the driver exported no disk"))
     });
-    // A failed export may have created its directory.
+    // A failed export may have created its directory, which `forget` removes.
     if exported.is_err()
         && let Err(error) = node.config.hypervisor.forget(uid).await
     {

@@ -97,8 +97,13 @@ pub(super) async fn release_capture(node: &Node, backup: &Object<Backup>) -> Res
     }
 }
 
-/// Makes attempts until the repository has the backup, and returns its description. `None` if the
-/// backup is no longer wanted here, or the agent is shutting down.
+/// Stores the backup in its project's part of the repository (the namespace), and returns its
+/// description. Returns `None` if the backup is no longer wanted here, or the agent is shutting
+/// down.
+///
+/// It starts over if the VM starts, stops or changes meanwhile. If the previous backup is unusable
+/// as the base of an incremental one, it starts over and reads the disks in full (a rescan). It
+/// fails after [`ATTEMPTS_MAX`] attempts, or at the first error.
 async fn create(
     node: &Node,
     key: &Key,

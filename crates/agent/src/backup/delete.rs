@@ -18,12 +18,17 @@ enum Deletion {
     Pinned,
 }
 
-/// Deletes the backup, and reports that its object can be removed, or why not.
+/// Deletes the backup from its repository, and reports that its object can be removed, or why not.
+/// A backup that is pinned (protected from deletion) in the repository is kept.
+///
+/// Reports nothing if an earlier run has reported the deletion, the backup is reassigned to another
+/// node, or the agent shuts down.
 pub(super) async fn run(node: &Node, key: &Key, backup: &Object<Backup>) -> Result<()> {
     if report::is_cleaned(&node.store.snapshot(), key) {
         return Ok(());
     }
-    // An interrupted backup may have left its capture in the guest's process.
+    // An interrupted backup may have left its point-in-time view of the disks in the guest's
+    // process.
     if backup.status.is_unfinished() {
         create::release_capture(node, backup).await?;
     }

@@ -24,8 +24,8 @@ pub(super) struct SourceDisk {
     pub layers: DiskLayers,
 }
 
-/// The disks that a backup of the VM stores: all but the `excluded` ones and the read-only ones,
-/// which show another backup. Fails if a disk to be stored is incomplete.
+/// The disks that a backup of the VM stores: all but the `excluded` ones and those that are
+/// read-only views of an existing backup. Fails if a disk to be stored is incomplete.
 pub(super) async fn of_vm(
     node: &Node,
     state: &Snapshot,

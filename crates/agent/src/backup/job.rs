@@ -72,7 +72,8 @@ impl JobRun<'_> {
     async fn perform(&mut self) -> Result<()> {
         let job = self.job;
 
-        // This is the copying of a sync or a repair. A sync then scans, to import the new backups.
+        // A sync copies missing backups from another repository, and a repair replaces damaged data
+        // from one. A sync then scans, which finds the backups that the project does not list yet.
         if let Some(from) = &job.spec.from {
             Box::pin(self.copy_from(from)).await?;
         }
@@ -159,7 +160,8 @@ impl JobRun<'_> {
         Ok(namespaces)
     }
 
-    /// Reads back the job's backup, or else the whole namespace, and adds the damage to the result.
+    /// Reads back the backup that the job names, or else all of `namespace`, which holds the
+    /// project's backups in the repository. Damage is added to `self.result`, and is not an error.
     pub(super) async fn verify(&mut self, namespace: &Namespace) -> Result<()> {
         let node = self.node;
         let spec = &self.job.spec;
@@ -200,8 +202,8 @@ impl JobRun<'_> {
         let ids = report.affected_backups.iter().filter_map(|id| Uuid::parse_str(id).ok());
         result.damaged_backups.extend(ids);
 
-        // A backup can be intact although a duplicate of its data is damaged. A job that verifies
-        // only that backup does not report such files.
+        // The repository may hold the same data in several files, so a backup can be intact
+        // although one of them is damaged. A job for a single intact backup omits such files.
         if single_backup.is_none() || !report.affected_backups.is_empty() {
             result.damaged_files.extend(report.damaged_objects);
         }

@@ -74,8 +74,9 @@ impl Attempt<'_> {
         let result = self.store(&bitmaps, &disks, &mut closers).await;
         join_all(closers).await;
 
-        // A failed clean-up does not fail the backup: the caller releases the guest again, and a
-        // bitmap that is left over is trusted only if it matches a stored attempt.
+        // A failed clean-up does not fail the backup. `create::run` tries again to remove the
+        // point-in-time view of the disks, and a later backup uses a leftover dirty bitmap only if
+        // the repository has the attempt that created it.
         let is_stored_by_this_attempt =
             matches!(&result, Ok(AttemptOutcome::Stored(outcome)) if outcome.created);
         if let Err(error) = self.clean_up(&bitmaps, &disks, is_stored_by_this_attempt).await {
@@ -84,6 +85,7 @@ impl Attempt<'_> {
 
         match result {
             Ok(outcome) => Ok(outcome),
+            // The VM was not running, so the exit of its guest cannot be the cause.
             Err(error) if self.handle.is_none() => Err(error),
             Err(error) => {
                 // A guest that exits takes its exports with it, which calls for another attempt.
@@ -126,9 +128,12 @@ impl Attempt<'_> {
         }
     }
 
-    /// Chooses each disk's base, captures the disks, and uploads them. The caller must run the
-    /// `closers` that this adds. Only work on the repository is interrupted; the driver's steps run
-    /// to their end.
+    /// Takes a point-in-time view (a capture) of the disks, and uploads it. Each disk's base
+    /// decides what is read: the changes in a dirty bitmap, or the whole disk.
+    ///
+    /// The caller must await the `closers` that this adds, which close the disks' NBD exports. If
+    /// the attempt is no longer wanted, the choice of bases and the upload are interrupted, but the
+    /// capture and the export run to their end.
     async fn store(
         &self,
         bitmaps: &Bitmaps<'_>,
@@ -200,7 +205,8 @@ impl Attempt<'_> {
         let node = self.node;
         node.progress.step(self.backup.meta.uid, step::CAPTURE_DISKS);
 
-        // The slow part comes before the freeze.
+        // Creating the dirty bitmaps and setting up copy-before-write is slow, so it is done first
+        // to keep the freeze short.
         self.driver.prepare(capture).await?;
 
         let capture_now = async {
@@ -335,7 +341,7 @@ impl Attempt<'_> {
     /// The VM as a restore creates it: with only the stored disks, and without its passwords.
     async fn definition(&self, disks: &[BackupDisk]) -> VmDefinition {
         let mut spec = self.vm.spec.clone();
-        // The backup lacks excluded disks, and read-only disks that show another backup.
+        // The backup omits excluded disks, and disks that are read-only views of another backup.
         for disk in &self.vm.spec.disks {
             if disks.iter().all(|stored| stored.name != disk.name) {
                 spec.disks.retain(|other| other.name != disk.name);
