@@ -64,6 +64,8 @@ impl Resource for Bmc {
         Ok(Admitted::done(txn))
     }
 
+    /// Updates a BMC's settings. If they may now refer to another machine, the BMC cannot fence its
+    /// node until it is verified again, by reporting `on` while the node responds.
     fn update(
         request: &mut Request<'_>,
         old: &Object<Self>,

@@ -45,11 +45,13 @@ pub fn bootstrap(state: &Snapshot, now: Time, fresh_uid: &mut dyn FnMut() -> Uui
         create_default::<Network>(&mut txn, now, fresh_uid, network::DEFAULT, project)?;
     }
 
-    // In an older cluster, the profiles are created when their version is activated.
+    // If the cluster version is too old for VM profiles, the built-in ones are created later, when
+    // a version that supports them is activated.
     if profile::require_version(state).is_ok() {
         profile::create_built_in(&mut txn, state, now)?;
     }
 
+    // The quota counters must include any built-in object of a kind that quotas limit.
     quota::charge(state, &mut txn, now)?;
     Ok(txn)
 }

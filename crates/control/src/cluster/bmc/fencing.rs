@@ -27,6 +27,8 @@ pub(super) fn suspension(
     bmc: &Object<Bmc>,
     node: &Object<Node>,
 ) -> Option<String> {
+    // The BMC must be known to control this node's machine. Another machine may have taken the
+    // node's name, or the URL may be wrong, and fencing would then power off the wrong host.
     if let Err(error) = check_member(state, bmc) {
         return Some(error.message);
     }

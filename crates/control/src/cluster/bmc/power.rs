@@ -191,8 +191,8 @@ impl PendingOperation {
         let node = object::expect::<Node>(state, None, bmc.name())?;
         let operation = &self.operation;
 
-        // Each loss of a node has a number. If the node is no longer in the same loss as at the
-        // request, it has responded in between.
+        // `loss` counts the times that the node has been declared lost, and is `None` while it is
+        // not lost. If it has changed for a node that was lost, the node has responded since.
         let was_lost = operation.loss.is_some();
         let is_back = was_lost && operation.loss != current_loss(&node);
         let has_restarted = operation.daemon_started_at != daemon_started_at(&node);
@@ -217,8 +217,9 @@ impl PendingOperation {
         }
     }
 
-    /// Records that the BMC has reported `off`. That fences a lost node, and ends the operation
-    /// unless the machine is to be powered on.
+    /// Records that the BMC has reported `off`, and ends the operation unless the machine is to be
+    /// powered on. A lost node is marked as fenced (confirmed to be off), unless it is already, so
+    /// that its VMs can safely restart elsewhere.
     pub fn record_off(&self, state: &Snapshot, now: Time) -> Result<Txn> {
         let bmc = self.check_current(state)?;
         let node = object::expect::<Node>(state, None, bmc.name())?;
