@@ -173,7 +173,7 @@ async fn report_progress(
     if progress.step == ArchiveStep::Discarded
         && let Some(mut data) = volume.status.data.clone()
     {
-        // This step follows a recall, which fills the volume after its used space was first
+        // This step may follow a recall, which fills the volume after its used space was first
         // reported. So the space is measured again.
         let pool = node.pool(&state, volume.spec.pool.as_str()).await?;
         data.used = pool.volumes().volume_used(volume.meta.uid).await?;
