@@ -30,7 +30,7 @@ fn is_encrypted(state: &Snapshot, node: &Name) -> bool {
     is_enabled && !is_witness
 }
 
-/// The nodes to which this one needs a tunnel; `None` without encryption. See
+/// The nodes to which this one needs a WireGuard tunnel; `None` without encryption. See
 /// [`NodeNetworks::encryption`].
 pub(super) fn peers(
     state: &Snapshot,
@@ -52,8 +52,9 @@ pub(super) fn peers(
         }
     };
 
-    // Every managed network lists all members, so the first list is enough. It has no data
-    // addresses; the loop over `links` replaces the entries of the peers that need one.
+    // A managed network is an overlay across all nodes. Each one lists all cluster members, so the
+    // first list is enough. It has no data addresses; the loop over `links` replaces the entries of
+    // the peers that need one.
     let mut lists = network_keys(state).into_iter().map(|key| desired::underlay(state, &key));
     for member in lists.find(|members| !members.is_empty()).unwrap_or_default() {
         add(&member.node, &member.address, member.wireguard_key, None);

@@ -34,7 +34,8 @@ struct Rollback {
     reason: String,
 }
 
-/// Reconciles the uplinks whenever they or the host's links change, and periodically.
+/// Reconciles the uplinks whenever they or the host's links change, and periodically. An uplink is
+/// the set of NICs through which a node connects guests to a physical LAN.
 pub(crate) async fn run(node: Arc<Node>) {
     let mut links = match node.config.network.uplinks() {
         Some(driver) => driver.changes(),
@@ -58,6 +59,8 @@ pub(crate) async fn run(node: Arc<Node>) {
             false
         });
 
+        // LACP changes its state without a notification, so an impaired uplink is polled often,
+        // which also retries a failed pass. Healthy ones share the interval of usage reports.
         let interval = if is_healthy { node.config.timing.usage } else { RECHECK_INTERVAL };
         tokio::select! {
             () = node.shutdown.cancelled() => return,

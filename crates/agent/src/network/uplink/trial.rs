@@ -44,6 +44,7 @@ pub(super) async fn apply(
     tracing::info!(generation = uplink.meta.generation, "trying a change of an uplink");
     let trial = async {
         driver.begin_trial(desired).await.map_err(|error| error.message)?;
+        // The links need time to come up, and the switch to negotiate LACP.
         sleep(SETTLE_TIME).await;
 
         let contact = timeout(CONTACT_TIMEOUT, make_contact(node, name, &verifying, has_peers));
@@ -65,6 +66,7 @@ pub(super) async fn apply(
     };
 
     tracing::warn!(uplink = name, reason = failure, "rolling back a change of an uplink");
+    // A failure is only logged, because the next reconciliation also undoes an unconfirmed trial.
     if let Err(error) = driver.restore().await {
         tracing::warn!(%error, uplink = name, "cannot restore the previous links");
     }
