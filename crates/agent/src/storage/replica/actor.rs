@@ -134,8 +134,9 @@ impl Actor {
         self.changes = Some(drbd.watch(uid));
         let copy = &drbd.observe(uid).await?;
 
-        // Only the intended primary tracks the connection and measures the qcow2 image. It stops
-        // when its copy is being removed, because measuring opens the device, which would fail each
+        // Only the intended primary times how long its peer has been disconnected, and measures the
+        // qcow2 image so that the DRBD device can grow before the image fills it. It stops when its
+        // copy is being removed, because measuring opens the device, which would fail each
         // demotion.
         let is_location = volume.status.location.iter().any(|location| location.node == *here);
         let is_active = is_location && placement.nodes.contains(here);
@@ -431,13 +432,13 @@ impl Context<'_> {
     /// decided on the newest state, which a node that was cut off may not have.
     ///
     /// It stores `own`, this node's report on its copy, and the new replica set if the step has
-    /// one.
+    /// one. That set lists the copies that have every acknowledged write.
     fn txn_before(self, step: &Step, view: &View<'_>, own: &ReplicaReport) -> Result<Option<Txn>> {
         let mut own = own.clone();
-        // A stale primary is one outside the replica set. Once it has a disk again, a new
-        // connection makes it complete its suspended writes there, and a rebooted peer would miss
-        // them. That peer connects only while this node reports a failed disk, so the report is
-        // withdrawn before the attach.
+        // A stale primary is one outside the replica set. If it has a disk when a rebooted peer
+        // connects, DRBD completes the suspended writes on that disk alone, and the peer misses
+        // them. Such a peer therefore connects only while this node reports a failed disk.
+        // Reporting `Detached` before the attach keeps it from connecting.
         if matches!(step, Step::Do(Action::Attach { .. })) && own.is_primary && view.is_stale() {
             own.disk = ReplicaDisk::Detached;
         }
@@ -458,7 +459,8 @@ impl Context<'_> {
                 let report = self.section(&format!("{REPORTS}/{}", peer.node));
                 txn.preconditions.push(report::unchanged(self.state, &report));
             }
-            // The peer was marked as fenced only after a commit had removed it from the set.
+            // Resuming writes without the peer needs no further commit: the peer was marked as
+            // fenced only after a commit had removed it from the set.
             Step::Do(Action::Resume) if view.copy.is_peer_fenced => return Ok(None),
             // A demotion loses no data, and is repeated until the device has been closed.
             Step::Do(Action::Demote) => return Ok(None),

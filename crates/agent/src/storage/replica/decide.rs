@@ -625,12 +625,14 @@ fn attach_disk(view: &View<'_>) -> Option<Step> {
         return None;
     }
 
-    // The peer may have newer writes if it is in the replica set, or if it could have caught up and
+    // The replica set lists the *current* copies: those recorded as having every acknowledged
+    // write. The peer may have newer writes if it is in the set, or if it could have caught up and
     // written alone without the set recording that.
     let peer_may_be_newer = view.is_peer_current()
         || view.set.becomes_unknown_if_member_fails(view.is_primary(), view.peer_report);
-    // Attaching clears the local record that the disk has failed. So this copy must first leave the
-    // set, or it would seem to have those writes too.
+    // The set can still list a copy that this node knows to be behind, as after a disk failure.
+    // Attaching clears the local record of that failure. So the copy must first leave the set, or
+    // it would seem to have the peer's writes too.
     let is_failed_member = view.is_behind() && view.is_current();
     if is_failed_member && peer_may_be_newer {
         return None;
@@ -638,7 +640,9 @@ fn attach_disk(view: &View<'_>) -> Option<Step> {
 
     // A condition is checked when the action runs, because that takes access to the disk.
     let condition = match view.resource().map(|resource| resource.link) {
-        // After an unfinished resync, DRBD refuses the connection until the disk is attached.
+        // `depends_on_peer` means a diskless primary whose peer has the data. After an unfinished
+        // resync, DRBD refuses to connect it until its disk is attached. That disk is marked as
+        // inconsistent, so DRBD cannot take it for an up-to-date one.
         Some(Link::StandAlone) if view.depends_on_peer() => Some(AttachCondition::UnfinishedResync),
         // In any other case, a primary that works on its peer's disk does not attach its own: if
         // the link failed meanwhile, DRBD would wait for the guest's suspended writes forever.
@@ -680,6 +684,8 @@ fn grow_device(view: &View<'_>, resource: &Resource) -> Option<Step> {
 
 /// Starts a comparison of the two copies when one is due, and records its result.
 fn verify(view: &View<'_>, resource: &Resource) -> Option<Step> {
+    // A comparison is meaningful only if both DRBD and the stored replica set say that the two
+    // copies are equal. The connection is idle if no resync or verification is running.
     if !view.is_connection_idle() || !view.is_in_sync() || view.set.current.len() < 2 {
         return None;
     }

@@ -17,9 +17,10 @@ pub(super) fn build(
     let resource = copy.resource.as_ref();
     let connection = resource.and_then(Resource::connection);
 
-    // Reporting the replica set's present generation confirms the set, which lets a replaced copy
-    // be deleted. While still linked to that copy, this node reports the previous generation: if
-    // its own disk failed, only the replaced copy would have the latest writes.
+    // When the peer's copy is replaced by one on another node, the old copy is deleted only after
+    // this node has reported the replica set's present generation. While DRBD is still linked to
+    // the old copy, this node reports the previous generation to delay that: if its own disk
+    // failed, only the old copy would have the latest writes.
     let set_generation = if view.is_linked_to_replaced_copy() {
         view.set.generation.saturating_sub(1)
     } else {
