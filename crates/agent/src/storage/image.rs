@@ -88,7 +88,8 @@ async fn reconcile(node: &Arc<Node>, slot: &ActorSlot) -> Result<()> {
     let source = match &image.spec.source {
         // Only the client can continue an upload. One that has been inactive for a day is removed.
         ImageSource::Upload {} => return pool.require_images()?.drop_stale(image.meta.uid).await,
-        // Content that is not ready reports a failed import, which is not repeated.
+        // Content that is not ready reports a failed import. That result is final: the user retries
+        // with a new import, which replaces the image.
         _ if content.is_some() => return Ok(()),
         ImageSource::Url(url) => Some(PoolImageSource::Url(url.clone())),
         ImageSource::Catalogue(name) => Some(PoolImageSource::Catalogue(name.clone())),
@@ -137,6 +138,7 @@ async fn import(
         () = wait_for_deletion(node, slot, uid) => None,
         () = node.shutdown.cancelled() => None,
     };
+    // This ends the progress display, but keeps its log for the report below.
     node.progress.pause(uid);
     // An interrupted import reports nothing: the next pass deletes the image, or the next daemon
     // imports it again.
@@ -150,7 +152,8 @@ async fn import(
         Err(error) => failed_content(&error),
     };
 
-    // Members with an older version must be able to read the report.
+    // Members with an older version must be able to parse the report. So a kind of image that they
+    // do not know fails the import, and a format that they do not know is left out.
     let state = node.store.snapshot();
     if content.kind == ImageKind::Container && version::active(state.state()) < version::DRIVERS {
         content = failed_content(&Error::unsupported("container images need cluster version 4"));

@@ -111,6 +111,7 @@ impl ExportContext<'_> {
             return Err(vm_is_running(self.vm.name()));
         }
 
+        // Each disk's snapshot is tagged with the UID of the VM's snapshot.
         let tag = snapshot.as_ref().map(|snapshot| snapshot.meta.uid);
         let mut included = Vec::new();
         let mut disks = Vec::new();
@@ -138,7 +139,8 @@ impl ExportContext<'_> {
             firmware::for_export(self.node, self.state, self.key, self.vm, snapshot.as_ref())
                 .await?
         } else {
-            // Many VMs start from a template, so it gets nothing that identifies this one.
+            // The bundle becomes an image from which many VMs start, so it gets nothing that
+            // identifies this one.
             machine.cloud_init = None;
             machine.nics = vec![Nic::default()];
             None

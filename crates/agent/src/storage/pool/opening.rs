@@ -34,14 +34,18 @@ pub(crate) async fn open(node: &Node, pool: &Object<PoolKind>) -> Result<Arc<dyn
         *secret = Secret::Plain(node.config.secrets.open(&owner, secret).await?);
     }
 
+    // The list lets the driver tell the storage of another existing pool from what a deleted pool
+    // has left behind.
     let pools = object::list::<PoolKind>(&node.store.snapshot(), None);
     let all_pools: Vec<_> = pools.iter().map(|pool| pool.meta.uid).collect();
+    // The nodes of a SAN pool share one LUN, and coordinate their access through the store.
     let coordinator = if spec.san.is_some() { Some(join_san(node, pool).await?) } else { None };
     let opening = Opening {
         name,
         uid: pool.meta.uid,
         spec: &spec,
         node: node.name(),
+        // Storage that this node has opened before must not be initialized again.
         was_opened: pool.status.was_opened_on(node.name()),
         all_pools: &all_pools,
         coordinator: coordinator.as_ref(),
@@ -86,7 +90,8 @@ async fn initialize_pool(node: &Node, opening: &Opening<'_>) -> Result<()> {
         // An earlier attempt of this node was interrupted.
         Some(founder) if founder.node == node.config.node => {}
         Some(founder) if founder_exists(&state, founder)? => return Ok(()),
-        // There is no founder, or it has left the cluster.
+        // There is no founder, or it has left the cluster. This node claims the role only if it can
+        // reach the directory or LUN, and finds it free for this pool.
         _ => {
             node.config.pools.check_vacant(opening).await?;
             if !record_founder(node, &state, opening.name, Marker::Pending).await? {
