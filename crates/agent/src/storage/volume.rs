@@ -135,7 +135,8 @@ async fn reconcile(node: &Arc<Node>, slot: &ActorSlot) -> Result<Next> {
         return delete(node, slot, &state, &volume).await;
     }
 
-    // The remaining work opens the disk, which only the primary of a replicated volume can do.
+    // The remaining work opens the disk. A replicated volume must first have nodes assigned for its
+    // copies, and this node as its DRBD primary. Both change its status, so no retry is needed.
     let is_unplaced = volume.status.replica_placement.is_none() && is_replicated(&state, &volume)?;
     if is_unplaced || readiness::blocker(node, &volume).is_some() {
         return Ok(Next::Idle);
@@ -146,10 +147,10 @@ async fn reconcile(node: &Arc<Node>, slot: &ActorSlot) -> Result<Next> {
         return Ok(Next::Retry);
     }
 
-    // Work on an archive goes first only if the archive keeps guests from opening the volume.
-    // Otherwise it waits until the disk matches its spec, so that a repository that is down cannot
-    // hold up that work. A restore, which is also how an archive is recalled, always finishes
-    // first.
+    // Archiving moves the volume's data to a backup repository. That work goes first only if it
+    // keeps guests from opening the volume. Otherwise it waits until the disk matches its spec, so
+    // that a repository that is down cannot hold up a resize. A restore, which is also how archived
+    // data is brought back, always finishes first.
     let is_archive_due = volume.status.blocking_archive().is_some() || matches_spec(&volume);
     if archive::pending(&volume).is_some() && is_archive_due && volume.status.restoring.is_none() {
         archive::run(node, slot.object_key(), &volume).await?;
@@ -197,7 +198,8 @@ async fn delete(
     let pool = node.pool(state, volume.spec.pool.as_str()).await?;
     pool.volumes().delete_volume(volume.meta.uid).await?;
     archive::discard(node, slot.object_key(), volume).await?;
-    // `None` removes the pool's record of the volume's content.
+    // The pool keeps a record of whether the data is complete, moved or archived, for use after a
+    // restore of the cluster's state. `None` removes it, now that the data is gone.
     pool.volumes().write_record(volume.meta.uid, None).await?;
     info!(pool = %volume.spec.pool, uid = %volume.meta.uid, "deleted the volume");
 
@@ -334,6 +336,8 @@ async fn ensure(
         return Ok(Ensured::Later(Next::Idle));
     } else {
         match create_disk(node, slot, state, pool.as_ref(), volume).await? {
+            // After a restore of the cluster's state, the file may already exist with another
+            // encryption key than the stored one. It must not be reported as ready then.
             Copied::Complete => volume_key::verify(node, slot.object_key(), volume).await?,
             // A guest still has the source of the clone open.
             Copied::InUse => return Ok(Ensured::Later(Next::Retry)),
@@ -353,6 +357,7 @@ async fn ensure(
         size,
         grow_error,
         limit_error: limited.err(),
+        // This warns the user if the file system cannot hold the file once the disk is full.
         max_file_size: exceeded_file_limit(state, pool.as_ref(), volume).await?,
         ready: Some(old.and_then(|old| old.ready).unwrap_or_else(|| node.now())),
         used: pool.volumes().volume_used(uid).await?,

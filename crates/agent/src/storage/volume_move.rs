@@ -147,7 +147,8 @@ impl Mover<'_> {
         let state = self.node.store.snapshot();
         let volume = self.current(&state)?;
         // A VM without a guest cannot start while the copy holds the volume's lock. The copy gives
-        // way if that VM is meant to run.
+        // way if that VM is meant to run, unless it is idle: stopped or failed, with no start or
+        // retry pending.
         let offline_vm = match &volume.status.attachment {
             Some(attachment) if guest.is_none() => {
                 object::get::<Vm>(&state, Some(project_of(self.key)?), attachment.vm.as_str())?

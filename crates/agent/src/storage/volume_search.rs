@@ -219,7 +219,9 @@ fn choose_copy(volume: &Object<Volume>, survey: &Survey) -> Result<Option<FoundV
 
     match current[..] {
         [only] => return Ok(Some(in_pool(volume, only))),
-        // Among several copies, that in the volume's own pool wins. It is always listed first.
+        // The records do not say which of several copies is newer, so the volume stays in the pool
+        // that the store names, which is always listed first. The other copies are kept, and the
+        // caller warns about each.
         [first, ..] if first.pool == volume.spec.pool => return Ok(Some(in_pool(volume, first))),
         [first, second, ..] => {
             let message = format!(

@@ -129,11 +129,13 @@ impl Mover<'_> {
             _ => None,
         };
 
-        // The target needs the source's real size, which may exceed that in the spec.
+        // The target needs the source's real size, which may exceed that in the spec. `grow`
+        // returns it, and changes the source only if a resize is still pending.
         let size = grow(node, &state, volume, live, volume.spec.size).await?;
         let to_spec = object::expect::<PoolKind>(&state, None, moving.to.as_str())?.spec;
         if live.is_none() {
-            // A raw target cannot store the dirty bitmaps of backups; only a guest's process can.
+            // Incremental backups need the disk's dirty bitmaps. For a raw disk, they exist only in
+            // the guest's process, so an offline move to raw needs the user's consent to lose them.
             self.check_keeps_dirty_bitmaps(&source).await?;
         }
         info!(
@@ -164,6 +166,8 @@ impl Mover<'_> {
             };
 
             self.create_target(guest, &request, keep).await?;
+            // This record in the pool keeps the unfinished target from being taken for the volume's
+            // data after a restore of the cluster's state.
             self.record(&moving.to, Content::Incoming).await?;
             if keep == Some(ReceiveMode::All) {
                 return self.check_target().await;
@@ -383,6 +387,8 @@ impl Mover<'_> {
                 is_synchronous = true;
             }
 
+            // Poll faster if the mirror may be ready before the next regular check. With a
+            // bandwidth limit, even a small remainder can take long.
             let is_nearly_done =
                 total.saturating_sub(done) < NEARLY_DONE.0 && plan.bandwidth.is_none();
             sleep(if is_nearly_done { POLL_INTERVAL } else { CHECK_INTERVAL }).await;
