@@ -54,12 +54,14 @@ struct PendingEvent {
     text: String,
 }
 
-/// Updates the phases of a group's members, and takes the first action that admission accepts.
+/// Updates the phases of a scaling group's member VMs, and plans the first action that passes
+/// admission: the validation and quota checks that also apply to a user's request.
 pub(crate) fn plan(state: &Snapshot, group_key: &str, now: Time) -> Result<Plan> {
     let Some(group) = object::by_key::<ScalingGroup>(state, group_key)? else {
         return Ok(Plan::default());
     };
 
+    // `context.fleet` is a working copy of the members' status, which the plan stores.
     let mut context = Context::read(state, &group, group_key, now)?;
     context.observe();
     if group.meta.deleting.is_some() && context.fleet.members.is_empty() {

@@ -208,7 +208,8 @@ impl Context<'_> {
     }
 
     /// Returns a member's VM with the labels and size that it should have, or `None` if it has them
-    /// already or cannot be updated now.
+    /// already or is being removed. A migrating VM also yields `None`, because its spec must not
+    /// change until the migration ends.
     ///
     /// A member whose template version is unreadable, or that has no hot-plug limits, keeps its
     /// size but still gets its labels.
@@ -224,6 +225,7 @@ impl Context<'_> {
         let mut labels = old.meta.labels.clone();
         self.apply_selector(&mut labels, !member.reserve);
 
+        // With vertical scaling, the autoscaler decides one size for all serving members.
         let project = self.project.meta.uid;
         let mut cpus = old.spec.cpus;
         let mut memory = old.spec.memory;

@@ -302,12 +302,15 @@ impl Context<'_> {
                     .is_some_and(|vm| !vm.spec.protected && vm.status.migration.is_none())
         });
 
-        // After a rollout has halted, the members of the failing version are the outdated ones.
+        // Once failures have halted a rollout, the group keeps the last template version that
+        // worked, if it has one. The members of the failing version are then the outdated ones.
         let reliable = self.reliable_version();
         let kept_version = if self.is_halted() { &reliable } else { &self.wanted };
 
         let node_of = |position: usize| self.vm(&members[position]).and_then(vm::node);
-        // `false` sorts before `true`, and the members are listed oldest first.
+        // A member that neither serves nor starts is unhealthy or has no node, so it is of less use
+        // than a starting one. Taking from the fullest node keeps the group spread out. `false`
+        // sorts before `true`, and the members are listed oldest first.
         let chosen = removable.min_by_key(|position| {
             let member = &members[*position];
             let is_up_to_date = member.template == *kept_version;

@@ -178,9 +178,10 @@ impl Context<'_> {
         let delay =
             if trusts_health_check { settings.warm_up } else { settings.warm_up.max(boot_time) };
 
-        // The delay counts from the guest's start. A node resets `runtime.started` whenever it
-        // adopts the guest's process, as after a migration. The cap keeps that from restarting the
-        // delay while the member's phase and the VM's state are unchanged.
+        // The delay counts from the guest's start. But a node resets `runtime.started` whenever it
+        // adopts the guest's process, as after a migration, and that must not restart the delay. So
+        // the start is taken to be no later than the last change of the member's phase
+        // (`member.since`) or of the VM's state (`runtime.since`).
         let last_change = member.since.max(runtime.since);
         let started = runtime.started.unwrap_or(member.since).min(last_change);
         self.has_elapsed(started, delay)
