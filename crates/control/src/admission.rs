@@ -474,6 +474,7 @@ pub fn commit_error(error: &CommitError) -> Error {
             Code::TooLarge,
             format!("the request would write a record of {bytes} bytes; the limit is {max}"),
         ),
+        // The commit was sent with a worker node's identity, which may write only certain records.
         CommitError::Refused(reason) => Error::new(Code::Denied, reason.clone())
             .hint("to make this request from this node, set NOVACRON_TOKEN to a user's token"),
         CommitError::NoLeader => Error::unavailable(
