@@ -71,9 +71,9 @@ pub fn exchange_code(
 
 /// Adds a session and returns its name. The user may be created by the same transaction.
 ///
-/// `user` is `None` for a session from a local sign-in link that names no user. `address` is the
-/// client's. A session is a token without a stored secret; the API issues its access and refresh
-/// tokens.
+/// `user` is `None` for a sign-in link from `novacron web` that names no user; such a session has
+/// the short lifetime. `address` is the client's. A session is a token without a stored secret; the
+/// API issues its access and refresh tokens.
 pub(crate) fn open(
     request: &mut Request<'_>,
     txn: &mut Txn,

@@ -21,8 +21,8 @@ pub const INVITATION_LIFETIME: Seconds = Seconds(3 * 24 * 60 * 60);
 const PASSWORD: &str = "password";
 const SECOND_FACTOR: &str = "second_factor";
 
-/// Clears a user's password, ends their sessions, and creates an invitation: the holder of the code
-/// with this hash can set a new password.
+/// Clears a user's password, revokes their sessions and tokens, and creates an invitation: the
+/// holder of the code whose hash is `code_hash` can set a new password.
 pub fn invite(
     request: &mut Request<'_>,
     name: &str,
