@@ -136,8 +136,11 @@ fn vm_progress_node(state: &Snapshot, key: &str) -> Option<Name> {
     status.migration.map(|migration| migration.from).or(status.placement?.node)
 }
 
-/// Adds the objects that a worker must be able to read in order to run a VM. `add_with_references`
-/// also adds what the named object refers to. A VM that is gone or cannot be decoded adds nothing.
+/// Adds the objects that a worker must be able to read in order to run a VM. A worker is a node
+/// without a replica of the store, and is sent only the objects that it needs.
+///
+/// `add_with_references` also adds what the named object refers to. A VM that is gone or cannot be
+/// decoded adds nothing.
 fn vm_references(state: &Snapshot, key: &str, references: &mut References) {
     let Ok(Some(vm)) = object::by_key::<Vm>(state, key) else { return };
     references.add_project(&vm);
@@ -167,6 +170,7 @@ fn vm_references(state: &Snapshot, key: &str, references: &mut References) {
         references.add_with_references::<Network>(network);
     }
 
+    // The source and the target of a migration find each other's address in these objects.
     if let Some(migration) = &vm.status.migration {
         for node in [&migration.from, &migration.to] {
             references.add::<Member>(node.as_str());
