@@ -99,6 +99,9 @@ impl UnresolvedCounts {
 
 /// Applies the outcome of an evaluation: refreshes or ends the rule's unresolved alerts, raises new
 /// ones, and stores the rule's error. The transaction is empty if nothing has changed.
+///
+/// An alert's scope is either the cluster, for operators, or a project, for its tenants. A rule may
+/// have `ALERTS_MAX` unresolved alerts in each scope.
 pub fn apply(
     state: &Snapshot,
     rule: &Object<AlertRule>,
@@ -166,7 +169,8 @@ pub fn apply(
 
     if !txn.is_empty() {
         require_unchanged(&mut txn, project_uid, rule);
-        // Every change writes this record, so a deposed leader cannot raise an alert again.
+        // Two evaluations of the same snapshot conflict on this record, so only one commits. A
+        // deposed leader therefore cannot raise an alert that its successor has raised already.
         require_unchanged_record(&mut txn, state, &key::section(&rule_key, "changed"));
         object::put_section(&mut txn, state, &rule_key, "changed", &now, Vec::new())?;
     }
@@ -306,7 +310,8 @@ fn raise_alert(
     // The project must not be deleted before the alert is stored in it.
     require_unchanged(txn, None, &project);
 
-    // The rule's name is cut to leave space for the random tail of the UID.
+    // A name has at most 63 characters, so the rule's name is cut to leave space for the suffix:
+    // the last 8 of the UID's 32 hex digits, which are random.
     let stem = &rule.name()[..rule.name().len().min(50)];
     let name = format!("{stem}-{}", &uid.simple().to_string()[24..]);
     let meta = new_meta(name, ProjectName::new(wanted.project)?, uid, now);
@@ -377,9 +382,11 @@ fn write_evaluation(
     object::put_section(txn, state, &alert_key, SECTION, new, Vec::new())?;
 
     let old = &alert.status.evaluation;
+    let just_resolved = new.resolved != old.resolved;
+    let just_fired = new.fired != old.fired;
     let (kind, verb, level) = match alert.spec.severity {
-        _ if new.resolved != old.resolved => ("alert.resolved", "resolved", Level::Info),
-        _ if new.fired == old.fired => return Ok(()),
+        _ if just_resolved => ("alert.resolved", "resolved", Level::Info),
+        _ if !just_fired => return Ok(()),
         Severity::Info => ("alert.fired", "fired", Level::Info),
         Severity::Warning => ("alert.fired", "fired", Level::Warning),
         Severity::Critical => ("alert.fired", "fired", Level::Error),
@@ -417,7 +424,7 @@ pub fn maintain(state: &Snapshot, now: Time) -> Result<Txn> {
         if let Some(resolved) = old.resolved {
             let count = resolved_per_rule.entry(alert.spec.rule_uid).or_default();
             *count += 1;
-            // A rule may have `ALERTS_MAX` in each of the two scopes.
+            // A rule may have `ALERTS_MAX` cluster alerts, and as many project alerts.
             if *count > 2 * ALERTS_MAX || now >= resolved.plus(RETENTION) {
                 delete_alert(&mut txn, state, alert)?;
             }
