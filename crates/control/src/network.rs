@@ -60,7 +60,8 @@ impl Resource for Network {
         Ok(())
     }
 
-    /// Admits a network. A managed one also gets a number that is unique in the cluster.
+    /// Admits a network. A managed one also gets a number that is unique in the cluster, which
+    /// selects the block of addresses at which nodes reach its guests.
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
         draft.spec.check()?;
 

@@ -167,7 +167,8 @@ fn admit(
     // The ports that this load balancer already has are no conflict.
     let balancer_key = old.map(|old| key::object::<LoadBalancer>(Some(project.uid), old.name()));
     let mut rows = Vec::new();
-    // There is one port for each listener, in the same order, or none with a floating IP.
+    // There is one port for each listener, in the same order. With a floating IP there are none to
+    // claim, because no other object can listen on that address.
     for (index, port) in claimed_ports(&balancer.spec, listen_address).iter().enumerate() {
         ports::claim_port(state, txn, &project, port, &mut rows, balancer_key.as_deref())
             .map_err(|error| error.at(format!("spec.listeners[{index}].port")))?;

@@ -87,7 +87,8 @@ fn passing_step(stage: &str, reason: String) -> NetworkCheckStep {
     step(stage, true, reason)
 }
 
-/// Applies the security groups of one port to the connection. Any rule that matches allows it.
+/// Applies a NIC's security groups to a connection that leaves or enters it, as `crossing`
+/// describes. Any rule that matches allows the connection.
 fn evaluate_crossing(
     state: &Snapshot,
     project: Uuid,

@@ -194,7 +194,8 @@ fn require_not_held(
 }
 
 /// Fills in the pool and the address of a new floating IP, and returns the index rows that mark the
-/// address as taken. Its `uid` determines the order in which addresses are tried.
+/// address as taken. Addresses are tried in an order derived from its `uid`, so that concurrent
+/// requests rarely choose the same one.
 fn claim_address(
     state: &Snapshot,
     txn: &mut Txn,
@@ -281,8 +282,8 @@ fn reject_node_address(state: &Snapshot, address: Option<Ipv4Addr>) -> Result<()
 /// Writes a floating IP's binding: the network and the VMs' ports that it leads to. Rejects targets
 /// that cannot receive traffic, but only those that are new since the spec `before`.
 ///
-/// A node may have gained the floating IP's own address. That too is checked only for each new VM
-/// or virtual address, so such a floating IP can still be detached.
+/// A new target is also rejected if a node now has the floating IP's address as one of its own. A
+/// change that adds no target skips that check, so that such a floating IP can still be detached.
 fn bind(
     request: &Request<'_>,
     txn: &mut Txn,

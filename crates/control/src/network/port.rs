@@ -94,8 +94,9 @@ struct Attachment<'a> {
     network: Object<Network>,
 }
 
-/// The NICs that need a port: those of the spec, and those that only the running guest still has. A
-/// NIC is left out if it names no network, or if its network is gone or has no ports.
+/// The NICs that need a port: those of the spec, and those that only the running guest still has.
+/// Only managed networks and filtered or VLAN-tagged bridges use ports. A NIC is left out if it is
+/// on another network, names none, or names one that is gone.
 fn attachments<'a>(
     state: &Snapshot,
     project: &ProjectRef,
@@ -144,11 +145,13 @@ struct PortWriter<'a> {
 }
 
 impl PortWriter<'_> {
-    /// Creates or updates a NIC's port, and its binding to the VM's node.
+    /// Creates or updates a NIC's port and its binding, which names the nodes that must set the
+    /// port up: the VM's node, and the target of a live migration.
     fn write(&mut self, attachment: &Attachment<'_>, old: Option<&Object<Port>>) -> Result<()> {
         let scope = Some(self.project.uid);
         let ipv4 = self.assign_address(attachment, old)?;
         let spec = self.spec(attachment, ipv4)?;
+        // The port is named after the last 12 hex digits of its UID.
         let name = format!("port-{:012x}", attachment.uid.as_u128() & 0xffff_ffff_ffff);
         let port_key = key::object::<Port>(scope, &name);
 

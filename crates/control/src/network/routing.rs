@@ -143,8 +143,8 @@ fn underlay_node(state: &Snapshot, member: &Object<Member>) -> Option<UnderlayNo
     Some(UnderlayNode { node, number: member.spec.number, address, is_excluded, wireguard_key })
 }
 
-/// Chooses the node through which a network's traffic leaves. A node with a replica of the store is
-/// preferred, because a worker sees the network only while it has one of the network's ports.
+/// Chooses the node through which a network's traffic leaves. Workers, the nodes without a replica
+/// of the store, are avoided, because they see the network only while they have one of its ports.
 fn choose_gateway(
     state: &Snapshot,
     network: &Object<Network>,

@@ -107,7 +107,8 @@ impl Resource for Uplink {
             }
         }
 
-        // A node that responds keeps the uplink `changing` until its first report.
+        // A node that responds keeps the uplink `changing` until its first report, unless a
+        // rollback has made it `failed`, which must stay visible.
         let is_awaited = |node: &Object<Node>| {
             host_operation::is_responding(node) && status.on(node.name()).is_none()
         };
@@ -173,8 +174,9 @@ pub fn retry(request: &mut Request<'_>, uplink: &Object<Uplink>) -> Result<Admit
         txn.deletes.push(Key::from(section));
     }
 
-    // Nodes take turns to change their links. The node that has rolled the current spec back gets
-    // the first turn, before the change reaches any other.
+    // Only one node at a time may change its links, across all uplinks, so that a bad change cuts
+    // off at most one. The node that has rolled the current spec back goes first, before the change
+    // reaches any other.
     if let Some(rolled_back) = uplink.status.rolled_back_node(uplink.meta.generation) {
         if !require_no_rollout(&mut txn, request.state) {
             return Err(
@@ -216,7 +218,8 @@ fn is_responding(state: &Snapshot, node: &str) -> bool {
     matches!(node_state(state, node), Some(NodeState::Ready | NodeState::Maintenance))
 }
 
-/// Ends the turn of the node that is changing its links, or gives the next node its turn.
+/// Rolls out an uplink's spec to one node at a time. A node may change its links only during its
+/// turn, while `status.rollout` names it. Each call ends a finished turn or starts the next.
 fn plan(state: &Snapshot, uplink_key: &str) -> Result<Plan> {
     let Some(uplink) = object::by_key::<Uplink>(state, uplink_key)? else {
         return Ok(Plan::default());

@@ -91,8 +91,9 @@ pub(super) fn select(context: &Context<'_>, txn: &mut Txn) -> Result<()> {
         candidates.push(Candidate { key, vm, stored, was_serving, targets: positions, ports });
     }
 
-    // A VM stops serving only once the proxy has drained it under this very selection, or if there
-    // is no proxy. A changed selection has no stored version yet that a report could match.
+    // A VM stops serving only once the proxy reports it as drained, or if there is no proxy. The
+    // report must name the current version of the selection, because an older one may predate the
+    // VM's return to service. A changed selection is not stored yet, so no report matches it.
     let is_unchanged = balancer.status.selection.is_some() && targets == previous.targets;
     let stored_version = is_unchanged.then_some(previous.version);
     for candidate in candidates {
@@ -182,13 +183,14 @@ fn write_membership(
     Ok(())
 }
 
-/// Writes the selection of targets, with the index rows that connect the proxy's node to their
-/// managed networks. Does nothing if neither has changed.
+/// Writes the load balancer's list of targets, with an index row for each managed network that they
+/// are on. The row makes the proxy's node set up that network, so that it can reach the guests.
+/// Does nothing if neither the list nor the rows have changed.
 fn write_selection(context: &Context<'_>, txn: &mut Txn, selection: &TargetSet) -> Result<()> {
     let Context { state, key, balancer, .. } = *context;
 
-    // Only endpoints on managed networks remain: one on a bridge has a MAC address, and a forwarded
-    // one has no network.
+    // An endpoint is on a managed network if it has a `network` but no `mac`: `mac` is set only on
+    // a bridge network, and a port that the VM's node forwards has neither.
     let endpoints = selection.targets.iter().filter_map(|target| target.endpoint.as_ref());
     let managed = endpoints
         .filter(|endpoint| endpoint.mac.is_none())
@@ -270,7 +272,10 @@ fn build_target(
     }
 }
 
-/// The mode of a VM's targets, with the reason for any mode other than `Active`.
+/// Whether the proxy may send new traffic to a VM, with the reason for any mode but `Active`.
+///
+/// A `Migrating` VM, whose memory is being copied, gets traffic only if no other target is healthy.
+/// A `Switching` VM gets none, but requests wait for it if there is no other target.
 fn target_mode(state: &Snapshot, vm: &Object<Vm>) -> (TargetMode, Option<&'static str>) {
     if let Some(reason) = drain_reason(state, vm) {
         return (TargetMode::Draining, Some(reason));

@@ -80,8 +80,8 @@ impl Finder<'_> {
             return Some(self.path_to_router(source, network, to));
         }
 
-        // No port owns the address, but it may be a virtual one. Any guest that is allowed to use
-        // it can hold it at the moment, so the path exists only if it does to each of them.
+        // No port owns the address, but guests may share it, as with VRRP. Any guest that is
+        // allowed to use it may hold it at the moment, so each of them must be reachable.
         let others = ports.iter().filter(|port| port.allows(to) && port.vm_uid != source.vm_uid);
         let paths = others.map(|target| self.between_ports(source, target, Peer::at(to)));
         let combined = paths.reduce(|mut combined, mut next| {
@@ -89,7 +89,8 @@ impl Finder<'_> {
                 return next;
             }
 
-            // The paths differ only in their last crossing, which enters the target.
+            // `crossings` lists the ports whose security groups must allow the traffic. The paths
+            // differ only in the last one, which is the target's.
             combined.crossings.extend(next.crossings.pop());
             combined
         });
@@ -116,6 +117,7 @@ impl Finder<'_> {
         if to.is_ipv6() && network.spec.subnet6.is_none() {
             return Path::blocked(format!("network \"{}\" has no IPv6 subnet", network.name()));
         }
+        // The firewall drops this, so that a guest cannot forge the tunnel traffic between nodes.
         if self.traffic == Traffic::Port(Protocol::Udp, addressing::VXLAN_PORT) {
             return Path::blocked("guests may not send VXLAN out of their network".to_owned());
         }
@@ -128,6 +130,8 @@ impl Finder<'_> {
             return self.through_floating_ip(&floating, &client);
         }
 
+        // The firewall keeps guests from the nodes. The reserved blocks include the loopback,
+        // link-local and multicast addresses, and those used between nodes and guests.
         let forbidden = || Path::blocked(format!("guests may not connect to {to}"));
         let members = object::list::<Member>(self.state, None);
         let is_cluster_address =
