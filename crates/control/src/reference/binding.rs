@@ -149,8 +149,9 @@ pub(super) fn bind_written(state: &Snapshot, txn: &mut Txn) -> Result<()> {
     Ok(())
 }
 
-/// Returns the [`REFERS_TO`] rows for the names in a spec, and makes `txn` conflict with the
-/// concurrent changes that would invalidate them.
+/// Returns a [`REFERS_TO`] index row for each object (target) that the spec of `referrer` names.
+/// The deletion or rename of a target finds the referrer by that row. Also makes `txn` conflict
+/// with the concurrent changes that would invalidate the rows.
 fn resolve_targets(state: &Snapshot, txn: &mut Txn, referrer: &Referrer) -> Result<BTreeSet<Row>> {
     let stored = state.get(referrer.key.as_str());
 
