@@ -299,11 +299,13 @@ pub fn recall(
         archive.ok_or_else(|| Error::conflict(format!("volume \"{name}\" is not archived")))?;
 
     let task = task::start(request, &mut txn, Action::Recall, volume, task::NO_ORDER)?;
+    // A recall that is given its task skips damaged data instead of failing on it.
     let salvage_task = if body.skip_damaged { Some(task) } else { None };
     // The phase is what the control plane has decided, and the step what the node has done.
     let step = volume.status.archive_report().map(|progress| progress.step);
     match (archive.phase, step) {
-        // Before the commit point, the pool still has the data.
+        // The pool keeps the data until the phase is `Archived`, so discarding the upload is
+        // enough.
         (ArchivePhase::Uploading, _) => subject.put(&mut txn, archive, ArchivePhase::Discarding)?,
         // The node has deleted the pool's copy, so the volume can be created again.
         (ArchivePhase::Archived, Some(ArchiveStep::Released)) => {
@@ -434,9 +436,9 @@ pub(crate) fn plan(state: &Snapshot, volume: &Object<Volume>, now: Time) -> Resu
         // A VM that needs the volume interrupts the upload. Otherwise this waits for the node,
         // which reports a step only when the upload has ended, with or without success.
         (ArchivePhase::Uploading, _) if is_needed_by_vm || step.is_some() => {
-            // Marking the volume as archived lets the node delete the pool's copy. If the upload
-            // has failed, or the volume was used or changed meanwhile, the archive is discarded
-            // instead.
+            // Marking the volume as archived lets the node delete the pool's copy, so
+            // `mark_archived` fails if the volume has changed or is in use. After any such error,
+            // or a failed upload, the pool keeps the data and the archive is discarded.
             if step == Some(ArchiveStep::Stored)
                 && !is_needed_by_vm
                 && let Ok(marked) = subject.mark_archived(archive)
@@ -452,8 +454,9 @@ pub(crate) fn plan(state: &Snapshot, volume: &Object<Volume>, now: Time) -> Resu
         }
         // The `restoring` section is removed when the recall is complete.
         (ArchivePhase::Recalling, _) if volume.status.restoring.is_none() => {
-            // If the recall has skipped damaged data, the archive stays in its repository, where it
-            // may still be repaired from a replica. Its encryption key is marked as still needed.
+            // If the recall has skipped damaged data, `forget` only removes the archive from the
+            // volume's status. It stays in its repository, where it may still be repaired from a
+            // replica, so its encryption key is still needed.
             if has_lost_data(state, &subject.key, volume) {
                 mark_key_still_needed(
                     state,

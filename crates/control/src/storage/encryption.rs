@@ -23,8 +23,9 @@ pub(crate) fn require_version(state: &Snapshot, is_used: bool, field: &str) -> R
     Ok(())
 }
 
-/// Fills in whether a new volume is encrypted, from the defaults of its pool and project, and
-/// refuses to encrypt a raw one. `path` is the spec's field path in the request.
+/// Fills in whether a new volume is encrypted, from the defaults of its pool and project. Refuses
+/// to encrypt a raw one, because encryption uses LUKS inside qcow2. `path` is the spec's field path
+/// in the request.
 pub(super) fn resolve(
     state: &Snapshot,
     project: &ProjectRef,

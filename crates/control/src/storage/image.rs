@@ -157,6 +157,9 @@ fn restart_import(
 
 /// Plans an image's next step: drops the prefetch requests of finished tasks, removes a deleted
 /// image once its files are gone, or gives the image a node. An empty plan means that it waits.
+///
+/// `location` names the node that imports the image and is responsible for its file. Other nodes
+/// may have copies, which a task can request in advance (prefetch).
 pub(crate) fn plan(state: &Snapshot, image_key: &str) -> Result<Plan> {
     let Some(image) = object::by_key::<Image>(state, image_key)? else {
         return Ok(Plan::default());
@@ -182,7 +185,8 @@ pub(crate) fn plan(state: &Snapshot, image_key: &str) -> Result<Plan> {
 
     let shared_pool = storage_placement::shared(state, &image.spec.pool)?;
     if let Some(location) = location {
-        // Only in a shared pool can another node take over the file.
+        // Another node takes over if this one was removed or cannot access the pool. That is
+        // possible only in a shared pool, because no data is moved.
         let Some(pool) = &shared_pool else { return Ok(Plan::default()) };
         let txn = storage_placement::reassign(state, &image, image_key, pool, location)?;
         return Ok(txn.map(Plan::commit).unwrap_or_default());

@@ -77,7 +77,8 @@ fn images_of(state: &Snapshot, vm: &ObjectRef) -> Result<Vec<(String, Object<Ima
         }
     }
 
-    // Unless it backs a disk, the VM's own image is needed only for the kernel of a bundle.
+    // Unless it backs a disk, the VM's own image is needed only if it is a bundle, the kind of
+    // image that can hold a kernel for direct boot.
     let vm_image = spec.image.as_ref().map(|image| image.as_str().to_owned());
     let mut images = Vec::new();
     for name in names.iter().chain(&vm_image) {

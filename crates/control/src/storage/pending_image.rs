@@ -147,12 +147,14 @@ pub(crate) fn resolve_pending(state: &Snapshot, vm: &Object<Vm>) -> Result<Optio
             continue;
         };
 
+        // The root disk was created with the VM (`owned`) from the VM's image. That image may be a
+        // bundle with only a kernel and an initrd. A size of zero means that none was given.
         let is_root = disk.owned && vm.spec.image.as_ref() == Some(name);
         let kind = image.status.content.as_ref().map(|content| content.kind);
         let has_no_disk = kind == Some(ImageKind::Bundle) && disk_of(&image).is_none();
         let has_size = volume.spec.size != Bytes(0);
 
-        // With nothing to copy from, a root disk stays only if its size was given, and is empty.
+        // There is nothing to copy, so the root disk is removed, or left blank if it has a size.
         if is_root && has_no_disk {
             if !has_size {
                 return drop_disk(state, &project, vm, disk, &volume).map(Some);
