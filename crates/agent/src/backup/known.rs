@@ -15,8 +15,11 @@ pub(super) struct Known {
     pub is_damaged: bool,
 }
 
-/// Lists by id the backups and archives that `job`'s project has in one repository under one key.
-/// Those that are being deleted are left out.
+/// Lists by id the backups and volume archives that the cluster expects `job`'s project to have in
+/// one repository under one encryption key.
+///
+/// Those that are being deleted are left out, because their files may already be gone. An archive
+/// counts only while it is the only complete copy of its volume's data.
 pub(super) fn in_namespace(
     node: &Node,
     job: &Key,

@@ -101,8 +101,9 @@ impl Restore<'_> {
 
     /// Restores the volume in place. After an error, the caller tries again.
     ///
-    /// No disk of the VM changes until the whole backup is verified. The restore's first volume
-    /// does that, and the others wait for its report. A retry skips the verification.
+    /// Each volume of the VM runs this separately, and none changes until the whole backup is
+    /// verified. The one that the restore names as `first_volume` verifies it, and the others wait
+    /// for its report. A retry after a reported error must pass [`Self::check_retry`] instead.
     async fn overwrite(&self) -> Result<()> {
         let progress = self.volume.status.restore_progress(self.source.request);
         if progress.is_none() {
@@ -281,8 +282,9 @@ impl Restore<'_> {
         // If an error skips the release below, the pool frees the space once the volume is idle.
         pool.volumes().reserve(volume.meta.uid, Bytes(total)).await?;
 
-        // A new volume counts as empty even on a second attempt, which writes the same blocks. An
-        // existing one is recorded as incomplete before its first block changes.
+        // The writer skips zeros in an empty volume. That is safe for a new volume even on a second
+        // attempt, which writes the same blocks. An existing volume is marked as incomplete in its
+        // pool before its first block changes.
         let is_empty = source.mode == RestoreMode::Copy;
         if !is_empty {
             self.record_start().await?;

@@ -62,13 +62,14 @@ impl JobRun<'_> {
         Ok(())
     }
 
-    /// Describes one backup or archive; `None` for what the cluster cannot list. One unreadable
-    /// backup must not hide the others, so it is noted in the job's result and the scan continues.
+    /// Describes one backup or volume archive for import into the cluster's store, or returns
+    /// `None` to skip it. One unreadable backup must not hide the others, so it is noted in the
+    /// job's result and the scan continues.
     async fn read_entry(&mut self, id: Uuid, entry: &Entry<'_>) -> Result<Option<FoundBackup>> {
-        // Before this version, the cluster can list neither pins, archives nor unreadable backups.
+        // An older cluster version cannot store pins, archives or unreadable backups.
         let has_integrity_version = self.node.has_version(BACKUP_INTEGRITY);
 
-        // This is what the cluster lists if nothing more can be read.
+        // The placeholder is imported if nothing more can be read.
         let repository = self.job.spec.repository.clone();
         let mut spec = BackupSpec::new(Name::new(UNKNOWN_VM)?, repository, entry.key.clone());
         spec.pinned = entry.pinned && has_integrity_version;

@@ -88,6 +88,7 @@ pub(crate) async fn run(
             driver(node)?.forget_server(volume.meta.uid).await
         }
         Some(Err(error)) => {
+            // `Writing` means that the volume is incomplete and the restore is retried.
             served.report(RestorePhase::Writing, Some(error.clone())).await?;
             Err(error)
         }
@@ -126,7 +127,8 @@ impl Served<'_> {
         let (location, encryption_key) =
             repository::decrypt(self.node, self.key, &source.repository, &source.key).await?;
 
-        // The server may drop root, and can then only read the cache of the repository's index.
+        // The server may drop its root privileges, and can then read the local cache of the
+        // repository's index but not write it. The cache is therefore updated here.
         namespace.update_cache().await.map_err(engine_error)?;
         let cache_dir = repository::cache_dir(self.node, &source.repository, &encryption_key)?;
 
@@ -179,6 +181,7 @@ impl Served<'_> {
         info!(backup = %self.source.backup, "copying the backup into the volume in the background");
 
         loop {
+            // A running guest's hypervisor does the copy. Without a guest, this gives `NotOpen`.
             let guest = self.guest().await?;
             let filled = self.fill_live(guest.as_ref(), &layers).await?;
 
@@ -192,9 +195,9 @@ impl Served<'_> {
             match filled {
                 Fill::Complete => return Ok(locks),
                 Fill::NotOpen => {
-                    // No guest has the disk open, so a disk tool copies. It holds the lock, so it
-                    // is interrupted (`None`) for a VM that wants to start. The next round
-                    // continues.
+                    // No guest has the disk open, so it is filled offline. The lock would block a
+                    // start of the VM, so a start interrupts the copy (`None`), and the next
+                    // iteration resumes it.
                     let is_unused = |state: &Snapshot| self.is_vm_at_rest(state);
                     let filled = run_while(node, is_unused, driver.fill_stopped(&layers)).await;
                     if filled.transpose()?.is_some() {

@@ -33,6 +33,7 @@ impl JobRun<'_> {
         for key in &spec.keys {
             let (source, secret) = repository::open(node, self.key, from, key).await?;
             let (target, _) = repository::open(node, self.key, &spec.repository, key).await?;
+            // `WrongKey` means that the repository has no namespace for this key.
             let source = match source.namespace(&secret).await {
                 Err(novacron_backup::Error::WrongKey(_)) => None,
                 other => Some(other.map_err(engine_error)?),
