@@ -126,6 +126,7 @@ fn verdict(node: &Name, vm: &Object<Vm>, volumes: &[Object<Volume>], guest: &Han
     if guest.epoch > placement.epoch {
         return Verdict::Wait;
     }
+    // The guest belongs to an earlier placement, so the VM may have run elsewhere since.
     if !placement.owns_epoch(guest.epoch) {
         return Verdict::Kill(GIVEN_AWAY);
     }
@@ -219,7 +220,7 @@ impl FrozenGuest {
         let Some((vm_key, vm)) = find_vm(&node, &state, self.process.uid)? else {
             return self.kill(GIVEN_AWAY).await;
         };
-        // A process that has exited needs neither.
+        // If the process has exited, there is nothing to thaw or kill.
         let Some(guest) = node.driver(&vm).find(vm.meta.uid).await? else { return Ok(true) };
         let volumes = open_volumes(&state, &vm_key, &vm);
         match verdict(&node.config.node, &vm, &volumes, &guest) {
@@ -231,10 +232,13 @@ impl FrozenGuest {
         // Only a thaw needs a lease, so the kills above do not wait for one.
         let Some(lease_number) = lease_number else { return Ok(false) };
 
-        // After a recovery or a fence, this state may not know who else runs the VM.
+        // While this node is fenced, or a member has not returned after a cluster recovery, the VM
+        // may run on another node without this state showing it.
         if let Some(reason) = rejoin::start_blocker(node.name(), &state) {
             return self.stay_frozen(&state, &vm, &reason).await;
         }
+        // An NFS server releases QEMU's disk locks if the node is out of contact for too long. The
+        // guest's next I/O would then fail.
         match self.has_lost_locks().await {
             None => {
                 return self.stay_frozen(&state, &vm, "its file server is not responding").await;
@@ -337,7 +341,8 @@ impl FrozenGuest {
         txn.preconditions.extend(records.iter().map(|record| report::unchanged(state, record)));
 
         let node = self.node.name();
-        let cause = if self.is_inherited {
+        let was_frozen_before_daemon_start = self.is_inherited;
+        let cause = if was_frozen_before_daemon_start {
             format!("while the daemon of node \"{node}\" was down")
         } else {
             let seconds = self.found_at.elapsed().as_secs();

@@ -75,8 +75,9 @@ async fn request_changed(node: &Node, node_key: &Key, known: Option<&HostCommand
     }
 }
 
-/// Runs the requested command, or waits for the run that has already started, and stores its
-/// result. An error concerns the store, and the caller retries.
+/// Runs the host's configured update, reboot or power-off command, or waits for the run that has
+/// already started, and stores its result. A failure of the command is part of that result. `Err`
+/// means that the result could not be read or stored, and the caller retries.
 async fn run_command(
     node: &Node,
     commands: &HostCommands,
@@ -89,7 +90,8 @@ async fn run_command(
     let stored = stored.filter(|result| result.belongs_to(request));
     let is_finished = stored.as_ref().is_some_and(|result| result.is_finished);
 
-    // After a new boot, only an update still has a result to report.
+    // If the host has booted since the request, a reboot or power-off must not be repeated. Only an
+    // update still has a result to report.
     let is_obsolete = !is_same_boot && request.action != HostAction::Update;
     if is_finished || is_obsolete {
         return Ok(());
@@ -104,7 +106,8 @@ async fn run_command(
     };
     // A power-off is not confirmed by a commit, because the cluster may have no quorum left.
     if request.action == HostAction::PowerOff {
-        if !prepare_power_off(node, commands, request).await {
+        let may_power_off = prepare_power_off(node, commands, request).await;
+        if !may_power_off {
             return Ok(());
         }
     } else if stored.is_none() {
@@ -119,6 +122,7 @@ async fn run_command(
     let may_start = is_same_boot;
     let mut outcome = commands.run(task, request.action, may_start).await;
     if outcome.is_ok() && request.action == HostAction::Update {
+        // An update counts as failed if the hypervisors can no longer run this node's VMs.
         outcome = test_drivers(node).await;
     }
     match &outcome {

@@ -330,8 +330,9 @@ async fn report_pool(
 
     let old = pool.status.on(node.name());
     let is_san = pool.spec.san.is_some();
-    // A query that is still in `queries` has timed out. A login to a SAN that fails slowly must not
-    // replace its last error with that timeout each time.
+    // A SAN pool has no paths until its login has succeeded, and a query that is still in `queries`
+    // has timed out. The stored error of the previous login says more than that timeout, so it is
+    // kept.
     let is_logging_in = is_san && paths.is_empty() && queries.contains_key(&pool.meta.uid);
     if is_logging_in && old.is_some_and(|old| old.error.is_some()) {
         return Ok(());

@@ -52,6 +52,8 @@ pub(crate) async fn rejoin_cluster(node: &Node, state: &Snapshot) -> Result<()> 
         clear_fence(node, state).await?;
     }
 
+    // A recovery rebuilds a cluster that has lost its quorum. It marks the absent members as
+    // `awaited`, and no VM starts until each has rejoined, been fenced or been removed.
     let member = object::get::<Member>(state, None, node.name())?;
     let is_awaited = member.is_some_and(|member| member.status.awaited.is_some());
     if !is_awaited {
@@ -91,8 +93,8 @@ pub(crate) fn is_fenced(node: &Node, state: &Snapshot) -> bool {
     own.is_some_and(|own| own.status.fence.is_some() && !own.status.is_lost())
 }
 
-/// Kills the guests that this node does not own in `state`, then clears the fence. The node is
-/// reachable again, so no further VM is reassigned without it.
+/// Kills the guests that this node does not own in `state`, then deletes its fence: the record that
+/// lets the cluster start this node's VMs elsewhere, and keeps this node from starting any.
 async fn clear_fence(node: &Node, state: &Snapshot) -> Result<()> {
     let vms = object::indexed::<Vm>(state, key::NODE_INDEX, node.name());
     let is_own = |guest: &Handle| {

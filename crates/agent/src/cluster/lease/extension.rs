@@ -71,13 +71,14 @@ impl LeaseWriter<'_> {
         let needed_until = now + Duration::from_secs(absence.seconds.0);
 
         let mut lease_parts = self.parts.lock().await;
-        // An extension of an earlier lease does not count.
+        // The absence is covered if this lease, not an earlier one, is extended far enough.
         let current = lease_parts.extension.filter(|current| current.number == lease.number);
         let is_covered = current.is_some() && needed_until <= lease_parts.needed_until + TOLERANCE;
         // A restart is stored even if it is covered, because its record prevents power fencing.
         if is_covered && absence.is_suspension {
-            // The suspension may have been shortened. If it is prolonged again later, that must not
-            // count as covered: the cluster takes the stored absence as this node's confirmation.
+            // If the suspension was shortened, remember its earlier end, so that prolonging it
+            // again stores a new absence. The cluster reads the stored absence to confirm that this
+            // node's lease lasts for the whole suspension.
             lease_parts.needed_until = lease_parts.needed_until.min(needed_until);
             return Ok(());
         }
