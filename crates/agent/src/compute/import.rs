@@ -37,7 +37,8 @@ pub(crate) async fn run(node: Arc<Node>, mut slot: ActorSlot) {
         let wanted = match open_jobs(&node, slot.object_key()) {
             Ok(jobs) => jobs,
             Err(error) => {
-                // The running jobs continue: an interrupted conversion could not be repeated.
+                // The running jobs continue, because aborting virt-v2v would leave a guest half
+                // converted, and such a conversion cannot be repeated.
                 tracing::warn!(%error, "cannot read the import plan");
                 node.shutdown.run_until_cancelled(slot.wait_for_wakeup()).await;
                 continue;
@@ -65,7 +66,7 @@ pub(crate) async fn run(node: Arc<Node>, mut slot: ActorSlot) {
         }
 
         if running.is_empty() {
-            // The release fails if a wake-up has arrived during this pass.
+            // The actor exits, unless a wake-up during this pass may have brought new jobs.
             if slot.try_release() {
                 return;
             }

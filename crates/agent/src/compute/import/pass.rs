@@ -69,7 +69,9 @@ pub(super) async fn while_running(job: &mut Job, connection: &Connection) -> Res
     // `export_snapshot` chooses it for datastores that lock the files of a running VM.
     job.report.uses_export = job.entry.export_snapshot || source.needs_export();
     if job.entry.cold {
-        // A cold copy must not depend on the tracking that earlier warm passes used.
+        // The import may have been switched from warm to cold. A cold copy does not rely on
+        // changed-block tracking, so the progress of earlier passes is discarded, and the cutover
+        // reads the disks in full.
         job.report.tracking_trusted = false;
         for stored in job.report.disks.clone() {
             reset_checkpoint(job, &stored.name);
@@ -268,7 +270,8 @@ async fn inspect(job: &mut Job, connection: &Connection) -> Result<SourceVm> {
         .hint("delete the copy, and start the plan again"));
     }
 
-    // Growing a disk is known to corrupt its tracking without an error (VMware KB 2090639).
+    // Growing a disk can silently corrupt its changed-block tracking (VMware KB 2090639), so such a
+    // disk is copied again from the start.
     for grown in grown_disks(job, &source) {
         job.report.tracking_trusted = false;
         if job.report.disks.iter().any(|stored| stored.name == grown.name) {

@@ -72,7 +72,8 @@ pub(super) async fn shut_down(job: &mut Job, connection: &Connection) -> Result<
 pub(super) async fn start_source(job: &mut Job, connection: &Connection) -> Result<()> {
     job.show(step::START_SOURCE);
     if job.entry.start_failed {
-        // The copy has failed to start, but its guest may already have written to its disks.
+        // The copy has failed to start, but its guest may already have written to its disks. The
+        // next pass must therefore copy them in full.
         discard_checkpoints(job);
     }
 
@@ -91,7 +92,9 @@ pub(super) async fn start_source(job: &mut Job, connection: &Connection) -> Resu
     // then stays set, so that a later rollback starts it, unless this job is that rollback.
     let is_shutdown_pending =
         source.power == PowerState::Running && job.entry.source_stopped_at.is_none();
-    job.report.stopped_source &= is_shutdown_pending && !is_rollback;
+    if is_rollback || !is_shutdown_pending {
+        job.report.stopped_source = false;
+    }
 
     // This does not fail the job: the controller asks again to remove a snapshot that is left.
     if let Err(error) = pass::clean_up(job, connection).await {

@@ -56,7 +56,10 @@ impl Delta {
     ///
     /// A checkpoint says that the volume's first bytes equal the source's as of a change ID. Of
     /// these `kept` bytes, only later changes are copied. Of the rest, allocated ranges are copied
-    /// and the gaps are zeroed. Without `tracking_trusted`, all of the rest counts as allocated.
+    /// and the gaps are zeroed.
+    ///
+    /// `tracking_trusted` means that this import enabled changed-block tracking, and no disk has
+    /// grown since. It affects only the allocation map: without it, all of the rest is copied.
     pub async fn since(
         source: &dyn RemoteDisk,
         checkpoint: Option<&DiskCheckpoint>,
