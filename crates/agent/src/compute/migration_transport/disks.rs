@@ -248,7 +248,8 @@ pub(super) async fn receive_file(
     let receive = async {
         // A late stream must not overwrite a file that the incoming process has open. That process
         // starts only after the source has reported the files as sent, and never while a transfer
-        // is registered. This one is registered now, so a fresh read of the report settles it.
+        // is registered. This transfer is registered now, so writing is safe unless the source's
+        // current report (`departure`) says that the files were sent.
         let departure = expected_vm(node, from, request).await?.status.departure;
         // The source's report stays at `Ready` for as long as it sends files.
         let is_reported_sent = departure

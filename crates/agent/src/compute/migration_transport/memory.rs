@@ -102,7 +102,10 @@ impl GuestSender {
     }
 
     /// Mirrors the disks until they are in sync, then sends the memory. Returns the total
-    /// statistics, including `seeded`, those of the files that were sent ahead for their snapshots.
+    /// statistics.
+    ///
+    /// A mirror does not copy snapshots, so disk files with snapshots were sent before this call.
+    /// `seeded` holds the statistics of that transfer, and is included in the total.
     async fn send_guest(
         &self,
         params: &MigrationParams,
