@@ -187,7 +187,8 @@ pub(crate) async fn run(node: Arc<Node>, slot: ActorSlot) {
 }
 
 impl Actor {
-    /// Makes one pass: observes the guest, decides, reports, and performs at most one effect.
+    /// Makes one pass: observes the guest, decides what to do, commits the VM's status, and
+    /// performs at most one effect (an action on the host, such as a start or a hot-plug).
     async fn reconcile(&mut self) -> Result<Next> {
         let node = self.node.clone();
         // The lease is read before the state. A guest that this pass starts runs only under this
@@ -224,6 +225,7 @@ impl Actor {
         let mut view =
             Self::view(&node, self.started_at.elapsed(), &vm, &observations, &before, &local_state);
         view.hold = hold.as_ref();
+        // While the node starts or stops all its guests in order, this VM may wait for another.
         let predecessor = self.start_order.predecessor(&state, &key, &view);
         view.predecessor = predecessor.as_deref();
 
@@ -251,9 +253,9 @@ impl Actor {
 
         let Step::Do(effect) = then else {
             let has_guest = observations.guest.is_some();
-            // The disks of a guest that has migrated here may still be claimed by the source. They
-            // are claimed in a pass without an effect, after the resume, to keep the downtime
-            // short.
+            // A disk's claim records which placement of the VM may open it. After a migration, it
+            // may still name the source's. It is updated in a pass without an effect, after the
+            // resume, to keep the downtime short.
             if has_guest && self.is_claim_due {
                 self.is_claim_due = false;
                 claim::record_after_migration(&node, &state, &key, &vm).await;
@@ -340,8 +342,9 @@ impl Actor {
 
         // A process of an earlier placement may still be registered, so any stored handle counts.
         let exited = if guest.is_none() { known.or(stored) } else { None };
-        // The watchdog knows better than the driver why a process that it killed has exited. It
-        // kills only after the lease has expired, and may leave the reason empty.
+        // The fencing watchdog kills a guest only after the node's lease has expired. The driver
+        // does not know that cause, so the watchdog's reason replaces the driver's message, even if
+        // it is empty.
         let kill_reason = self.unregister(exited).await?;
         let lease_expired = kill_reason.is_some();
         let exit_message = match kill_reason {
@@ -633,9 +636,10 @@ impl Actor {
         runtime: &Runtime,
         then: &Step,
     ) -> Result<(), CommitError> {
-        // Before a risky step, an unchanged status is committed too: its preconditions prove that
-        // the step does not rest on outdated state. A kill with an unchanged status is exempt, so
-        // it works even while the cluster cannot commit.
+        // A step has a risk if it could harm the guest or its disks when decided from outdated
+        // state, as a start could. Before such a step, even an unchanged status is committed, so
+        // that its preconditions are checked. A kill is exempt, so that it works while the cluster
+        // cannot commit.
         let risk = StepRisk::of_step(then, runtime);
         let must_commit = risk.is_some_and(|risk| risk != StepRisk::Kill);
         let stored = vm.status.runtime.as_ref();
@@ -655,7 +659,8 @@ impl Actor {
             report::add_event(&mut txn, node, vm, *level, kind, text.clone())
                 .map_err(unwritable)?;
         }
-        // A stable state ends the work that tasks wait for, so they get its log.
+        // Once the VM is no longer being created, started or stopped, its progress log is copied to
+        // the tasks that wait for it.
         if progress_label(runtime.state).is_none() {
             report::add_log(&mut txn, node, state, key, vm.meta.uid).map_err(unwritable)?;
         }
@@ -691,11 +696,11 @@ impl Actor {
                 txn.preconditions.push(same_spec());
                 txn.preconditions.push(stop_guests::unchanged(&self.node, state));
             }
-            // From this commit on, the guest counts as using its disks, which protects them. A
-            // concurrent edit may have removed one.
+            // This commit records that the guest uses the disks in its spec. It must fail if a
+            // concurrent edit has removed one of them.
             Some(StepRisk::Attach) => txn.preconditions.push(same_spec()),
-            // The same holds for a start. A concurrent hold on the node's guests, or a fence of the
-            // node, must also prevent it.
+            // A start also takes the spec's disks into use. A concurrent `node stop-guests`, or a
+            // fence of the node, must prevent it too.
             Some(StepRisk::Start) => {
                 txn.preconditions.push(same_spec());
                 txn.preconditions.push(stop_guests::unchanged(&self.node, state));
@@ -758,7 +763,8 @@ impl Actor {
         let Some(error) = error else {
             return if *effect == Effect::CleanUp { Next::Exit } else { Next::Again };
         };
-        // The migration can end before a side has reported, which is no failure.
+        // A migration can end before its source or target has reported. That conflict is expected,
+        // so it is not logged.
         if matches!((effect, error.code), (Effect::ReportMigration(..), Code::Conflict)) {
             return Next::BackOff;
         }

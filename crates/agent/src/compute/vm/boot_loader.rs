@@ -65,8 +65,8 @@ async fn search(node: &Node, machine: &Machine) -> Result<Option<String>> {
         let writable = false;
         let disk = Arc::new(Disk(disks.open(machine.uid, &layers, writable).await?));
         let found = if disk.size() > 0 { disk.find_loader().await } else { None };
-        // Closing waits until the guest can open the disk. If a reader still has a reference, the
-        // disk is only dropped with it.
+        // The guest needs the disk next, and `close` returns once another process can open it. If a
+        // reader still holds a reference, the disk is released when that is dropped instead.
         if let Some(Disk(disk)) = Arc::into_inner(disk) {
             disk.close().await;
         }

@@ -39,7 +39,8 @@ pub fn decide(view: &View<'_>) -> Decision {
 
     let placement = view.vm.status.placement.clone().unwrap_or_default();
     match view.guest {
-        // The process is newer than the placement that this node sees, which cannot judge it.
+        // The process was started for a placement that this node's copy of the store does not show
+        // yet, so it is left untouched.
         Some(guest) if guest.handle.epoch > placement.epoch => unchanged(view, Step::Leave),
         _ if !view.is_placed_here() => unchanged(view, Step::Leave),
         Some(_) if view.vm.meta.deleting.is_some() => unchanged(view, destroy()),
@@ -79,7 +80,8 @@ pub(super) fn with_guest(view: &View<'_>, guest: &Guest) -> Decision {
     let stored = view.runtime.handle.as_ref();
     let is_in_status = stored.is_some_and(|stored| Some(stored) == handle_value(guest).as_ref());
 
-    // The end of this run was reported, so only its process is left to remove.
+    // A run lasts from a guest's start to its exit. If the status already records the end of this
+    // process's run, only the process is left to remove.
     let run_is_over = view.runtime.started.is_none();
     if is_in_status && run_is_over {
         return unchanged(view, destroy());
@@ -98,9 +100,9 @@ pub(super) fn with_guest(view: &View<'_>, guest: &Guest) -> Decision {
                 if cause == ExitCause::Crash { guest.observed.reason.clone() } else { None };
             if !is_in_status && runtime.state == VmState::Starting && cause != ExitCause::Requested
             {
-                // The guest exited by itself before it was seen running. Its run still counts as
-                // the start that this generation of the spec has requested. After a requested exit,
-                // the generation may be that of the stop, which is not complete yet.
+                // The guest exited by itself before it was seen running. The requested start did
+                // happen, so the spec's generation counts as applied. After a requested exit, the
+                // current generation may instead ask for the stop, which is not complete yet.
                 runtime.observed_generation = view.vm.meta.generation;
             }
             end_run(&mut runtime, view, cause, detail);
