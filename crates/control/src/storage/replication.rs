@@ -172,8 +172,9 @@ fn required_pool<'a>(state: &Snapshot, volume: &'a Object<Volume>) -> Result<Opt
     Ok(None)
 }
 
-/// Plans the next change to a replicated volume's copies, one change in each pass. Without one, the
-/// plan may have a time to look again.
+/// Plans at most one change to a volume's DRBD copies: which nodes have one, which copies are
+/// current (have every acknowledged write), and which is the primary. If no change is due, the plan
+/// may name a time at which to run again.
 pub(super) fn plan(
     state: &Snapshot,
     volume_key: &str,
@@ -182,8 +183,9 @@ pub(super) fn plan(
 ) -> Result<Plan> {
     let Some(location) = &volume.status.location else { return Ok(Plan::default()) };
     let replicated_pool = required_pool(state, volume)?;
-    // After a restore of the cluster's state, the data may be in another pool than the spec names.
-    // Until the node's search has ended, no copy is created or replaced, and the primary stays.
+    // After a restore of the cluster's state, the data may be in another pool than the spec names,
+    // so the volume's node searches its pools for it. Until that search has ended, no copy is
+    // created or replaced, and the primary stays.
     let is_pool_known = volume.status.search_requested_at.is_none();
 
     let Some(replicated) = ReplicatedVolume::read(state, volume)? else {
@@ -317,9 +319,9 @@ fn confirm_set(state: &Snapshot, replicated: &ReplicatedVolume, now: Time) -> Re
     // Before the other copy was dropped, DRBD may have begun to resync the member from it. The
     // member's data is then incomplete.
     let is_incomplete = report.disk == ReplicaDisk::Inconsistent && set.is_unconfirmed;
-    // The other copy may have taken writes alone after the member's disk failed. In a confirmed
-    // set, that is no concern if the other copy never existed, or while the member is the primary,
-    // because DRBD then checks it.
+    // The other copy may have caught up without joining the set, and then taken writes alone after
+    // the member's disk failed. A confirmed set is still kept if the other copy never existed, or
+    // if the member is the primary, in which case DRBD itself detects that it is behind.
     let peer_report = placement.peer_of(member).and_then(|peer| volume.status.replica_report(peer));
     let may_be_behind =
         report.has_failed() && set.becomes_unknown_if_member_fails(report.is_primary, peer_report);
@@ -390,8 +392,9 @@ fn update_placement(
         next.set.generation += 1;
     }
 
-    // Only the first peer can do without a full resync, because the primary has tracked every write
-    // for it since the volume was all zeros.
+    // A new volume's first secondary needs no full resync, because the primary has tracked every
+    // write since the volume was all zeros. Two current copies show that this secondary has caught
+    // up. Any copy that replaces it needs a full resync.
     if set.current.len() >= 2 {
         next.placement.skips_initial_sync = false;
     }

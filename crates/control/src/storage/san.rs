@@ -95,8 +95,9 @@ pub(crate) fn plan(state: &Snapshot, pool_key: &str) -> Result<Plan> {
         require_still_lost(&mut txn, state, name);
 
         let mut new_lock = lock.without(name);
-        // Normally, absence from `boot_ids` shows that a node can no longer write. After a restore
-        // of the cluster's state that list may be incomplete, so only an entry here shows it.
+        // `ended_since_restore` exists only after a restore of the cluster's state. A node may then
+        // have volumes open without being in `boot_ids`, so the nodes that can no longer write to
+        // the LUN are recorded explicitly.
         if let Some(ended) = &mut new_lock.ended_since_restore {
             ended.insert(listed.clone());
         }

@@ -193,9 +193,9 @@ pub(crate) fn plan(state: &StateSnapshot, object_key: &str, now: Time) -> Result
     let vm_row = row(index::VM, &vm.as_ref().map(|vm| vm.meta.uid).unwrap_or_default());
     let vm_exists = state.get(object_key).is_some_and(|record| record.index.contains(&vm_row));
     let node = vm.as_ref().and_then(crate::compute::vm::node);
-    // The `CLEANED` section reports that the snapshot is gone from the disks.
-    // `is_cleaned_or_node_removed` also accepts a node that was removed, because it will never
-    // report.
+    // The VM's node writes the `CLEANED` section once the snapshot is gone from the disks. A
+    // removed node never will, so it is not waited for. A VM on a remote hypervisor has no node,
+    // and its controller writes the section.
     let cleaned = match node {
         Some(node) => storage_placement::is_cleaned_or_node_removed(state, object_key, node),
         None => state.get(&key::section(object_key, key::CLEANED)).is_some(),

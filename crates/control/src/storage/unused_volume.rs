@@ -53,10 +53,11 @@ pub(crate) fn can_recreate_elsewhere(
 }
 
 /// Removes the `UNUSED` marker from the volumes of a VM that is on `node`, or is being placed
-/// there.
+/// there. The marker allows a volume to be re-created on another node, which would lose data once
+/// the guest can write to it.
 ///
 /// A marked volume has never been written to. If it is in a local pool of another node, nothing is
-/// copied: `node` creates it anew, and the previous node is asked to delete its file.
+/// copied: `node` creates it again, and the previous node is asked to delete its file.
 pub(crate) fn bind_to_node(
     txn: &mut Txn,
     state: &Snapshot,

@@ -38,9 +38,11 @@ pub(super) fn source_rows(
     Ok(rows)
 }
 
-/// The next step for an image that is copied from a VM: assigns it to the VM's node once the
-/// snapshot to copy from is taken, and releases the VM and the snapshot after the import. `None`
-/// leaves the image to the general image planner.
+/// Plans the next step for an image that is copied from a VM's disks. Unless the VM was stopped,
+/// the copy reads from a temporary snapshot. The image is assigned to the VM's node once that
+/// snapshot is taken, and the snapshot is deleted after the import.
+///
+/// Returns `None` to leave the image to the general image planner.
 pub(crate) fn plan(state: &StateSnapshot, image_key: &str, now: Time) -> Result<Option<Plan>> {
     let Some(image) = object::by_key::<Image>(state, image_key)? else { return Ok(None) };
     let ImageSource::Vm(copy) = &image.spec.source else { return Ok(None) };

@@ -99,8 +99,11 @@ impl Resource for Volume {
         Ok(Admitted::task(txn, task))
     }
 
-    /// Starts the deletion of a volume. Repeating it with `force` leaves the volume's archive in
-    /// its repository, so that the deletion can end even if the repository is unreachable.
+    /// Starts the deletion of a volume, or returns the task of a deletion that is under way.
+    ///
+    /// In the first request, `force` allows deleting a volume that holds a snapshot's memory. In a
+    /// repeated request, it leaves an archived volume's data in its backup repository, so that the
+    /// deletion can end even if the repository is unreachable.
     fn delete(
         request: &mut Request<'_>,
         old: &Object<Self>,
@@ -401,6 +404,8 @@ pub(crate) fn assign_to_vm_node(
         return refuse(format!("node \"{node}\" cannot use pool \"{}\"; {migrate}", pool.name()));
     }
 
+    // A replicated volume can be used only on a node whose copy has every write. The pool is
+    // checked too, because a volume that has left a replicated pool may still list its old copies.
     if let Some(replicated) = ReplicatedVolume::read(state, volume)?
         && pool.spec.replication.is_some()
     {
@@ -412,13 +417,15 @@ pub(crate) fn assign_to_vm_node(
         ));
     }
 
-    // The data of a released volume is only in its archive, which another node can recall.
+    // If the data is only in a backup repository, any node can recall it, that is, copy it back
+    // into the pool.
     if volume.status.is_only_in_archive() {
         return super::archive::relocate(txn, state, volume_key, node);
     }
 
     if pool.spec.shared {
-        // The present node has yet to delete the pool's copy, which would remove a recalled file.
+        // Archiving ends with the present node deleting the volume's file. If the VM's node
+        // recalled the volume before that, the recalled file would be deleted.
         if super::archive::awaits_pool_copy_deletion(state, volume) {
             return refuse(format!(
                 "wait until node \"{current}\" has finished archiving it, or remove that node"
@@ -478,6 +485,7 @@ fn plan_lifecycle(
         return Ok(plan);
     }
 
+    // A move has data in two pools, so it must end before a deletion, which covers only one.
     if let Some(moving) = &volume.status.moving {
         let txn = volume_move::plan(state, volume_key, volume, moving, now)?;
         return Ok(txn.map(Plan::commit).unwrap_or_default());

@@ -98,8 +98,9 @@ pub(super) fn plan(
 
         adopt_spec(state, &mut txn, &project, &mut updated, found, now)?;
         adopt_content(state, &mut txn, volume_key, volume, found)?;
-        // If the pool's copy may be incomplete, the archive may be the only complete one, so its
-        // encryption key is marked as still needed.
+        // `unconfirmed` means that the pool has no record of its copy being complete. The archive
+        // may then be the only complete copy, so its encryption key is protected from deletion
+        // until a user has exported it.
         if found.unconfirmed
             && let Some(stored) = status.needed_archive()
         {
@@ -224,15 +225,16 @@ fn adopt_content(
         delete_section(txn, state, volume_key, super::volume_copy::COPYING);
     }
 
-    // A restore in `Copy` mode makes its volume ready only at the end. In the other modes, the
-    // volume reads from the backup meanwhile, or existed before and is overwritten in place.
-    let is_unusable = match &found.restore {
+    // An archived volume is not ready until it is copied back into its pool. A restore in `Copy`
+    // mode makes its volume ready only at the end. In the other modes, the volume reads from the
+    // backup meanwhile, or existed before and is overwritten in place.
+    let awaits_data = match &found.restore {
         Some(restore) => restore.mode == RestoreMode::Copy,
         None => found.archive.is_some(),
     };
     // The `data` section is the node's earlier report on the volume's file. It is dropped if the
     // volume must not count as ready, or if it describes a creation that had not succeeded.
-    if is_unusable || volume.status.data.as_ref().is_some_and(|data| data.ready.is_none()) {
+    if awaits_data || volume.status.data.as_ref().is_some_and(|data| data.ready.is_none()) {
         delete_section(txn, state, volume_key, "data");
     }
 

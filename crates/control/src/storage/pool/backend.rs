@@ -33,6 +33,7 @@ pub(super) fn resolve(
         version::require(request.state, POOL_BACKENDS, "a pool with LVM, RBD, a tier or a cost")?;
     }
 
+    // Only qcow2 volumes can be encrypted, and those in LVM and RBD pools are always raw.
     let field = "spec.encrypt_volumes";
     crate::storage::encryption::require_version(request.state, spec.encrypt_volumes, field)?;
     if spec.encrypt_volumes && matches!(spec.kind, PoolKind::Lvm | PoolKind::Rbd) {

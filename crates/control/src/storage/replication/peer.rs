@@ -215,8 +215,9 @@ pub(super) fn plan(
     if let Some(node) = choose_node(state, &volumes, replicated, vm)? {
         return replace(state, &volumes, &node, now).map(Plan::commit);
     }
-    // No node qualifies. A node may be excluded only because it still has an earlier copy. Giving
-    // up the unusable secondary lets that node delete its copy, and qualify in a later pass.
+    // No node qualifies, perhaps only because one still has a replaced copy. A node keeps such a
+    // copy as a fallback until all copies in the placement are current. Dropping the unusable
+    // secondary ends that wait, so the node deletes its copy and can qualify in a later pass.
     Ok(match give_up_secondary(state, replicated, now)? {
         Some(txn) => Plan::commit(txn),
         None => Plan::wake(retry_at),

@@ -142,6 +142,8 @@ fn require_last_copy(
         report.disk == ReplicaDisk::Consistent
             || (is_replaced && report.disk == ReplicaDisk::Detached)
     });
+    // Only a copy that was once current is known to have been filled completely. The set records
+    // when each such copy became stale.
     let was_current = replicated.set.outdated_at(node).is_some();
     if !is_consistent || !was_current {
         let message = format!("node \"{node}\" has no complete copy of volume \"{name}\"");

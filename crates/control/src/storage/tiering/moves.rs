@@ -25,7 +25,12 @@ pub fn check(state: &Snapshot, volume: &Object<Volume>, planned: &TieringMove) -
     }
 }
 
-/// Advances the first unfinished move: starts or skips it, or records the outcome of its task.
+/// Advances a tiering policy's first unfinished move, so that its moves run one at a time: starts
+/// the move, or records the outcome of its task.
+///
+/// The move is skipped if the policy has changed, its time window has ended, or an earlier move did
+/// not free the space in the target pool. A move that cannot start is recorded as failed, and does
+/// not hold up the later ones.
 pub(super) fn plan(state: &Snapshot, policy_key: &str, now: Time) -> Result<Plan> {
     let policy = object::by_key::<TieringPolicy>(state, policy_key)?;
     let Some(policy) = policy else { return Ok(Plan::default()) };
@@ -124,8 +129,9 @@ fn start(
         return Err(Error::conflict(format!("the volume is no longer in pool \"{}\"", entry.from)));
     }
 
-    // Planners may not use randomness, so the ten random bytes of each UID are derived: the last
-    // eight from the volume and the move's number, while the second counts the UIDs handed out.
+    // Planners must be deterministic, so the ten bytes that are normally random in a version 7 UUID
+    // are derived. Bytes 2 to 9 come from the volume's UID and the move's number. Byte 1 is a
+    // counter, which makes the UIDs of one request distinct.
     let mut tail = [0; 10];
     tail[2..].copy_from_slice(&(volume.meta.uid.as_u64_pair().1 ^ entry.number).to_be_bytes());
     let mut fresh_uid = || {

@@ -56,9 +56,11 @@ pub(crate) fn resolve_source(
     Ok(Some(Copying { volume_uid: source_volume.meta.uid, snapshot_uid }))
 }
 
-/// Fills a copy's omitted fields from its source; a size of zero counts as omitted. The copy must
-/// have the same pool, format and image, and at least the same size. Its encryption and qcow2
-/// cluster size may differ.
+/// Fills a copy's omitted fields from its source; a size of zero counts as omitted.
+///
+/// The source's pool makes the copy, which shares the source's backing image. So the copy must have
+/// the same pool, format and image, and at least the same size. Its encryption and qcow2 cluster
+/// size may differ.
 fn inherit_from_source(source: &Object<Volume>, spec: &mut VolumeSpec, path: &str) -> Result<()> {
     let name = source.name();
     let original = &source.spec;

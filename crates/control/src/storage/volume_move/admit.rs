@@ -40,6 +40,7 @@ pub(super) fn resolve(
     let node = check_volume(volume, wanted)?;
     let project = ProjectRef::of(state, volume)?;
     let from = object::expect::<Pool>(state, None, volume.spec.pool.as_str())?;
+    // A volume can have DRBD copies in only one replicated pool at a time.
     check_no_replicas(volume, &to)?;
 
     // One snapshot that includes the volume is enough to restrict the move, and to name in errors.
@@ -70,8 +71,8 @@ pub(super) fn resolve(
         check_snapshots_move(volume, snapshot, is_file_copied, is_flattened)?;
     }
 
-    // The mirror of a live move writes the holes of a raw or flattened source as zeros, which a
-    // thin pool stores.
+    // In a live move, QEMU's mirror job writes the holes of a raw or flattened source as zeros. An
+    // LVM thin pool allocates space for those, so it needs room for the volume's full size.
     let needs_full_size = to.spec.kind == PoolKind::Lvm
         && owner.is_some_and(|owner| !vm::is_stopped(&owner))
         && (is_flattened || from_format == DiskFormat::Raw);
