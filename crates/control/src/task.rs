@@ -200,13 +200,14 @@ pub(crate) fn plan(state: &Snapshot, task_key: &str, now: Time) -> Result<Plan> 
     let project = ProjectRef::of(state, &task)?;
     let mut verdict = goal::evaluate(state, &project, &task, now)?;
     if verdict == Verdict::Wait && task.spec.action == Action::Delete {
-        // A deletion fails instead of waiting for a node that is down.
+        // The task of a deletion fails instead of waiting indefinitely for a node that is down. The
+        // object stays marked, and is deleted when the node returns or is removed.
         let blocked = deletion::blocked_by_node(state, &project, &task.spec.target)?;
         verdict = blocked.map_or(Verdict::Wait, Verdict::Failed);
     }
     if verdict == Verdict::Done && task.spec.action == Action::Migrate {
-        // The task waits until a deadline for the old node to delete its files. There is no
-        // deadline if that node has done so, or is lost.
+        // The task waits briefly for the old node to delete its files, so that a client can migrate
+        // the VM back as soon as the task ends. It does not wait for a lost node.
         let wake = migration::cleanup_deadline(state, &project, &task)?.filter(|due| *due > now);
         if wake.is_some() {
             return Ok(Plan { wake, ..Plan::default() });

@@ -105,6 +105,7 @@ fn undo(request: &mut Request<'_>, txn: &mut Txn, task: &Object<Task>) -> Result
         },
         (Action::Start, Vm::KIND) => revert_run_state(request, txn, task, Run::Stopped),
         (Action::Stop, Vm::KIND) => revert_run_state(request, txn, task, Run::Running),
+        // For a node, `Restore` is the return from maintenance.
         (Action::Drain | Action::Restore, Node::KIND) => {
             maintenance::cancel_maintenance(request, txn, task)
         }

@@ -33,13 +33,15 @@ pub(super) fn blocked_by_node(
     let mut nodes = nodes_to_clean(state, kind, &object_key)?;
     nodes.retain(|node| node_state(state, node).is_some());
 
-    // The deletion of a VM does not wait for a fenced node.
+    // A lost node is unreachable, while a fenced one is known to run no guests. A VM's deletion
+    // completes without a fenced node: the VM's local volumes stay listed until that node returns.
     let is_down = |node: &Name| match node_state(state, node) {
         Some(NodeState::Lost) => true,
         Some(NodeState::Fenced) => kind != KindId::Vm,
         _ => false,
     };
     let Some(node) = nodes.first() else { return Ok(None) };
+    // As long as one of the nodes is up, the deletion can still make progress.
     if !nodes.iter().all(is_down) {
         return Ok(None);
     }

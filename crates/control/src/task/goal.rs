@@ -84,7 +84,9 @@ pub(crate) fn of_volume(
     })
 }
 
-/// Evaluates a task whose volume still exists.
+/// Decides from a volume's status whether a task on it has succeeded, has failed, is cancelled or
+/// must wait. A task without a rule of its own, such as a creation, succeeds once the volume is
+/// ready. The caller handles deletions, requests to cancel, and running moves.
 fn evaluate_volume(
     state: &StoreSnapshot,
     project: &ProjectRef,

@@ -23,11 +23,12 @@ pub(super) fn evaluate(
     let attachment = attachment.filter(|attachment| is_watched(state, project, task, attachment));
 
     if task.spec.action != Action::Attach {
-        // An attachment is `leaving` from the request to detach until the volume is free.
+        // This is a detach task. An attachment is `leaving` from the request to detach until the
+        // volume is free, so the task is done once there is no such attachment.
         let Some(leaving) = attachment.filter(|attachment| attachment.leaving) else {
             return Verdict::Done;
         };
-        // Here and below, the task waits if the VM is gone: the VM's deletion frees the volume.
+        // If the VM is gone, its deletion frees the volume, which ends the task.
         let Some(vm) = attached_vm(state, project, leaving) else { return Verdict::Wait };
         return rejection_verdict(task, volume, &vm).unwrap_or(Verdict::Wait);
     }
@@ -40,6 +41,7 @@ pub(super) fn evaluate(
         return Verdict::Cancelled(Some(Error::conflict(message)));
     };
 
+    // If the VM is gone, its deletion detaches the volume, which cancels the task.
     let Some(vm) = attached_vm(state, project, attachment) else { return Verdict::Wait };
     match rejection_verdict(task, volume, &vm) {
         Some(verdict) => verdict,
