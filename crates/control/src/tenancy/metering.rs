@@ -120,8 +120,11 @@ fn is_lost(state: &Snapshot, vm: &str) -> bool {
     lost.any(|health| health.object_key().rsplit('/').next() == Some(node.as_str()))
 }
 
-/// Returns the transaction that advances a project's usage meter to `now`, and appends the hours
-/// that have ended to the usage stream. `holding` is the resources that the project uses now.
+/// Returns the transaction that advances a project's meter to `now`, and appends the hours that
+/// have ended to the usage history. Returns `None` if nothing needs to be stored.
+///
+/// A meter accumulates the usage of the current hour. `holding` is the CPUs, memory and storage
+/// that the project uses now, and `meter.holding` those at the meter's last update.
 fn update_meter(
     state: &Snapshot,
     mut meter: Meter,

@@ -24,7 +24,7 @@ use crate::tenancy::{organization as organizations, quota};
 
 const DESCRIPTION_BYTES_MAX: usize = 4096;
 
-fn require_encryption(request: &Request<'_>, spec: &project::ProjectSpec) -> Result<()> {
+fn require_encryption_version(request: &Request<'_>, spec: &project::ProjectSpec) -> Result<()> {
     let field = "spec.encrypt_volumes";
     crate::storage::encryption::require_version(request.state, spec.encrypt_volumes, field)
 }
@@ -48,7 +48,7 @@ impl Resource for Project {
     /// Creates a project with its default network.
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
         check_description(&draft.spec.description)?;
-        require_encryption(request, &draft.spec)?;
+        require_encryption_version(request, &draft.spec)?;
         if draft.spec.default_network.is_some() {
             version::require(request.state, MANAGED_NETWORKS, "a default network")?;
         }
@@ -84,7 +84,7 @@ impl Resource for Project {
         new: Object<Self>,
     ) -> Result<Admitted> {
         Self::check_change(old, &new)?;
-        require_encryption(request, &new.spec)?;
+        require_encryption_version(request, &new.spec)?;
 
         let mut txn = Txn::new();
         if let Some(name) = &new.spec.default_network
@@ -119,7 +119,8 @@ impl Resource for Project {
                 .hint("only an empty project can be deleted"));
         }
 
-        // The backup keys are deleted with the project, and no backup can be read without its key.
+        // The project's backup encryption keys are deleted with it. That is refused if a key was
+        // never exported, and a repository still holds data that only this key can decrypt.
         for key in object::list::<BackupKey>(request.state, Some(uid)) {
             backup::key::check_not_only_copy(&key)?;
         }

@@ -244,9 +244,9 @@ fn charge_subject(
         txn.counters.push(CounterAdd { name, delta: *delta, min: None, max });
     }
 
-    // A deletion must commit even on a full disk, where the store accepts writes only from
-    // transactions that are marked `frees`. So an unmarked transaction that only releases resources
-    // gets no extra write, and `over_since` is left to the resource's next change.
+    // On a full disk, the store accepts only transactions that write no records or are marked
+    // `frees`. Adding a write to an unmarked deletion would make it fail there. So unless the usage
+    // grows or the mark is set, `over_since` is stored only with the resource's next change.
     let may_write = grows || txn.frees;
     if may_write && over_since != quota.status.over {
         object::put_section(txn, state, &object_key, OVER, &over_since, Vec::new())?;
