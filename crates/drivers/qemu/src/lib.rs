@@ -800,9 +800,9 @@ impl Guest {
             }
         };
 
-        // The source and the target (`Partial`) of an unfinished post-copy have nothing to flush,
-        // and may block forever on each other. If the markers cannot be read, QEMU gets its chance
-        // to flush.
+        // The source and the target (`Partial`) of an unfinished post-copy may block forever on
+        // each other, so they are killed at once, which is a power loss for the guest. If the
+        // markers cannot be read, QEMU gets its chance to flush.
         let is_in_post_copy = self.run.is_marked(Marker::PostCopySource).unwrap_or(false)
             || self.run.is_marked(Marker::Partial).unwrap_or(false);
         if !is_in_post_copy {
