@@ -131,7 +131,7 @@ impl Restore<'_> {
         self.report(RestorePhase::Done, None).await
     }
 
-    /// Fails unless every other volume is bound to complete this restore too.
+    /// Fails if another volume has abandoned this restore, or can still abandon it.
     ///
     /// A volume that has abandoned the restore keeps its content, so completing this one would let
     /// the VM start with disks from different times. It stays incomplete until another restore.
