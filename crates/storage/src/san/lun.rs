@@ -271,8 +271,9 @@ fn has_session(connection: &Connection) -> bool {
     }
 }
 
-/// Finds the LUN's device, which is a multipath map if it has several SCSI paths. `None` while the
-/// kernel has none.
+/// Returns the LUN's device, or `None` while the kernel has none. With several SCSI paths, the
+/// device is a multipath map, which is created if it is missing. Fails if the iSCSI portals lead to
+/// different LUNs, or if a configured device path is absent or not a whole disk.
 async fn find_disk(connection: &Connection) -> Result<Option<Disk>> {
     match connection {
         Connection::Iscsi { paths, lun, .. } => {

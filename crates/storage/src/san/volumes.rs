@@ -141,6 +141,9 @@ impl SanPool {
     ///
     /// The result keeps the device open; once it is closed, or after an error, [`Self::reclaim`]
     /// removes the unfinished logical volume.
+    ///
+    /// Until the device is open, the volume's lock keeps this node's `reclaim` from mistaking the
+    /// new logical volume for the remains of a crash.
     async fn begin_creation(
         &self,
         wanted: &VolumeRequest,

@@ -71,6 +71,9 @@ fn is_outdated(session: &Path, chap: Option<&Chap>) -> bool {
 /// credentials is ended first, because `iscsid` would keep retrying with them. Working sessions and
 /// all of the operator's are left alone, since a logout removes their devices. Returns the first
 /// error, even if other logins have succeeded.
+///
+/// A session is ours if its record, the entry in open-iscsi's node database, has the settings that
+/// [`configure`] writes. A path's record is created or updated as needed before its login.
 pub(super) async fn log_in(paths: &[IscsiPath], chap: Option<&Chap>) -> Result<()> {
     for path in paths {
         if session(path).is_some_and(|session| is_outdated(&session, chap))

@@ -8,7 +8,9 @@ use novacron_model::{Error, Result};
 use super::{Disk, settle_udev};
 use crate::san::mapping::dmsetup;
 
-/// Removes this host's partition mappings, or none if one is in use. Writes nothing to the LUN.
+/// Removes this host's device-mapper devices for the partitions of a LUN. Writes nothing to the
+/// LUN. If a partition is in use, it fails with a conflict before it removes any. After a later
+/// error, some may have been removed.
 pub(in crate::san) async fn unmap(device: &Path) -> Result<()> {
     let mut partitions = Disk::from_path(device).related("holders");
     partitions.retain(is_partition);
