@@ -264,6 +264,8 @@ fn inherited_parts(plans: Vec<DiskPlan>, maps: &[BuiltMap]) -> Vec<Inheritance> 
 
 /// Stores the new chunks of all disks. Returns each disk's map from chunk numbers to chunk ids, in
 /// the order of `plans`. Reads several disks at once, since they may be on different storage.
+///
+/// Adds the bytes that were read, and those that were new, to `statistics`.
 async fn store_disks(
     plans: &[DiskPlan],
     read: ReadDisk,
@@ -354,6 +356,9 @@ struct Chunker {
 impl Chunker {
     /// Reads these byte ranges, which start at chunk boundaries. Returns a map row (number and id)
     /// for each chunk that is not all zeros, and the encoded chunks that the repository lacks.
+    ///
+    /// The caller must store those chunks or fail the backup: they are recorded in `dedup`, so no
+    /// other batch returns them. The ranges are released in the source, and must not be read again.
     async fn read_batch(self, ranges: Vec<Range<u64>>) -> Result<Batch> {
         let mut batch = Batch::default();
         let mut pieces = Vec::with_capacity(ranges.len());

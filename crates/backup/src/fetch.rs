@@ -219,6 +219,9 @@ impl ChunkReader {
     /// them in the loaded indexes, then in a reloaded one, and last by a scan of all packs, the
     /// objects that store chunks. Each `fetch` reads only those that are still missing, and returns
     /// whether it has found them all.
+    ///
+    /// A read may also write: it flags damaged packs and missing chunks in the repository, and
+    /// clears the local index cache if only the scan finds the chunks.
     pub async fn read_intact(&self, ids: &[ChunkId], form: Form) -> Result<Vec<Option<Bytes>>> {
         let namespace = &self.namespace;
         let mut chunks = vec![None; ids.len()];

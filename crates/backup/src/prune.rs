@@ -208,6 +208,9 @@ impl Namespace {
     /// marked for a later run to delete, and counts in `report.pending_bytes`.
     ///
     /// It works on a few packs at a time, so that it makes progress with little free space.
+    ///
+    /// `due` has the packs whose mark every writer has seen and whose grace period has passed, so
+    /// no running backup reuses them. `copy_used_chunks` makes the copies durable first.
     async fn repack(
         &self,
         writer: &mut PackWriter,
@@ -254,6 +257,9 @@ impl Namespace {
 
     /// Lists the ids of all backups. Fails on any sign that the listing is incomplete, because
     /// prune would delete the data of an unlisted backup.
+    ///
+    /// With `options.allow_empty`, it accepts an empty listing although packs exist, and writes a
+    /// marker to the repository so that later runs accept it too.
     async fn list_completely(
         &self,
         scan: &PackScan,

@@ -172,6 +172,8 @@ impl<'a> Copier<'a> {
         {
             inherited.push(shared);
         }
+        // `take_shared_nodes` has removed any shared nodes from `nodes`. Their chunks are not
+        // copied, so `commit` checks that the parent is still usable.
         self.copy_nodes(nodes).await?;
 
         // A pin protects a backup from deletion. It is set before the commit, so that the copy
