@@ -61,6 +61,8 @@ impl MemorySnapshots for QemuHypervisor {
 
     /// Feeds the memory that is saved in `volume` to a guest that was started for an incoming
     /// migration, and waits until QEMU has loaded it.
+    ///
+    /// The digest is not checked here, so the caller must have called `verify`.
     async fn load(&self, handle: &Handle, volume: &DiskSource, saved: &SavedMemory) -> Result<()> {
         let path = path_of(volume)?;
         let file = File::open(path).await.map_err(|error| io_failed("open", path, &error))?;
@@ -126,6 +128,7 @@ impl Guest {
             return Err(Error::conflict("the guest's memory does not fit into its volume"));
         }
 
+        // `copy` has flushed the `BufWriter`, so this sync covers all of the data.
         file.get_ref().sync_all().await.map_err(failed)?;
         // The stream also ends if the migration fails, so QEMU must confirm that it is complete.
         timeout(STALL_TIMEOUT, self.migration_result()).await.map_err(|_| stalled())??;

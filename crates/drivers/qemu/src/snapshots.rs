@@ -137,6 +137,9 @@ fn check_formats(drives: &[Drive]) -> Result<()> {
 
 impl Guest {
     /// Snapshots all disks in one transaction, so that they are consistent with each other.
+    ///
+    /// Does nothing if every disk has the snapshot `tag`. If only some have it, theirs are deleted
+    /// and taken again.
     async fn take_snapshot(&self, drives: &[Drive], tag: Uuid) -> Result<()> {
         let nodes = self.block_nodes().await?;
         let mut actions = Vec::new();

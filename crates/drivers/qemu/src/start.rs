@@ -55,6 +55,9 @@ impl Shared {
     }
 
     /// Spawns QEMU, adds it to the registry, and returns once it responds and is configured.
+    ///
+    /// The VM must have no live process, because this replaces the files in its run directory and
+    /// its entry in the registry of running guests.
     async fn start_guest(self: &Arc<Self>, machine: &Machine) -> Result<Handle> {
         let run = RunDir::new(&self.runs, machine.uid);
         self.exit_reasons.lock().remove(&machine.uid);

@@ -53,6 +53,9 @@ impl Guest {
     ///
     /// Only a `block-stream` job can drop that image: `blockdev-reopen` would make QEMU open the
     /// disk's file again, which is not permitted after it has dropped its privileges.
+    ///
+    /// [`copy_backing`] must have succeeded first. The job sees only one sector of the backing
+    /// image, so any other data that the disk still lacks would read as zeros.
     pub(super) async fn finish_fill(&self, node: &str) -> Result<()> {
         let id = fill_id(node);
         self.call("block-export-del", json!({"id": id, "mode": "hard"})).await?;

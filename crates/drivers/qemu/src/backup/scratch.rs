@@ -178,6 +178,8 @@ impl Guest {
     /// Creates an empty qcow2 image of a disk's size at `path`, and opens it as a stack of three
     /// block nodes: `file`, then `window`, which limits how much of the file QEMU may write, then
     /// `scratch`, the qcow2 image. After an error, the capture's release deletes the nodes.
+    ///
+    /// Any file at `path` is replaced, and the new one is unlinked once QEMU has opened it.
     async fn add_scratch_image(
         &self,
         path: &Path,
