@@ -225,6 +225,10 @@ fn build_report(
 }
 
 /// Stores this node's report, with an event if the uplink has a new problem or has come up.
+///
+/// Fails if the uplink or this node's stored report has changed since `state`. A delayed commit,
+/// such as that of a trial that lost contact with the cluster, therefore cannot overwrite a later
+/// report, or report on an uplink that was edited or recreated meanwhile.
 async fn store_report(
     node: &Node,
     state: &Snapshot,

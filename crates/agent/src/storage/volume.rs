@@ -184,6 +184,9 @@ fn is_replicated(state: &Snapshot, volume: &Object<Volume>) -> Result<bool> {
 }
 
 /// Deletes the volume's data, its archive and what the driver keeps for it, and reports that.
+///
+/// It does not check for a guest: the control plane marks a volume for deletion only if it is
+/// detached, or once its VM's node has cleaned up the guest, or is fenced or removed.
 async fn delete(
     node: &Node,
     slot: &ActorSlot,
@@ -314,6 +317,8 @@ enum Ensured {
 }
 
 /// Creates the disk unless it has been ready before, applies its size and limits, and describes it.
+///
+/// Returns `Later`, with what the actor does next, if the creation must wait or was cancelled.
 async fn ensure(
     node: &Arc<Node>,
     slot: &ActorSlot,

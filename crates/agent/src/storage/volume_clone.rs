@@ -28,6 +28,8 @@ pub(crate) enum Copied {
 
 /// Creates the volume's file as a copy of its source, or of a snapshot of that. The copy is
 /// cancelled, and leaves no file, if the new volume is deleted or the agent shuts down.
+///
+/// Returns `InUse`, and copies nothing, if a guest has the source open and no snapshot is named.
 pub(crate) async fn clone_volume(
     node: &Node,
     slot: &ActorSlot,

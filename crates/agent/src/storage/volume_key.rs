@@ -189,6 +189,8 @@ impl<'a> Keys<'a> {
     ///
     /// The stored keys say which step is due: `next` is set after step 1, and `previous` after step
     /// 2.
+    ///
+    /// The caller holds the volume's lock, so no guest starts while a key is being erased.
     async fn advance_rotation(&self, task: Uuid) -> Result<()> {
         let node = self.node;
         let spec = &self.volume.spec;

@@ -60,6 +60,9 @@ struct Mover<'a> {
 }
 
 /// Continues the move from its stored step to its end. After an error, it must be called again.
+///
+/// A call that resumes at `Copied` does not take the volume's lock. No guest starts on the source
+/// then, because [`check_settled`] refuses the volume until its spec names the target pool.
 pub(super) async fn run(
     node: &Node,
     key: &Key,

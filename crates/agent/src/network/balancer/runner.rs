@@ -220,7 +220,8 @@ impl Runner {
         }
     }
 
-    /// The health and the draining of each target that the proxy knows.
+    /// Reports the health of each target that the proxy knows, and whether it has drained. Also
+    /// starts and resets the targets' drain timers in `self.leaving`.
     ///
     /// `targets` are those that the planner has selected, `config` is what the proxy was given, and
     /// `status` is its answer.

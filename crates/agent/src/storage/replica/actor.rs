@@ -334,7 +334,9 @@ impl Actor {
         steps.iter().filter_map(|step| self.throttled_until(step)).fold(next_poll, Instant::min)
     }
 
-    /// Applies an action to the copy. A failure is kept for the next report.
+    /// Applies an action to this node's copy, and throttles its next attempt. A failure is kept for
+    /// the next report, except that of a demotion. A verification is skipped while the node runs
+    /// another.
     async fn perform(
         &mut self,
         context: Context<'_>,
