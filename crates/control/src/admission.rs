@@ -161,8 +161,10 @@ impl Request<'_> {
     }
 
     /// Validates a draft's name, labels and annotations and builds the new object's metadata.
-    /// Requires that the project, if any, is unchanged at commit. Fails if the cluster version
-    /// is too old for the kind.
+    /// Fails if the name is taken, or if the cluster version is too old for the kind.
+    ///
+    /// Makes `txn` delete any leftover records of that name, and require that the project, if any,
+    /// is unchanged at commit.
     pub(crate) fn new_meta<K: Kind>(&mut self, txn: &mut Txn, draft: DraftMeta) -> Result<Meta> {
         if let Since::Version(required, feature) = hooks(K::DESCRIPTOR.id).since {
             version::require(self.state, required, feature)?;

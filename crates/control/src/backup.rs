@@ -357,7 +357,8 @@ fn unassign(state: &Snapshot, object_key: &str) -> Txn {
     guarded_txn(state, object_key).delete(Key::from(store_key::section(object_key, LOCATION)))
 }
 
-/// Keeps a backup assigned to a node for as long as it is being created, pinned or deleted.
+/// Keeps a backup assigned to a node for as long as it is being created, pinned or deleted. Removes
+/// the object once that node has reported the deletion.
 ///
 /// A pin protects a backup from deletion. It is stored in the repository, so setting or removing it
 /// needs a node too.
@@ -411,6 +412,8 @@ fn is_assigned_to_vm_node(state: &Snapshot, backup_key: &str) -> bool {
 /// Keeps an unfinished backup assigned to its VM's node, also after a failover. This includes a
 /// cancelled backup, because only that node can end the export of the VM's disks and remove the
 /// backup's dirty bitmaps.
+///
+/// If the VM has been deleted, the plan fails the backup and removes its assignment instead.
 fn assign_to_vm_node(
     state: &Snapshot,
     backup_key: &str,

@@ -79,6 +79,9 @@ pub fn members_for(load: f64, target: f64) -> u32 {
 
 /// Recommends the size of a group. It starts from the size for the current load, and then applies
 /// the forecast, the rules that delay a change, the schedules and the policy's limits.
+///
+/// If the policy uses metrics, the call also records a size in `stabilizer`, which limits later
+/// scale-ins. Pass the same stabilizer for each decision of a group.
 pub fn decide(
     policy: &ScalingPolicy,
     situation: &Situation,

@@ -116,7 +116,8 @@ pub(super) fn member_prefix(group: &Meta) -> String {
     format!("{}-{high:02x}{low:02x}-", group.name)
 }
 
-/// Validates the spec and its references, and returns its index rows.
+/// Validates the spec and its references, and returns its index rows. Makes `txn` require that the
+/// template is unchanged, so that the selected version still exists at the commit.
 fn resolve(request: &Request<'_>, txn: &mut Txn, spec: &ScalingGroupSpec) -> Result<Vec<Row>> {
     check::group(spec)?;
 

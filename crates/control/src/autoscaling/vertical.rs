@@ -97,6 +97,8 @@ struct Input<'a> {
 impl Input<'_> {
     /// Returns the number of CPUs or memory steps that each member should have, with the reason, or
     /// `None` if it should stay. Without a complete reading, only the bounds can change it.
+    ///
+    /// Each call also records its recommendation in `stabilizer`, which limits later decreases.
     fn new_amount(
         &self,
         resource: &Resource,

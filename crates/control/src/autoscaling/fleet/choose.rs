@@ -54,6 +54,9 @@ enum Candidates {
 
 impl Context<'_> {
     /// The actions to try in order. The first one that admission accepts is taken.
+    ///
+    /// Also schedules a reconciliation for when a pending timeout or delay ends, and records the
+    /// load balancer's selector in `self.fleet` once no member needs an update.
     pub(super) fn choose(&mut self) -> Vec<Action> {
         // Each member may need an action regardless of the group's size, such as its replacement.
         let all = 0..self.fleet.members.len();
@@ -248,7 +251,8 @@ impl Context<'_> {
     /// A rollout adds a batch of new members. The old ones that are then too many are removed as
     /// in a scale-in, so the number of serving members never falls below `desired`.
     ///
-    /// `active` has the positions of the members that count towards `desired`.
+    /// `active` has the positions of the members that count towards `desired`. If the rollout's
+    /// pause or a back-off delays an action, this schedules a reconciliation for its end.
     fn roll_out_or_shrink(&mut self, active: &[usize], desired: usize) -> Vec<Action> {
         let rollout = self.group.spec.rollout;
         let wanted = self.wanted.clone();

@@ -39,6 +39,9 @@ pub(super) fn is_copy_for(image: &Object<Image>, template: &Object<Template>) ->
 
 /// Replaces the VM definition in `spec` with that of the VM that `spec.from` names, and starts to
 /// copy that VM's disks to an image. Returns the copy, or `None` if no disks are to be copied.
+///
+/// Adds the image and its task to `txn`. Fails if a conflicting operation is in progress on the VM,
+/// and makes `txn` fail if one begins before the commit.
 pub(super) fn copy_vm(
     request: &mut Request<'_>,
     txn: &mut Txn,

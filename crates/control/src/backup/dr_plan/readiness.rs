@@ -58,7 +58,8 @@ pub(super) fn newest_backups(
     newest
 }
 
-/// Computes the plan's recovery points, and warns when the plan comes to be at risk.
+/// Computes the plan's recovery points, starts a scan of its repository if one is due, and records
+/// a warning when the plan comes to be at risk.
 ///
 /// A VM's recovery point is its newest usable backup, and the plan's is the oldest of those. The
 /// caller stores the result.
