@@ -108,6 +108,9 @@ fn check_options(spec: &BackupJobSpec) -> Result<()> {
 /// Sets `spec.keys`, the encryption keys whose backups the job works on. A job for one backup gets
 /// that backup's key. Any other keeps the given keys, or gets all of the project's if none is
 /// given. Returns the index rows that keep the keys from being deleted while the job runs.
+///
+/// Fails if a key is missing, if the project has none, or if `spec.backup` is not a complete backup
+/// in the job's repository. Adds to `txn` the precondition that this backup's spec is unchanged.
 fn resolve_keys(
     state: &Snapshot,
     txn: &mut Txn,

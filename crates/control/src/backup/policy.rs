@@ -104,8 +104,9 @@ fn bandwidth_share(spec: &BackupPolicySpec, backups: u32) -> Option<Bytes> {
     spec.bandwidth.map(|limit| Bytes(limit.0 / u64::from(backups.max(1))))
 }
 
-/// Validates a spec and its references.
-/// Returns the index rows that keep the repositories and the key from being deleted.
+/// Validates a spec, and normalizes its schedule in place. Adds preconditions to `txn`, so that the
+/// VMs, repositories and key that it names still exist at commit. Returns the index rows that keep
+/// the repositories and the key from being deleted afterwards.
 fn resolve_spec(
     request: &Request<'_>,
     txn: &mut Txn,

@@ -234,7 +234,9 @@ impl RestoreSource<'_> {
         })
     }
 
-    /// Builds a new volume for one disk, and its index rows. The caller adds the volume to `txn`.
+    /// Builds a new volume for one disk, and its index rows. Fails if the name is taken or the pool
+    /// cannot hold the disk. This prepares `txn`, such as with the precondition that the project is
+    /// unchanged, but the caller adds the volume itself.
     pub fn new_volume(
         &self,
         request: &mut Request<'_>,

@@ -58,6 +58,9 @@ impl PolicyPass<'_> {
                 // destroy that repository's backup.
                 repository::check_distinct(request.state, &backup.spec.repository)?;
                 volume_copy::require_not_being_copied(request.state, &mut txn, &backup)?;
+
+                // This requires that the backup's spec is unchanged at commit, so a backup that a
+                // user pins meanwhile is not deleted.
                 storage_placement::mark_for_deletion(request, &mut txn, &backup)?;
                 Ok((txn, ()))
             });

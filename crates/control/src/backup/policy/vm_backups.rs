@@ -82,7 +82,9 @@ impl PolicyPass<'_> {
         Some(Err(node_error))
     }
 
-    /// Requests the backup of one VM. `concurrent` backups share the policy's bandwidth.
+    /// Requests the backup of one VM, counts the attempt in `entry`, and marks it as running. Fails
+    /// if the policy's quota is used up, the VM's node does not respond, or admission refuses the
+    /// backup. `concurrent` backups share the policy's bandwidth.
     fn start_backup(&mut self, entry: &mut PolicyRunVm, concurrent: u32) -> Result<()> {
         let spec = &self.policy.spec;
         // A refused request counts as an attempt too. The caller records its error.
