@@ -56,6 +56,9 @@ pub fn key_holders(state: &Snapshot) -> Vec<Object<Member>> {
 /// Makes `key` the data key that encrypts new secrets; `recipients` are the members that have
 /// received it. Ends all sessions, because the old key authenticated them. Existing secrets keep
 /// their old keys until [`reseal`] reaches them.
+///
+/// The caller must first have every recipient store the key, because the transaction holds only its
+/// ID. Fails if a member that needs the key is not among the recipients.
 pub fn switch(
     request: &Request<'_>,
     key: &DataKey,

@@ -135,6 +135,10 @@ impl LeaseTable {
     /// Returns the health changes that are due. `leader` is the leader's node, which is always
     /// ready. `now` is the monotonic time that leases use; `time` is the wall clock, for
     /// timestamps.
+    ///
+    /// This also changes the table: a node that is found to be lost is refused lease renewals at
+    /// once, before the caller commits the change. The refusal lasts until a change to `Ready` is
+    /// committed and passed to [`Self::mark_committed`].
     pub fn evaluate_health(
         &mut self,
         state: &Snapshot,
@@ -193,6 +197,8 @@ impl LeaseTable {
     /// Decides a node's state, and returns the change to commit, if any. A node whose member record
     /// cannot be read keeps its state. `now` is monotonic; `time` is the wall clock, for
     /// timestamps.
+    ///
+    /// A loss is also noted in the table, which blocks the node's lease renewals.
     fn health_change(
         &mut self,
         state: &Snapshot,
@@ -244,6 +250,8 @@ impl LeaseTable {
 
     /// The monotonic time at which the node is declared lost if it does not renew its lease;
     /// `Duration::MAX` while a suspension of HA protects it.
+    ///
+    /// Also records in the table when this leader first saw the node's latest lease extension.
     fn deadline(&mut self, state: &Snapshot, node: &Object<Node>, now: Duration) -> Duration {
         // Both this leader's last lease and any lease of an earlier leader must have run out. An
         // earlier leader may have granted one of the `longest` length just before this one started.

@@ -244,7 +244,9 @@ fn guests_of(state: &Snapshot, node: &Object<Node>) -> Vec<Object<Vm>> {
     vms
 }
 
-/// Powers all hosts off at once, because nothing can be committed after the first voters are gone.
+/// Adds the power-off commands of all hosts to `txn` at once, because nothing can be committed
+/// after the first voters are gone. Sets the summary and the warnings of `shutdown`.
+///
 /// Returns the task's error if a responding host stays on; a silent one is only a warning. `guests`
 /// are those that still run although the shutdown's deadline has passed. They are not waited for
 /// any longer, and become warnings too.

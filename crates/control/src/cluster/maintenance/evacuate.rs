@@ -33,6 +33,8 @@ pub(super) fn plan(
 ) -> Result<Plan> {
     let vms = vms_to_drain(state, node.name());
     let in_progress = vms.iter().filter(|vm| vm.status.migration.is_some()).count();
+    // No timer is needed at the limit: the end of a migration changes its VM, which runs this
+    // planner again.
     if u64::try_from(in_progress).unwrap_or(u64::MAX) >= u64::from(desired.at_once) {
         return Ok(Plan::default());
     }

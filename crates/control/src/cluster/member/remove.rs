@@ -53,8 +53,9 @@ pub(super) fn remove(
     Ok(Admitted::done(txn))
 }
 
-/// Requires that the node is fenced if it may still write to storage that other nodes use. It
-/// could not be fenced after its removal.
+/// Refuses a forced removal if the node may still write to storage that other nodes use. Such a
+/// node must first be fenced (confirmed to be off), which is impossible after its removal. For a
+/// fenced node, this adds to `txn` the precondition that it has not returned by the commit.
 fn check_no_shared_writes(state: &Snapshot, txn: &mut Txn, member: &Object<Member>) -> Result<()> {
     let name = member.name();
     let Some(node) = object::get::<Node>(state, None, name)? else { return Ok(()) };

@@ -113,7 +113,7 @@ impl Updater<'_> {
             Some(node) => self.step(&mut entry, &node)?,
             None => Progress::Failed(format!("node \"{}\" was removed", entry.node)),
         };
-        let failure = self.record(&mut entry, progress)?;
+        let failure = self.apply_progress(&mut entry, progress)?;
         let is_drained = entry.is_drained;
         let name = entry.node.clone();
         self.update.nodes[position] = entry;
@@ -141,8 +141,14 @@ impl Updater<'_> {
         waiting.min_by_key(|(_, entry)| rank(entry)).map(|(position, _)| position)
     }
 
-    /// Stores the progress of a node, and returns why the update has failed, if it has.
-    fn record(&mut self, entry: &mut NodeUpdate, progress: Progress) -> Result<Option<String>> {
+    /// Applies a step's result to the node's `entry`, and to the update's summary and step timer. A
+    /// step that is still blocked after the node timeout fails. Returns why the update has failed,
+    /// or `None` if it continues.
+    fn apply_progress(
+        &mut self,
+        entry: &mut NodeUpdate,
+        progress: Progress,
+    ) -> Result<Option<String>> {
         match progress {
             Progress::Requested => entry.is_step_requested = true,
             Progress::Working(summary) => {
@@ -155,7 +161,8 @@ impl Updater<'_> {
                 if self.is_cancelled() && entry.step == UpdateStep::Verifying =>
             {
                 // VMs must not return to a node that fails its checks, so it is left as it is.
-                return self.record(entry, Progress::Failed(format!("cancelled while {reason}")));
+                return self
+                    .apply_progress(entry, Progress::Failed(format!("cancelled while {reason}")));
             }
             Progress::Blocked(reason) => {
                 let timeout =
@@ -166,7 +173,7 @@ impl Updater<'_> {
                 }
 
                 let failure = format!("gave up after {} s: {reason}", timeout.0);
-                return self.record(entry, Progress::Failed(failure));
+                return self.apply_progress(entry, Progress::Failed(failure));
             }
             Progress::Next(step) => {
                 entry.step = step;
