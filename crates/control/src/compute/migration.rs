@@ -225,8 +225,11 @@ fn prepare_switch(state: &Snapshot, vm_key: &str, observed: &MigrationState<'_>)
     Ok(txn)
 }
 
-/// Builds the transaction that assigns the VM to the target. It becomes invalid as soon as the
-/// migration takes another step.
+/// Builds the transaction that assigns the VM to the target. It requires an unchanged migration
+/// record, so it cannot commit once the migration has taken another step, such as a rollback.
+///
+/// It also asks the source to destroy its guest and delete the files that the VM leaves there. It
+/// may be built in advance, but must be committed only when the transfer is complete.
 fn switch_txn(
     state: &Snapshot,
     vm_key: &str,
@@ -299,6 +302,9 @@ fn migration_summary(migration: &Migration) -> MigrationReport {
 
 /// Finishes a migration that has succeeded, failed or been rolled back: deletes its records from
 /// the VM's status, and stores the outcome in its task.
+///
+/// After a rollback, the transaction also releases the target's capacity and has it delete any
+/// files that it still holds. A guest that a failed post-copy has destroyed is restarted.
 fn finish_migration(
     snapshot: &Snapshot,
     vm_key: &str,
@@ -336,7 +342,8 @@ fn finish_migration(
     Ok(txn)
 }
 
-/// Ends the migration's task with its outcome, forecast and statistics.
+/// Ends the migration's task with its outcome, forecast and statistics. The statistics of a
+/// successful live migration are also added to `txn` for the model that corrects forecasts.
 fn finish_task(
     txn: &mut Txn,
     snapshot: &Snapshot,

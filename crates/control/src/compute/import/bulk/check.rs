@@ -170,6 +170,10 @@ impl Checker<'_> {
     /// Checks one source VM, and the local VM that is or will be its copy. `known` is its status
     /// entry, if the plan has one already. `source` is what the hypervisor has just reported about
     /// it, whereas `selected` comes from the stored inventory.
+    ///
+    /// The capacity that the copy still needs is reserved in the dry run's simulated state, so
+    /// later VMs are checked against what is left. A VM that is new to the plan is added to
+    /// `self.entries`, unless an error ends its check early.
     fn check_vm(
         &mut self,
         selected: &Selected,

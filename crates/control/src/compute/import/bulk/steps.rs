@@ -266,7 +266,8 @@ impl VmReconciler<'_, '_> {
             Err(error) => return self.abandon(&error.message),
         };
         if self.is_deleting() {
-            // Once the deletion has begun, the next reconciliation abandons the import above.
+            // The next reconciliation retries a refused deletion. Once the deletion has begun, it
+            // abandons the import above instead.
             self.controller.delete_vm(&self.entry.name, copy.meta.uid);
             return Ok(());
         }
