@@ -47,6 +47,9 @@ impl Survivor {
 
     /// Reads the store of a member that has survived a permanent loss of quorum: loads its
     /// snapshot, and replays the whole log after it.
+    ///
+    /// Opening the log also repairs it, as a normal start does: it erases a torn write and finishes
+    /// an interrupted purge. `disk` holds the directory's lock, so no daemon has the store open.
     fn read_from_disk(disk: &RealDisk) -> Result<Self, OpenError> {
         // Check first, or `recover` would create an empty store.
         if Meta::read(disk)?.is_none() {
