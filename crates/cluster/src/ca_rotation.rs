@@ -64,6 +64,9 @@ impl Member {
     ///
     /// An error needs no rollback: at every point, each member trusts the certificates of all
     /// others, and a new rotation can start from there.
+    ///
+    /// `rotation.serial` orders concurrent rotations: once a member trusts the CA of a higher
+    /// serial, it refuses the remaining steps of this one.
     async fn run_steps(&self, rotation: &Rotation, new: &Authority) -> Result<()> {
         let serial = rotation.serial;
         let ca = || new.pem().to_owned();
