@@ -110,6 +110,9 @@ impl DirectorySync {
 
     /// Looks one user up in the directory, and stores the account's state and groups. Skips a user
     /// who has been deleted, or no longer has an external identity.
+    ///
+    /// The store is read before the lookup, so that the commit conflicts with a concurrent sign-in
+    /// that has seen a newer directory entry.
     async fn check_user(
         &self,
         directory: &mut Directory,

@@ -88,6 +88,10 @@ async fn run_operation(control: &PowerControl, pending: PendingOperation) -> Str
 }
 
 /// Sends an operation's requests to the BMC: off, on, or both for a power cycle.
+///
+/// Fails if the BMC is no longer the one for which the operation was requested. Just before it cuts
+/// the power, `power_off` also checks that this leader still has a quorum, and that the node has
+/// not come back meanwhile.
 async fn change_power(control: &PowerControl, pending: &PendingOperation) -> Result<()> {
     pending.check_current(&control.store.snapshot())?;
     let bmc = control.connect(&pending.bmc.spec)?;
