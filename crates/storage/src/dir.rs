@@ -220,6 +220,7 @@ impl DirPool {
         let disk = DiskLayers { source, format, backing: None, key: wanted.key.clone() };
         let copy =
             DiskCopy { from: &base.layers(), to: &disk, size, bandwidth: None, bitmaps: false };
+        // `write_disk` returns only once the data is durable, so no second sync is needed.
         self.inner.qemu_img.write_disk(copy, &mut |_| ()).await
     }
 

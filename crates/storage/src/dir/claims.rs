@@ -37,6 +37,8 @@ pub fn folder(pool: &Path, volume: Uuid) -> PathBuf {
 ///
 /// Fails if the VM has a claim with a later epoch, which means that another node has taken it over.
 /// On a full pool, it may succeed without a record.
+///
+/// Epochs are compared only within one VM, so a claim does not keep other VMs off the volume.
 pub fn claim(pool: &Path, volume: Uuid, claim: &Claim) -> Result<()> {
     let folder = folder(pool, volume);
     let own = folder.join(name(claim));

@@ -26,6 +26,10 @@ impl DirPool {
     /// Creates a durable copy of `original` at `path`, which does not exist. `wanted` must have the
     /// original's format and base image. `path` is in the caller's work directory, whose removal
     /// cleans up after an error.
+    ///
+    /// Nothing may write to the original during the copy, unless a snapshot of it is copied. The
+    /// agent's `clone_volume` ensures that: it holds the original's volume lock, and has checked
+    /// that no guest has it open.
     pub(super) async fn copy_volume(
         &self,
         wanted: &VolumeRequest,

@@ -113,6 +113,10 @@ impl DrbdPool {
 
     /// Creates the volume as a full copy of another one, unless it exists. After an error, the
     /// qcow2 header stays marked as incomplete, so the next attempt starts over.
+    ///
+    /// Nothing may write to the original during the copy, unless a snapshot of it is copied. The
+    /// agent's `clone_volume` ensures that: it holds the original's volume lock, and has checked
+    /// that no guest has it open.
     pub async fn ensure_copy(
         &self,
         wanted: &VolumeRequest,
