@@ -394,6 +394,8 @@ pub(super) fn read_descriptor(path: &Path) -> Result<Vec<u8>> {
 
 /// Hard-links a disk of the virtual `size` into the image, and returns its format. `None` if the
 /// format or the file system does not allow it; the caller then converts the disk.
+///
+/// A raw disk is padded with zeros to `size`. Through the link, that extends `from` too.
 fn link_unconverted(
     from: &Path,
     format: Format,

@@ -185,6 +185,10 @@ impl Fetch {
     }
 
     /// Checks the status and headers, and positions the sink at the start of the body.
+    ///
+    /// The sink's data is discarded if the server sends the whole file, or cannot resume at the
+    /// sink's end. For a whole file, this records its length and its validator (`ETag` or
+    /// `Last-Modified`), with which a later attempt resumes.
     async fn accept_response(
         &mut self,
         response: &Response,

@@ -106,6 +106,10 @@ fn resume_point(staging: &Path, part: &Part) -> Result<(u64, u64)> {
 /// Opens the upload's file to append a part. `cached` is the size and running hash that this
 /// process kept from the previous part, which saves hashing the file again. `at_end` receives their
 /// new values if the sink closes before the upload is complete.
+///
+/// A part at offset 0 empties the file. Any other part is refused, before anything is changed,
+/// unless it starts at the upload's end and states the same total length. The sink syncs the file
+/// before it calls `save_state`, which can therefore record all written bytes as durable.
 pub fn open(
     staging: &Path,
     part: &Part,
