@@ -26,6 +26,9 @@ pub(crate) struct Assignment {
 
 /// Places a VM on a node, or moves it there, together with its allocation and volumes. The
 /// transaction is empty if the node has not reported its capacity.
+///
+/// The commit fails if the allocation exceeds the node's capacity. This does not check for a guest
+/// on the old node: a caller that moves a VM must ensure that none can still write to its volumes.
 pub(crate) fn place(
     state: &Snapshot,
     vm_key: &str,

@@ -246,6 +246,8 @@ pub fn detach(
     let section = key::section(&volume_key, ATTACHMENT);
     let reference = vm.reference();
     if is_stopped(vm) {
+        // Without a guest, the volume is freed at once. A concurrent start request changes the
+        // spec, so the precondition that `put_spec` has added makes this commit fail.
         txn.deletes.push(Key::from(section));
         let text =
             format!("volume \"{}\" was detached from {}", body.volume, display_ref(&reference));

@@ -56,6 +56,7 @@ pub(crate) fn attach_backup(
     ha::check(state, &project, &new.spec, &created)?;
     let new = put_spec(txn, state, vm, new, None)?;
 
+    // The volume is stored without a node. The volume planner assigns it to the VM's node later.
     let [(view, rows)] = created;
     request.put_new(txn, &view, rows)?;
     let volume_key = key::object::<Volume>(Some(project.uid), volume_name.as_str());

@@ -117,6 +117,9 @@ fn spec_for_clone(vm: &Object<Vm>, run: Run) -> (VmSpec, Vec<String>) {
 ///
 /// The data comes from the snapshot that `body` names, or else from `temporary`, the snapshot that
 /// this transaction takes for the clone, or else from the original volume itself.
+///
+/// Fails if the original cannot be copied now, for example while it is being moved or restored.
+/// `txn` gets preconditions that no such activity begins before the commit.
 fn copy_disk(
     request: &mut Request<'_>,
     txn: &mut Txn,

@@ -82,7 +82,7 @@ pub(super) fn check_smbios_uuid(state: &Snapshot, spec: &VmSpec) -> Result<()> {
 
 /// Gives the spec of a restored VM the SMBIOS UUID and MAC addresses that the VM with the UID
 /// `original` showed to its guest. Returns the index row that keeps a concurrent restore from
-/// taking the UUID too.
+/// taking the UUID too, and adds a precondition to `txn` that no VM has that row yet.
 ///
 /// Fails if an existing VM has that UUID. `spec.smbios_uuid` is set even then, so a caller that
 /// carries on must clear it.

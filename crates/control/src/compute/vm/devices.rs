@@ -19,6 +19,8 @@ use crate::reference;
 
 /// Validates the spec's requests for host devices, and returns the index rows that block the
 /// deletion of their device classes.
+///
+/// `txn` gets preconditions, so that it fails if a class is changed or deleted before the commit.
 pub(super) fn rows(state: &Snapshot, txn: &mut Txn, spec: &VmSpec) -> Result<Vec<Row>> {
     let mut rows = Vec::new();
     let mut total = 0_u32;
@@ -65,6 +67,9 @@ pub(crate) fn needs(state: &Snapshot, spec: &VmSpec) -> Result<Vec<DeviceNeed>> 
 /// Chooses the host devices for a placed VM: those that it has, plus free ones of `node` for what
 /// its new spec adds. The caller commits them. Devices that the spec no longer requests stay until
 /// [`release_unused`] frees them.
+///
+/// Fails if the node has too few free devices. Two VMs cannot commit the same device, because the
+/// caller's transaction raises a counter for each device, whose limit is one.
 pub(super) fn reserve(
     state: &Snapshot,
     node: &Object<Node>,

@@ -157,6 +157,9 @@ fn check_existing(disk: &Disk, path: &str) -> Result<()> {
 }
 
 /// Finds an existing volume that a VM may attach. `field` is the request's field in errors.
+///
+/// Fails if the volume is missing, in use or unusable. Adds preconditions to `txn` that it is still
+/// free at commit; the caller attaches it.
 pub(super) fn resolve_free_volume(
     state: &Snapshot,
     txn: &mut Txn,

@@ -134,8 +134,9 @@ fn read_definition(state: &Snapshot, backup_key: &str, backup_name: &str) -> Res
     Ok(definition)
 }
 
-/// Decides whether a restored VM keeps the original's SMBIOS UUID and MAC addresses. Returns the
-/// index row that claims a kept UUID, or no rows if the VM gets a new UUID.
+/// Sets the SMBIOS UUID and MAC addresses in a restored VM's `spec` to the original's, or clears
+/// them so that the VM gets new ones. For a kept UUID, returns the index row that claims it, and
+/// makes `txn` require that no other VM has that row. For a new UUID, returns no rows.
 ///
 /// If the request asks to keep them and they are in use, a user's restore fails. A disaster
 /// recovery failover must bring the VM up in any case, so it takes new ones and says so in `log`.

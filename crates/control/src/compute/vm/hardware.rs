@@ -134,6 +134,10 @@ pub(super) fn resolve_references(
 
 /// Returns the VM's new index rows if its image, NICs, CD-ROMs, groups or host devices have
 /// changed, or `None` to keep the stored rows.
+///
+/// After such a change, it also gives each NIC of `new` without a network the default one, and adds
+/// the rows' preconditions to `txn`. It fails if a reference is invalid, a MAC address or host port
+/// is taken, or a CD-ROM image is on another node than the VM.
 pub(super) fn changed_rows(
     request: &Request<'_>,
     txn: &mut Txn,
@@ -156,6 +160,7 @@ pub(super) fn changed_rows(
 
     // A running guest may still use its old networks, MAC addresses and host ports, so their rows
     // are kept. `release_unused` drops them once the guest has the new NICs or has stopped.
+    // Its old host devices need no rows to stay reserved, because the VM's placement holds them.
     if !is_stopped(old) {
         for (name, value) in stored_rows(request.state, &vm_key) {
             if name == index::NETWORK || name == mac::MAC || name == index::PORT {

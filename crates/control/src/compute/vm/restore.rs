@@ -172,6 +172,7 @@ pub(super) fn plan(state: &StateSnapshot, vm: &Object<Vm>, now: Time) -> Result<
 
     let vm_key = key::object::<Vm>(Some(project.uid), vm.name());
     let orders = RequestCounters { before_restore: None, ..orders.clone() };
+    // All request counters are written back, which would otherwise erase a concurrent request.
     require_unchanged_record(&mut txn, state, &key::section(&vm_key, ORDERS));
     replace_orders(&mut txn, state, &vm_key, &orders)?;
     Ok(Some(txn))

@@ -224,6 +224,9 @@ impl ScheduleContext<'_> {
     }
 
     /// Decides how a run whose snapshot is due gets that snapshot, once any retry delay has passed.
+    ///
+    /// If a suitable snapshot exists already, changes `run` to track it or closes `run`. The caller
+    /// takes the returned action and stores `run`.
     fn start_run(&self, run: &mut ScheduledRun) -> RunAction {
         // Ignore a retry time beyond the longest delay; it was set while the clock was ahead.
         let latest = self.now.plus(RETRY_DELAYS[RETRY_DELAYS.len() - 1]);

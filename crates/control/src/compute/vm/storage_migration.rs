@@ -106,6 +106,9 @@ fn have_snapshots(
 
 /// Lists the node-local disks that a migration copies, and adds preconditions to `txn` that they
 /// are unchanged at commit.
+///
+/// If there are such disks, fails while a clone or template is being made from the VM, or if one is
+/// an LVM volume and the VM has snapshots.
 pub(super) fn disks_to_move(
     state: &StateSnapshot,
     txn: &mut Txn,

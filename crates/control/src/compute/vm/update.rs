@@ -38,8 +38,9 @@ pub(super) fn update(
     update_spec(request, old, new, HotplugLimits::Adjust)
 }
 
-/// Validates and stores a changed VM, with the reservation, index rows and ports that it needs.
-/// `limits` says whether `max_cpus` and `max_memory` are adjusted to the VM's new size.
+/// Validates a changed VM, and builds the transaction that stores it with the reservation, index
+/// rows and ports that it needs. `limits` says whether `max_cpus` and `max_memory` are adjusted to
+/// the VM's new size.
 pub(super) fn update_spec(
     request: &mut Request<'_>,
     old: &Object<Vm>,
