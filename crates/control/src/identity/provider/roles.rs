@@ -30,6 +30,8 @@ pub(crate) fn is_owner(owner: &str) -> bool {
 /// Validates one mapping from a provider's group to a role. Returns the index rows that block the
 /// deletion of the role and of the project or organization in which it is granted; otherwise
 /// another tenant could reuse their names.
+///
+/// `txn` gets preconditions, so that it fails if one of them is deleted before the rows are stored.
 pub(super) fn rows(
     state: &Snapshot,
     txn: &mut Txn,
