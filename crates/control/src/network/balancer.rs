@@ -178,6 +178,8 @@ fn admit(
 
 /// Checks the node and the networks that a spec names. Unchanged names are skipped, so that one
 /// whose object is gone does not block other changes.
+///
+/// Adds preconditions to `txn` that the checked objects are unchanged at commit.
 fn check_new_references(
     state: &Snapshot,
     txn: &mut Txn,

@@ -115,6 +115,9 @@ pub(crate) fn plan(state: &Snapshot, floating_key: &str) -> Result<Plan> {
 
 /// Reserves a floating IP for a holder, such as a load balancer, that listens on it. Returns the
 /// address. Writes only if the holder is new, or its node or ports have changed.
+///
+/// Fails if the floating IP is missing, has another holder, or leads to a VM or a virtual address.
+/// A new holder is also refused an address that belongs to a node.
 pub fn hold(
     txn: &mut Txn,
     state: &Snapshot,

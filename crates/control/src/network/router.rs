@@ -25,6 +25,9 @@ pub(super) fn siblings(
 
 /// Checks that the network's router has room for it, and that its subnets overlap none of the
 /// router's other networks.
+///
+/// Also rewrites the project's record in `txn`, so that concurrent requests are checked one after
+/// the other. Does nothing for a network without a router.
 pub(super) fn admit(
     state: &Snapshot,
     txn: &mut Txn,

@@ -164,6 +164,8 @@ pub(super) fn admit_network(state: &Snapshot, txn: &mut Txn, spec: &NetworkSpec)
 }
 
 /// Lets the nodes that have rolled the current spec back try it again.
+///
+/// The rollout resumes at such a node, which is refused while any node is changing an uplink.
 pub fn retry(request: &mut Request<'_>, uplink: &Object<Uplink>) -> Result<Admitted> {
     let uplink_key = key::object::<Uplink>(None, uplink.name());
     let mut txn = Txn::new();

@@ -152,6 +152,8 @@ pub(super) fn bind_written(state: &Snapshot, txn: &mut Txn) -> Result<()> {
 /// Returns a [`REFERS_TO`] index row for each object (target) that the spec of `referrer` names.
 /// The deletion or rename of a target finds the referrer by that row. Also makes `txn` conflict
 /// with the concurrent changes that would invalidate the rows.
+///
+/// Fails if a new reference names an object that is being deleted.
 fn resolve_targets(state: &Snapshot, txn: &mut Txn, referrer: &Referrer) -> Result<BTreeSet<Row>> {
     let stored = state.get(referrer.key.as_str());
 

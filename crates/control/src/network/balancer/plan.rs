@@ -194,6 +194,9 @@ fn accept_or_revert(context: &Context<'_>, txn: &mut Txn) -> Result<()> {
 }
 
 /// Restores an earlier spec with its address and ports, and records the node's refusal.
+///
+/// If that address or one of those ports is no longer available, this returns `Ok` without changing
+/// `txn`, and the refused spec stays.
 fn revert(
     context: &Context<'_>,
     txn: &mut Txn,

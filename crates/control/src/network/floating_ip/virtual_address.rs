@@ -16,6 +16,8 @@ use crate::reference;
 /// Checks that a floating IP may lead to a virtual address, which guests move among themselves. It
 /// must be in the guest range of a managed network, and no port may own it. No NIC has to list it
 /// as an allowed address yet.
+///
+/// Adds preconditions to `txn` that the network is unchanged and the address is still free.
 pub(super) fn admit(
     state: &Snapshot,
     txn: &mut Txn,
