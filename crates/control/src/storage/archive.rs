@@ -242,6 +242,9 @@ pub fn check(state: &Snapshot, volume: &Object<Volume>, wanted: &ArchiveRequest)
 }
 
 /// Starts the upload of a volume to a repository. The archive has the UID of its task.
+///
+/// The volume's node deletes the copy in the pool only after the upload has succeeded and the
+/// planner has marked the volume as archived.
 pub fn start(
     request: &mut Request<'_>,
     volume: &Object<Volume>,

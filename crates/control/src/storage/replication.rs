@@ -344,6 +344,9 @@ fn confirm_set(state: &Snapshot, replicated: &ReplicatedVolume, now: Time) -> Re
 
 /// Removes a failed copy from the set of current copies, unless it is the only member, which
 /// `confirm_set` handles. A report of an earlier generation may be out of date, and is ignored.
+///
+/// If the node reports that its peer has failed too, the set is emptied. Returns `None` if there is
+/// no copy to remove.
 fn remove_failed_member(
     state: &Snapshot,
     replicated: &ReplicatedVolume,
@@ -407,6 +410,10 @@ fn update_placement(
 
 /// Makes the secondary copy the primary, if the primary's copy is stale or its node is removed,
 /// lost or in maintenance. Returns `None` if that is not needed, or the secondary cannot take over.
+///
+/// A lost primary may still be running. To write alone, it must first remove its peer from the set
+/// of current copies. `relocate` removes the lost primary from that set instead, and only one of
+/// the two changes can commit.
 fn replace_unusable_primary(
     state: &Snapshot,
     replicated: &ReplicatedVolume,

@@ -96,7 +96,9 @@ fn check_description(state: &StateSnapshot, spec: &SnapshotSpec) -> Result<()> {
     version::require(state, SNAPSHOT_MEMORY, "a description").map_err(|error| error.at(field))
 }
 
-/// Adds a snapshot object. The VM's node then takes the snapshot.
+/// Adds a snapshot object to `txn`, with a volume for the guest's memory if that is to be saved.
+/// The VM's node then takes the snapshot. Fails if the VM does not support such a snapshot, or a
+/// conflicting operation is under way.
 pub(crate) fn take(
     request: &mut Request<'_>,
     txn: &mut Txn,

@@ -115,6 +115,10 @@ pub(crate) fn relocate(
 /// Makes another node responsible for an image or volume in a shared pool; no data moves. That is
 /// needed if its node was removed, cannot access the pool, or does not respond while the file is
 /// being deleted. Returns `None` if the node is fine or no other node qualifies.
+///
+/// The transaction requires only that the location is unchanged. For a volume that is not being
+/// deleted, the caller must also require that it stays unattached, because a VM relies on the
+/// volume's present node.
 pub(crate) fn reassign<K: Kind>(
     state: &Snapshot,
     object: &Object<K>,

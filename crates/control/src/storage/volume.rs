@@ -171,6 +171,8 @@ impl Resource for Volume {
 /// Validates a new volume's spec, fills in its format, encryption, size and qcow2 cluster size, and
 /// returns its index rows. A size of zero means that none was given. `path` is the spec's field
 /// path in the request.
+///
+/// Adds preconditions to `txn` that the volume's pool and stored image are unchanged at commit.
 pub(crate) fn resolve_spec(
     request: &Request<'_>,
     txn: &mut Txn,
@@ -534,8 +536,9 @@ fn plan_creation(state: &Snapshot, volume_key: &str, volume: &Object<Volume>) ->
     Ok(Plan::commit(txn))
 }
 
-/// Reassigns an unattached volume in a shared pool or in the archive, if needed. Attached volumes
-/// move with their VM.
+/// Returns the transaction that gives an unattached volume another node, if its own was removed or
+/// cannot access the pool. No data moves, so the volume must be in a shared pool or archived.
+/// Returns `None` if no change is needed or possible. Attached volumes move with their VM.
 fn reassign(
     state: &Snapshot,
     volume: &Object<Volume>,

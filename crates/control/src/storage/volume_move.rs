@@ -133,6 +133,9 @@ pub(crate) fn plan(
 
 /// Makes the volume's spec describe its complete copy in the target pool. The move stays open,
 /// because the node has yet to delete the source.
+///
+/// The caller must have seen the node report `Copied`, and must add preconditions that the move and
+/// that report are unchanged.
 fn switch_pool(
     state: &Snapshot,
     project: &ProjectRef,
@@ -176,7 +179,10 @@ fn switch_pool(
     Ok(txn)
 }
 
-/// Removes the move's sections and records its outcome in its task.
+/// Returns the transaction that removes a move from the volume's status and records the outcome in
+/// its task. It deletes no data. The caller decides that the move is over, and adds the
+/// preconditions for that decision. The move has succeeded if `volume`'s spec names the target
+/// pool.
 pub(super) fn end_move(
     state: &Snapshot,
     project: &ProjectRef,

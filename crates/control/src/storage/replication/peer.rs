@@ -104,6 +104,9 @@ pub(super) fn drop_copy(replicated: &mut ReplicatedVolume, node: &Name, now: Tim
 /// Replaces the secondary copies of these volumes with new ones on `node`, or adds one where there
 /// is none. The caller must have checked with [`why_cannot_get_copies`] that the primaries can fill
 /// them.
+///
+/// A replaced copy is not deleted at once: its node keeps it as a fallback while the new copy is
+/// being filled.
 pub(super) fn replace(
     state: &Snapshot,
     volumes: &[ReplicatedVolume],

@@ -64,6 +64,9 @@ pub fn verify(request: &mut Request<'_>, volume: &Object<Volume>) -> Result<Admi
 
 /// Declares the stale copies that a node has of a volume, and of its VM's other volumes, to be the
 /// only current ones. The writes that they lack are lost. The planners then use the volumes there.
+///
+/// Fails if a guest may still be running on another node, if one of the stale copies is incomplete,
+/// or if its volume has a working current copy on a node that is up.
 pub fn promote(
     request: &mut Request<'_>,
     volume: &Object<Volume>,
@@ -126,6 +129,9 @@ fn reinstate(replicated: &mut ReplicatedVolume, node: &Name) {
 
 /// Requires that the stale copy on `node` is complete, and that the current copy, if one is known,
 /// has failed or is on a lost node.
+///
+/// Adds preconditions to `txn` that the report on the stale copy, and the health of the current
+/// copy's node, are unchanged at commit.
 fn require_last_copy(
     state: &Snapshot,
     txn: &mut Txn,

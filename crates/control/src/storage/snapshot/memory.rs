@@ -135,7 +135,9 @@ pub(crate) fn owner_of(
     }))
 }
 
-/// Requires that the VM's node can read the snapshot's memory.
+/// Fails unless the VM's node can read the volume that holds the snapshot's memory. Adds a
+/// precondition to `txn`, so that it cannot commit if a move or deletion of that volume starts
+/// first.
 pub(crate) fn require_readable(
     state: &StateSnapshot,
     txn: &mut Txn,

@@ -14,6 +14,8 @@ use crate::storage::storage_placement::is_block;
 /// field path in the request; `temporary` is a snapshot created in the same transaction.
 ///
 /// Returns the UIDs of the volume and the snapshot to copy from; `None` if the spec has no source.
+/// Fails if an operation on the source conflicts with the copy, and adds preconditions to `txn`
+/// against one that starts before the commit.
 pub(crate) fn resolve_source(
     request: &Request<'_>,
     txn: &mut Txn,
