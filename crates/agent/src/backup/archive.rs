@@ -299,8 +299,10 @@ pub(crate) async fn discard(node: &Node, key: &Key, volume: &Object<Volume>) -> 
     result
 }
 
-/// Stores the volume in the repository as a backup with one disk. Returns the stored bytes, or
-/// `None` if the upload is no longer wanted.
+/// Stores the volume in the repository as a backup with one disk, and reads it back to verify it.
+/// Returns the stored bytes, or `None` if the upload is no longer wanted or the agent shuts down.
+///
+/// No guest may open a volume whose archive is in the phase `Uploading`, so it needs no snapshot.
 async fn upload(
     node: &Node,
     key: &Key,

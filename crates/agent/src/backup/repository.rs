@@ -61,6 +61,9 @@ fn was_checked_recently(node: &Node, repository: &Object<RepositoryKind>) -> boo
 
 /// Builds the report of a repository's check. After a failure, it keeps the ID, the format and the
 /// time of success from earlier checks. `has_periodic_checks` depends on the cluster's version.
+///
+/// The kept ID lets later checks reject another repository at the same location. The kept time
+/// stops them from creating a new repository there.
 fn build_check(
     node: &Node,
     repository: &Object<RepositoryKind>,

@@ -265,6 +265,9 @@ impl Restore<'_> {
 
     /// Copies the backup's disk into the volume, and its firmware state into the VM. The progress
     /// is published as `step` of the object `progress_uid`.
+    ///
+    /// It grows a volume that is too small, and finally marks it as complete in its pool. The data
+    /// is durable by then, because `writer.done` completes only when it is.
     async fn write(&self, progress_uid: Uuid, step: &str) -> Result<()> {
         let Self { node, key, volume, source } = *self;
         let id = source.id.to_string();

@@ -104,6 +104,9 @@ struct Served<'a> {
 
 impl Served<'_> {
     /// Connects to the NBD server of the volume's backup, and starts it unless it is running.
+    ///
+    /// With `skip_damaged`, a start first reads the backup's whole disk, and stores its damaged
+    /// ranges in the volume's status.
     async fn connect(&self) -> Result<BackupServer> {
         let driver = driver(self.node)?;
         let uid = self.volume.meta.uid;
