@@ -105,6 +105,7 @@ async fn run_command(
         error: None,
     };
     // A power-off is not confirmed by a commit, because the cluster may have no quorum left.
+    // Instead, it is skipped if the request is old, or the node's guests may run again.
     if request.action == HostAction::PowerOff {
         let may_power_off = prepare_power_off(node, commands, request).await;
         if !may_power_off {

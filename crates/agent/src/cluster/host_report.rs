@@ -175,8 +175,9 @@ async fn report(
     volume_usage::sample(node).await
 }
 
-/// Stores the node's report if it has changed. `started` is the agent's start time. `cache` keeps
-/// the host's state between calls, because reading it runs a program.
+/// Stores the node's report and its address in the data network, each only if it has changed.
+/// `started` is the agent's start time. `cache` keeps the host's state between calls, because
+/// reading it runs a program.
 async fn report_node(node: &Node, started: Time, cache: &mut Option<HostState>) -> Result<()> {
     let state = node.store.snapshot();
     let own = object::expect::<NodeKind>(&state, None, node.name())?;

@@ -65,6 +65,10 @@ impl LeaseWriter<'_> {
     ///
     /// The stored absence tells the leader how long not to mark this node as lost. It is committed
     /// before the local lease is extended, so that no guest outlasts the leader's wait.
+    ///
+    /// `parts` is unlocked during the commit, because renewals need it and a commit can outlast the
+    /// lease. Calls never overlap: a restart is announced only after `follow_suspensions` has
+    /// ended.
     async fn extend(&self, absence: PlannedRestart) -> Result<()> {
         let LeaseState::Leased(lease) = self.node.leases.now() else { return Ok(()) };
         let now = self.leasing.watchdog.now();
