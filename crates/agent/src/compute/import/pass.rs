@@ -309,7 +309,10 @@ struct TargetDisk {
 }
 
 /// Waits until the volumes of the imported VM exist here at their full size, and locks them.
-/// Returns them in the order of the job's disks. Fails if a guest may be using them.
+/// Returns them in the order of the job's disks.
+///
+/// Fails unless the import forbids the VM to start, because a guest may otherwise be using them. A
+/// later start takes the same locks, so it waits until the result is dropped.
 async fn lock_volumes(job: &Job) -> Result<Volumes> {
     loop {
         let state = job.node.store.snapshot();

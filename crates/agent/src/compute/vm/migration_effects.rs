@@ -229,7 +229,8 @@ pub(super) async fn switch_over(context: EffectContext<'_>) -> Result<()> {
     // This node's pools must catch up with what the source has done to the disks.
     prepare_disks(context).await?;
 
-    // This is the commit point. Until it succeeds, the source may still resume its own guest.
+    // This is the commit point. Until it succeeds, the source may still resume its own guest. The
+    // transaction requires an unchanged migration record, so it fails once a rollback has begun.
     node.commit(switch).await.map_err(|error| not_stored(&error))?;
     if vm.spec.run == Run::Running {
         resume(context).await?;
@@ -308,7 +309,8 @@ pub(super) async fn roll_back(context: EffectContext<'_>) -> Result<()> {
 /// ended.
 ///
 /// Before a target reports `Back` (rolled back), this deletes the disks that it has received. A
-/// failure to do so goes into the report, so that it does not delay the guest's resumption.
+/// failure to do so goes into the report, so that it does not delay the guest's resumption. Only
+/// disks that this migration has created here are deleted.
 async fn report_side(
     context: EffectContext<'_>,
     side: Side,

@@ -70,6 +70,9 @@ fn driver(context: EffectContext<'_>) -> Result<&dyn MemorySnapshots> {
 
 /// Captures the disks and the memory in one pause. If the daemon dies meanwhile, the next one
 /// resumes the guest and starts over.
+///
+/// The driver flushes the memory to `volume`. With `was_running`, it may resume the guest itself,
+/// so the disks are captured first.
 pub(super) async fn take(
     context: EffectContext<'_>,
     disks: &SnapshotDisks<'_>,

@@ -43,7 +43,9 @@ pub(super) struct StartOrder {
 }
 
 impl StartOrder {
-    /// The name of the VM that has to start or stop before this one, if there is one.
+    /// Advances this VM's queue of predecessors past those that need no more waiting, and returns
+    /// the name of the VM that still has to start or stop first. `None` means that this VM may
+    /// proceed.
     pub fn predecessor(&mut self, state: &Snapshot, key: &Key, view: &View<'_>) -> Option<String> {
         // There is a direction only while the node starts or stops all its guests. The predecessors
         // are listed once, when that begins.
