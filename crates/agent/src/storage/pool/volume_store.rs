@@ -191,7 +191,7 @@ pub trait VolumeSnapshots: Send + Sync {
 #[async_trait]
 pub trait VolumeClones: Send + Sync {
     /// Creates the volume's file as an independent copy of another volume; an existing file is left
-    /// unchanged. Cancellation leaves nothing behind.
+    /// unchanged. A cancelled copy is removed or marked as incomplete.
     async fn ensure_copy(
         &self,
         volume: &PoolVolumeRequest,
