@@ -128,7 +128,8 @@ impl<'a> Controller<'a> {
         Name::new(format!("{stem:.42}-{digits:.15}-{}", &suffix[28..]))
     }
 
-    /// Requests the deletion of a temporary VM. Returns whether it is gone.
+    /// Requests the deletion of a temporary VM. Returns whether the caller can stop waiting: the VM
+    /// is gone, or is being deleted on an unresponsive node.
     pub fn delete_vm(&mut self, name: &Name, uid: Uuid) -> bool {
         let Some(vm) = self.get::<Vm>(name).filter(|vm| vm.meta.uid == uid) else { return true };
 
