@@ -40,6 +40,7 @@ func main() {
 	model.ServiceContent.About.ApiVersion = "7.0.3.0"
 	defer model.Remove()
 	must(model.Create())
+	simulator.Map.AddHandler(creationReporter{})
 	for _, entity := range simulator.Map.All("VirtualMachine") {
 		stats := &entity.(*simulator.VirtualMachine).Summary.QuickStats
 		stats.OverallCpuUsage, stats.HostMemoryUsage = 1147, 24 // half a core, in MHz, and MiB
