@@ -43,7 +43,7 @@ async fn observe_nics(
     vm: &Object<Vm>,
     handle: &Handle,
 ) -> Result<Vec<Nic>> {
-    // The NICs of an import's test are attached to nothing.
+    // A VM that is being imported runs only for boot tests, which have no network.
     if vm.status.import.as_ref().is_some_and(|lock| lock.boot != ImportBoot::Normal) {
         return Ok(Vec::new());
     }
@@ -54,7 +54,8 @@ async fn observe_nics(
     // Each arm gives one link for each port, in the same order.
     let links = match node.driver(vm).bridges() {
         Some(bridges) if uses_taps => bridges.nic_links(handle, &ports).await?,
-        // An earlier daemon had the privileges for bridges; this one does not.
+        // This daemon lacks the privileges to manage bridges, so it cannot check the taps that an
+        // earlier daemon gave the guest.
         None if uses_taps && vm.spec.driver.is_qemu() => {
             let unprivileged_link = |port: &NicPort| {
                 if has_tap(port) {

@@ -187,7 +187,7 @@ pub(super) async fn start(context: EffectContext<'_>, mode: StartMode) -> Result
     // `link_down` is applied. Such a guest starts paused, and `register_and_resume` does both.
     let needs_preparation = lease.needed || vm.spec.nics.iter().flatten().any(|nic| nic.link_down);
 
-    // A volume's limits may have changed while this actor waited for its lock.
+    // Read the store again: a volume's I/O limits may have changed during the wait for its lock.
     let state = &node.store.snapshot();
     let mut machine = machine::build(node, state, key, vm, paused || needs_preparation).await?;
     machine.cpu = machine::cpu(runtime);
@@ -204,9 +204,9 @@ pub(super) async fn start(context: EffectContext<'_>, mode: StartMode) -> Result
         check_ports(&machine)?;
     }
 
-    // The claim records the VM's epoch, which grows with each placement, next to its disks. It
-    // fails if a later epoch is there. It goes first, so that a node that has lost the VM cannot
-    // evict the guest of the VM's new node.
+    // The claim records the VM's epoch, which grows with each placement, next to its disks, and
+    // fails if a later epoch is there. The eviction cuts other clients off from the disks. It comes
+    // second, so that a node that has lost the VM cannot evict the guest on the new node.
     claim::record(node, state, key, vm, &vm.spec.disks).await?;
     claim::evict_earlier_guests(node, state, key, vm).await?;
 

@@ -40,7 +40,8 @@ impl Firmware<'_> {
     /// in the store. The VM must be placed here.
     ///
     /// Without a guest, this must succeed before the VM starts or is reported as stopped. With one,
-    /// the files are saved once `due` has passed, and a failure is only logged.
+    /// the files are saved once `due` has passed, `due` is set to the time of the next save, and a
+    /// failed save is only logged.
     pub async fn sync(self, guest: Option<&Guest>, due: &mut Instant) -> Result<()> {
         let vm = self.vm;
         if !vm.spec.has_firmware_state() || vm.meta.deleting.is_some() {
@@ -100,6 +101,8 @@ impl Firmware<'_> {
             image.status.content.as_ref().is_some_and(|content| content.machine.is_some())
         };
         let Some(image) = image.filter(is_whole_vm) else { return Ok(()) };
+
+        // `sync` has already installed any copy from the store, so checking the files is enough.
         if self.read_files().await?.is_some() {
             return Ok(());
         }

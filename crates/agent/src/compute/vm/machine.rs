@@ -115,8 +115,8 @@ fn readiness(
 
     if let Some(archive) = status.blocking_archive() {
         let reason = format!("volume \"{name}\" must be recalled from the archive");
-        // `Disks::Archived` means that starting this VM recalls the volume. If it was archived from
-        // another VM, attaching it to this one has already started the recall.
+        // A volume that was archived with this VM stays `Archived` until the VM's start recalls it.
+        // Any other is only waited for, because attaching it has already started its recall.
         let is_own = archive.vm_uid == Some(vm.meta.uid);
         return if is_own { Disks::Archived(reason) } else { Disks::Waiting(reason) };
     }
@@ -131,6 +131,7 @@ fn readiness(
     if let Some(error) = &data.error {
         return Disks::Failed(format!("volume \"{name}\": {error}"));
     }
+    // Shared pools need no exception: their volumes are reassigned to the node of their VM.
     if status.location.as_ref().is_none_or(|location| location.node != node.config.node) {
         return Disks::Failed(format!("volume \"{name}\" is stored on another node"));
     }
@@ -269,7 +270,8 @@ pub(super) fn for_import(
 }
 
 /// Adds the hot-plug slot layout that is recorded in `hardware` to a machine, and sets the
-/// machine's size and NUMA nodes (`cells`) to match. Without a layout, it changes nothing.
+/// machine's size, NUMA nodes (`cells`) and kernel command line to match. Without a layout, it
+/// changes nothing.
 pub(super) fn with_slots(mut machine: Machine, hardware: Option<&Hardware>) -> Machine {
     let Some(hardware) = hardware else { return machine };
     let Some(layout) = hardware.layout.clone() else { return machine };
@@ -370,7 +372,8 @@ pub(crate) async fn drives(
 }
 
 /// Resolves a disk to its file or device on this node, with its backing image and its encryption
-/// key. Fails while a move may be about to change the volume's pool.
+/// key. For a volume that reads from a backup, it starts the backup's NBD server. Fails while a
+/// move may be about to change the volume's pool.
 pub(super) async fn drive(
     node: &Node,
     state: &Snapshot,
@@ -388,7 +391,7 @@ pub(super) async fn drive(
     let format = volume.spec.format;
     let backing = match backing(node, state, key, &volume.spec).await? {
         Some(image) => Some((DiskSource::File(image.path), image.format)),
-        // An instant restore or an attached backup is backed by an NBD server, which this starts.
+        // An instant restore or an attached backup has the backup as its backing image.
         None => crate::backup::served::backing(node, key, &volume).await?,
     };
     let stored_pool = object::get::<novacron_model::Pool>(state, None, volume.spec.pool.as_str())?;
@@ -455,7 +458,7 @@ async fn cidata(
         let project = Some(project_of(key)?);
         let is_managed = |index: usize| {
             let name = specs[index].network.as_ref().map_or(network::DEFAULT, Name::as_str);
-            // `nics` below fails first for a network that cannot be read.
+            // No read error is lost: `nics` has read the same network before this closure runs.
             let found = object::get::<Network>(state, project, name).ok().flatten();
             found.is_some_and(|network| network.spec.subnet.is_some())
         };

@@ -143,7 +143,8 @@ pub fn progress(migration: &Migration, guest: Option<&Guest>, file_progress: (u6
 fn source(view: &View<'_>, migration: &Migration) -> Decision {
     let reporter = Reporter::new(view, migration, Side::Source);
 
-    // A guest that has halted for post-copy never resumes here, whatever has failed.
+    // Once the guest has halted for post-copy, it can never resume here. This comes before the
+    // check for errors, because a rollback would now lose the guest.
     let is_halted_or_gone =
         view.guest.is_none_or(|guest| guest.observed.phase == Phase::PostCopySource);
     if migration.step == MigrationStep::PostCopy && is_halted_or_gone {
@@ -167,7 +168,8 @@ fn source(view: &View<'_>, migration: &Migration) -> Decision {
         (MigrationStep::Copy | MigrationStep::PostCopy, Some(guest)) => {
             send(view, guest, &reporter)
         }
-        // The guest resumes only at `Release`: during `Undo`, the target may still have a process.
+        // Stop the transfer and resume the guest; `roll_back` kills one that must not run again.
+        // This waits for `Release`, because the target may still have a process during `Undo`.
         (MigrationStep::Release, Some(guest))
             if needs_rollback(guest, transfer(guest, migration))
                 || view.local_state.migration.transferring =>
@@ -229,6 +231,7 @@ fn send(view: &View<'_>, guest: &Guest, reporter: &Reporter<'_>) -> Decision {
         Some((TransferState::Active, statistics))
             if is_transferring && reporter.migration.method.post_copy =>
         {
+            // The guest still runs here. Decide whether to change from pre-copy to post-copy.
             post_copy::before_halt(reporter, statistics)
         }
         _ if is_transferring => unchanged(view, Step::Wait(Some(POLL_INTERVAL))),
@@ -269,8 +272,9 @@ fn target(view: &View<'_>, migration: &Migration) -> Decision {
         return reporter.report_failure(error);
     }
 
-    // Files with snapshots arrive before the incoming process starts, and are removed after it has
-    // gone. Those steps are the same as for a VM without a guest.
+    // A live migration sends disk files that have snapshots before it starts the incoming process.
+    // So in `Prepare`, and in a rollback without a process, the target has only files to deal with,
+    // as in an offline migration.
     let rolled_back = matches!(migration.step, MigrationStep::Undo | MigrationStep::Release);
     let has_only_files =
         migration.step == MigrationStep::Prepare || (rolled_back && view.guest.is_none());
@@ -314,6 +318,8 @@ fn receive(view: &View<'_>, guest: &Guest, reporter: &Reporter<'_>) -> Decision 
     let migration_state = &view.local_state.migration;
     let task = reporter.migration.task;
     let source_has_halted = migration_state.halt_notice.is_some_and(|notice| notice.task == task);
+
+    // A post-copy fails if memory is missing and the source's stream has been down for too long.
     if let Some(error) = post_copy::page_timeout_error(reporter) {
         return reporter.report_failure(error);
     }
@@ -331,8 +337,9 @@ fn receive(view: &View<'_>, guest: &Guest, reporter: &Reporter<'_>) -> Decision 
         return if is_post_copy { cap_wait(ready, interval) } else { ready };
     }
 
-    // The planner has stored the switchover's transaction in advance. Committing it from this node
-    // gives the shortest downtime. It is tried once.
+    // The guest's state has arrived. The planner (the cluster's migration controller) has stored
+    // the transaction that places the VM here. This node tries once to commit it, which gives the
+    // shortest downtime.
     if source_has_halted && migration_state.handover_attempted_for != Some(task) {
         // The switchover resumes the guest, so it waits for a lease if the guest needs one.
         let may_run = !view.lease.needed || view.lease.held.is_some();

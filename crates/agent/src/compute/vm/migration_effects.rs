@@ -87,7 +87,8 @@ fn incoming_vm(vm: &Object<Vm>) -> Object<Vm> {
 }
 
 /// Reports the source as ready, with the sizes and rates from which the migration's duration is
-/// forecast. A failed measurement is omitted and the migration proceeds; a missing disk fails it.
+/// forecast. A failed measurement is omitted, and the migration proceeds. A missing disk goes into
+/// the report's `error`, which rolls the migration back even though the state is `Ready`.
 pub(super) async fn measure(context: EffectContext<'_>) -> Result<()> {
     let EffectContext { node, state, key, vm, .. } = context;
     let migration = migration(vm)?;
@@ -226,7 +227,8 @@ pub(super) async fn switch_over(context: EffectContext<'_>) -> Result<()> {
         context.guarded_guest(live_handle(context)?).register().await?;
     }
 
-    // This node's pools must catch up with what the source has done to the disks.
+    // The source may have grown a SAN volume up to its last write. This node must map the added
+    // space before the guest reads it.
     prepare_disks(context).await?;
 
     // This is the commit point. Until it succeeds, the source may still resume its own guest. The
@@ -305,8 +307,8 @@ pub(super) async fn roll_back(context: EffectContext<'_>) -> Result<()> {
     migration_capability(context.node)?.roll_back(live_handle(context)?, paused).await
 }
 
-/// Stores this side's migration state for the planner. Fails with a conflict if the migration has
-/// ended.
+/// Stores this side's migration state for the migration controller. Fails with a conflict if the VM
+/// has no migration any more. A later migration ignores the report, because it names another task.
 ///
 /// Before a target reports `Back` (rolled back), this deletes the disks that it has received. A
 /// failure to do so goes into the report, so that it does not delay the guest's resumption. Only

@@ -47,6 +47,8 @@ pub fn decide(view: &View<'_>, guest: &Guest, mut runtime: Runtime) -> Decision 
         return stop(view, guest, runtime, why);
     }
 
+    // This also updates `runtime.leased`, which tells the cluster that the guest stops when the
+    // node's lease expires, so that a failover is safe.
     if let Some(effect) = lease::sync_watchdog_registration(view.lease, &mut runtime) {
         return Decision { runtime, then: Step::Do(effect) };
     }

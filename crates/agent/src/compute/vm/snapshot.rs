@@ -33,8 +33,6 @@ pub(super) async fn perform(context: EffectContext<'_>, work: &SnapshotWork) -> 
     let EffectContext { node, state, key, .. } = context;
     let snapshot_key = Key::from(key::object::<VmSnapshot>(Some(project_of(key)?), &work.name));
     let step = if work.delete { step::DELETE_SNAPSHOT } else { step::TAKE_SNAPSHOT };
-    // `progress` holds the work's current step and its log. Its `pause` keeps the log for the next
-    // attempt, and does not affect the guest.
     node.progress.step(work.uid, step);
 
     let txn = if work.delete {
@@ -53,13 +51,15 @@ pub(super) async fn perform(context: EffectContext<'_>, work: &SnapshotWork) -> 
 
         let mut txn = report::section(state, &snapshot_key, "data", &data)?;
         if data.error.is_none() {
+            // The snapshot includes the VM's UEFI variables and TPM state.
             txn.merge(context.firmware().for_snapshot(&snapshot_key).await?);
         }
         report::add_log(&mut txn, node, state, &snapshot_key, work.uid)?;
         txn
     };
 
-    // If this commit fails, the next attempt reports the log.
+    // `pause` ends the progress display but keeps the work's log. The log is cleared only after the
+    // commit, so that the next attempt can report it if the commit fails.
     node.progress.pause(work.uid);
     node.commit(txn).await.map_err(|error| {
         report::warn(&snapshot_key, &error);

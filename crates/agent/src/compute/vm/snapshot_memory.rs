@@ -71,8 +71,7 @@ fn driver(context: EffectContext<'_>) -> Result<&dyn MemorySnapshots> {
 /// Captures the disks and the memory in one pause. If the daemon dies meanwhile, the next one
 /// resumes the guest and starts over.
 ///
-/// The driver flushes the memory to `volume`. With `was_running`, it may resume the guest itself,
-/// so the disks are captured first.
+/// The memory has been flushed to `volume` when this succeeds.
 pub(super) async fn take(
     context: EffectContext<'_>,
     disks: &SnapshotDisks<'_>,
@@ -89,7 +88,8 @@ pub(super) async fn take(
         context.node.driver(context.vm).observe(handle).await?.phase == Phase::Running;
     tracing::info!("pausing the guest to save its memory");
     effect::control(context)?.pause(handle).await?;
-    // The block catches both errors, so that the guest is resumed after a failure too.
+    // The disks go first, because with `was_running` the driver may resume the guest at the end of
+    // `save`. The block catches both errors, so that the guest is resumed after a failure too.
     let saved = async {
         disks.take(tag).await?;
         driver.save(handle, &volume.source, volume.capacity, was_running).await

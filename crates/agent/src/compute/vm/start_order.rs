@@ -182,7 +182,8 @@ fn list_predecessors(
     let on_node = state.indexed(key::NODE_INDEX, view.node, "").into_iter();
     let in_project = on_node.filter(|other| other.as_str().starts_with(prefix));
     let mut ordered: Vec<(i32, Key)> = in_project.filter_map(with_order).collect();
-    // In either direction, the VM whose order is farthest from this one's goes first.
+    // The VM whose order is farthest from this one's is the first to start or stop. It sorts last,
+    // because the caller takes VMs from the end.
     ordered.sort_by_key(|(order, _)| order.abs_diff(view.vm.spec.restart_order));
     ordered.into_iter().map(|(_, other)| other).collect()
 }

@@ -39,10 +39,11 @@ pub fn decide(view: &View<'_>) -> Decision {
     // failover. There is no process now, and the next one waits for the lease if it needs one.
     runtime.leased = view.lease.needed;
 
-    // Snapshots and restores wait for disks that are still being prepared. They do not wait for a
-    // failed or archived disk, because that wait would never end.
+    // Snapshots and restores wait for disks that are still being prepared. For a failed or archived
+    // disk that wait would never end, so they go ahead and fail with the disk's reason.
     let are_disks_settled = view.unready.iter().all(|disk| disk.state.unusable_reason().is_some());
     let orders = &view.vm.status.orders;
+    // `orders` counts the requests for each action, and `done` has the last one that was handled.
     if are_disks_settled && orders.restore > runtime.done.restore {
         return restore(view, runtime);
     }
@@ -222,11 +223,13 @@ fn exit_reason(exit: &Exit) -> String {
 /// Starts the guest, or reports what it waits for: its node, its turn, disks, capacity or a lease.
 fn start(view: &View<'_>, mut runtime: Runtime) -> Decision {
     let now = view.now;
-    // This start replaces any pending retry, which each later pass would count as another restart.
+    // Clear the retry even if the start has to wait. While an expired `retry_at` is set, every
+    // decision counts another restart.
     runtime.retry_at = None;
 
-    // A hold is a numbered request to keep all guests of the node stopped. With `held`, a VM that
-    // waits for a hold or for the start order starts afterwards, whatever its restart policy.
+    // A hold is a numbered request to keep all guests of the node stopped. `held` records that only
+    // a hold or the start order delays this start, so that the restart policy does not keep the VM
+    // down afterwards.
     runtime.held = view.hold.is_some() || view.predecessor.is_some();
 
     if let Some(node_shutdown) = view.hold {

@@ -17,7 +17,8 @@ use crate::node::Node;
 /// Number of characters of a disk's name that its serial number has.
 const SERIAL_LENGTH: usize = 20;
 
-/// Measures this node's guests and writes their series.
+/// Measures this node's guests and writes their metrics to `out`. It also stores each guest's
+/// network counters in `node.metrics`.
 pub(super) async fn write_all(node: &Node, out: &mut Scrape) {
     let mut measured = HashMap::new();
     for driver in node.drivers.enabled() {

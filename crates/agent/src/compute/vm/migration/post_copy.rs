@@ -59,9 +59,10 @@ pub(super) fn source(reporter: &Reporter<'_>) -> Decision {
     let is_placed_on_target = migration.step == MigrationStep::Resume;
     let run_effect = |effect| unchanged(view, Step::Do(effect));
     match transfer(guest, migration).map(|transfer| (&transfer.state, transfer.statistics)) {
-        // The process no longer serves memory, and may have reactivated its disks.
+        // The process no longer serves memory, so the target does not need it. It is killed because
+        // it may have reopened the disks, which the target's guest uses.
         None | Some((TransferState::Failed(_), _)) => run_effect(Effect::Destroy),
-        // The process has not released its disks yet.
+        // The process has not released its disks yet, so the target must not take over.
         Some((TransferState::Active, _)) => unchanged(view, Step::Wait(Some(POLL_INTERVAL))),
         // The target has accepted no new stream for too long, so it has given up or is gone.
         Some((TransferState::PostCopy { .. }, _)) if timed_out => run_effect(Effect::Destroy),
@@ -97,10 +98,12 @@ pub(super) fn target(reporter: &Reporter<'_>) -> Option<Decision> {
         let why = migration_state.local_error.clone().map_or_else(guest_exited, |(_, why)| why);
         return Some(reporter.report_failure(why));
     };
+    // A guest whose remaining memory does not arrive in time cannot continue, so it is killed.
     if let Some(error) = page_timeout_error(reporter) {
         return Some(unchanged(view, Step::Do(Effect::AbortPostCopy(error))));
     }
 
+    // `partial` means that some of the guest's memory is still on the source.
     if !guest.observed.partial && !migration_state.transferring {
         return Some(reporter.report_with(SideState::Whole, None, migration_stats(reporter)));
     }
