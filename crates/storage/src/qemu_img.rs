@@ -243,8 +243,9 @@ impl QemuImg {
         result.succeeded("convert")
     }
 
-    /// Grows a qcow2 disk that is not in use, without syncing. The new tables are written first and
-    /// the header last, so a crash leaves either the old size or the new one.
+    /// Grows a qcow2 disk that is not in use, without syncing, and removes its inconsistent dirty
+    /// bitmaps. `qemu-img` writes the new tables first and the header last, so a crash leaves
+    /// either the old size or the new one.
     pub async fn grow(&self, path: &Path, size: Bytes, key: Option<&VolumeKey>) -> Result<()> {
         let may_name_backing_file = true;
         check_external_files((path, DiskFormat::Qcow2), may_name_backing_file)?;

@@ -209,7 +209,7 @@ impl Writer {
         }
 
         if finished || is_resumable {
-            // Zeros at the end have not been written.
+            // `append` leaves holes for zeros, so the file is too short if the data ends in zeros.
             self.file.set_len(self.written.size).map_err(io_error::at(&self.path, "write"))?;
             self.file.sync_all().map_err(io_error::at(&self.path, "write"))?;
         }

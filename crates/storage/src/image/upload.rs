@@ -108,8 +108,7 @@ fn resume_point(staging: &Path, part: &Part) -> Result<(u64, u64)> {
 /// new values if the sink closes before the upload is complete.
 ///
 /// A part at offset 0 empties the file. Any other part is refused, before anything is changed,
-/// unless it starts at the upload's end and states the same total length. The sink syncs the file
-/// before it calls `save_state`, which can therefore record all written bytes as durable.
+/// unless it starts at the upload's end and states the same total length.
 pub fn open(
     staging: &Path,
     part: &Part,
@@ -121,8 +120,8 @@ pub fn open(
     let (length, durable) = resume_point(staging, part)?;
     let state = State { total: part.total, durable, boot: boot::id() };
 
-    // After a reboot, the file may have unreliable bytes beyond `length`. They are cut off before
-    // `state` is recorded, because its current boot id declares the whole file valid.
+    // After a reboot, the file may have unreliable bytes beyond `length`. They are cut off first,
+    // because the next part trusts the whole file if the recorded state has the current boot id.
     let path = staging.join(PART);
     let mut options = OpenOptions::new();
     let file = options.read(true).write(true).create(true).truncate(false).open(&path);
@@ -139,6 +138,7 @@ pub fn open(
             return fs::remove_file(&path).map_err(io_error::at(&path, "remove"));
         };
 
+        // The sink has synced the file before this call, so all written bytes are durable.
         record(&directory, UPLOAD, &State { durable: written.size, ..state })?;
         at_end(written);
         Ok(())

@@ -222,8 +222,9 @@ impl Header {
         let size = if sector == ZEROED_GRAIN {
             0
         } else if self.compression == DEFLATE {
-            // A marker has the grain's address in eight bytes, then its compressed size in four.
-            // Without markers, the size is unknown, and only the grain's start is covered.
+            // A compressed grain starts with a marker: its address in eight bytes, then its size in
+            // four. If the disk has no markers, the size is unknown, so the result is a lower
+            // bound.
             let mut marker = [0; 12];
             file.read(&mut marker, sector * SECTOR)?;
             let has_markers = self.flags & MARKERS != 0;

@@ -26,6 +26,8 @@ impl QemuImg {
     /// be running.
     pub async fn flatten(&self, from: Layers<'_>, to: (&Path, Format), size: Bytes) -> Result<()> {
         let (target, target_format) = to;
+        // A compromised QEMU can name any host file as the backing file. A name in the header is
+        // accepted only if `layers::options` overrides it with `from.backing` below.
         let may_name_backing_file = from.backing.is_some();
         qcow2::check_external_files((&from.top.path, from.top.format), may_name_backing_file)?;
 

@@ -31,8 +31,9 @@ impl QemuImg {
         let from = layers::checked_options(copy.from)?;
         let to = layers::checked_options(copy.to)?;
 
-        // `-t` sets the target's cache mode, whose default never flushes. Block storage bypasses
-        // the page cache, which would delay the error of a full thin pool.
+        // `-n` uses the existing target. `-t` sets its cache mode, whose default never flushes.
+        // Block storage gets `none`, because the page cache would delay the error of a full thin
+        // pool.
         let mut args = vec!["convert", "-p", "-n"];
         if matches!(copy.to.source, DiskSource::File(_)) {
             args.extend(["-t", "writeback"]);
@@ -49,6 +50,8 @@ impl QemuImg {
             args.extend(["--bitmaps", "--skip-broken-bitmaps"]);
         }
 
+        // The copy skips what the empty target already reads as: zeros, or the data of its backing
+        // image, which must be the source's backing image too.
         let backing = match &copy.to.backing {
             Some((image, format)) => Some((image.require_path()?, *format)),
             None => None,

@@ -46,7 +46,8 @@ fn plan_hold(
     let unassigned = || Error::unavailable("the volume is not assigned to this node");
     let assignment = coordinator.assignment(volume.volume).ok_or_else(unassigned)?;
 
-    // An `EVICTED` tag names a former holder that must not use the volume, but may still map it.
+    // An `EVICTED` tag names a former holder that may still map the volume. If this node has one,
+    // the `HOLDER` tag replaces it, because the volume is assigned to this node again.
     let holders = volume.nodes(HOLDER);
     let mut remove = vec![format!("{EVICTED}{own}")];
     let mut add = vec![format!("{HOLDER}{own}")];
@@ -121,6 +122,7 @@ impl SanPool {
         // With an outdated assignment, this node could take a volume that has moved away.
         self.coordinator.catch_up().await?;
 
+        // If a migration has left two holders, an open device shows that the guest runs here.
         let is_open = match self.mapping(uid)? {
             Some(mapping) => mapping.is_open().await?,
             None => false,
@@ -158,8 +160,8 @@ impl SanPool {
 
         let name = mapping::device_name(&self.prefix, volume);
 
-        // An older logical volume may still be mapped under this name, or this one under the name
-        // that it had while being filled.
+        // The name may still belong to the device of an older logical volume. This logical volume
+        // may also still be mapped under the temporary name that it had during its creation.
         self.remove_conflicting_mappings(&name, &volume.id).await?;
 
         let is_new = Mapping::find(&self.prefix, &name)?.is_none();

@@ -94,7 +94,8 @@ impl SanPool {
             // Waiting for another operation on this volume would keep the others from growing.
             let Some(mut local) = self.try_lock_volume(mapping.volume) else { continue };
 
-            // Reading the threshold runs `dmsetup`, whereas this counter is cheap.
+            // Reading the threshold runs `dmsetup`, so it is read only after every `CHECK_INTERVAL`
+            // bytes of writes. The kernel's count of written sectors is cheap to read.
             let written = mapping.sectors_written();
             let is_check_due = match (written, local.checked_at_sectors) {
                 (Some(now), Some(checked)) => now.abs_diff(checked) >= CHECK_INTERVAL.0 / SECTOR,
@@ -222,9 +223,9 @@ impl SanPool {
         }
     }
 
-    /// Shrinks a closed logical volume to the end of its qcow2 image plus two margins. A margin is
-    /// the room that a writer has left when its volume begins to grow, so with only one the next
-    /// allocation would grow it again.
+    /// Shrinks a closed logical volume to its resting size: the end of its qcow2 image plus two
+    /// margins. A volume grows when less than one margin is free, so the second margin keeps the
+    /// next allocation from growing it again.
     ///
     /// Succeeds without shrinking if the volume is gone, is shared with another node, or is written
     /// meanwhile. The caller has locked the volume.
@@ -251,7 +252,8 @@ impl SanPool {
             return Err(Error::unavailable(message));
         };
 
-        // A device without an image would measure as empty, so `required_size` refuses it.
+        // `required_size` is called only to fail if the device has no complete image. Such a device
+        // would measure as empty, and lose its extents.
         device::required_size(&mapping.path()).await?;
         let geometry = geometry(&mapping.path()).await?;
         let image_end = on_device(&mapping.path(), device::image_end).await?;

@@ -114,6 +114,8 @@ impl SanPool {
         let trim_result = if mapping.is_partial() { Ok(()) } else { self.trim(mapping).await };
         local.has_tried_trim = true;
 
+        // The device is removed before the tag, which keeps other nodes from using or freeing the
+        // extents while they are mapped here.
         if !is_assigned || is_second_pass {
             let reason = if is_assigned { "idle" } else { "not assigned to this node" };
             mapping.remove(reason).await?;

@@ -89,7 +89,9 @@ impl SanPool {
         self.finish_creation(partial, fill_result).await
     }
 
-    /// Creates the volume as a full copy of another one on this node, unless it exists.
+    /// Creates the volume as a full copy of another one on this node, unless it exists. The copy
+    /// has at least the original's virtual size. The original must not be written meanwhile, unless
+    /// one of its snapshots is copied.
     pub async fn ensure_copy(
         &self,
         wanted: &VolumeRequest,
@@ -157,7 +159,8 @@ impl SanPool {
             return Ok(None);
         }
 
-        // Interrupted attempts may occupy the space that this one needs.
+        // Interrupted attempts may occupy the space that this one needs. `reclaim_volume` leaves a
+        // running attempt alone, because its device is open here or another node holds it.
         for earlier in layout.volumes.iter().filter(|volume| volume.volume == uid) {
             self.reclaim_volume(earlier).await?;
         }

@@ -25,8 +25,9 @@ pub(super) fn has_other_paths(disk: &Disk) -> bool {
     !own.is_empty() && others.iter().map(|path| Disk::from_path(path)).any(is_same)
 }
 
-/// Returns the multipath device that contains the SCSI disk `path`. If there is none, it creates
-/// one with `needs_map`, and otherwise returns `path` itself.
+/// Returns the multipath device (map) that contains the SCSI disk `path`. A missing map is created
+/// if `needs_map` is set, once udev has handled its pending events. Without a map or the need for
+/// one, the result is `path` itself.
 pub(super) async fn resolve(path: &Disk, needs_map: bool) -> Result<Disk> {
     let find_map = || path.related("holders").into_iter().find(is_map);
     if let Some(map) = find_map() {
