@@ -196,7 +196,8 @@ impl Namespace {
             writer.packs.index_uploaded().await;
         }
         let maps = maps?;
-        // The commit checks the chunks that incremental disks take over from their parents.
+        // Incremental disks reuse chunks of their parent backups, which may be deleted and pruned
+        // meanwhile. The commit gets these parts so that it can detect that loss.
         let inherited = inherited_parts(plans, &maps);
 
         statistics.stored_bytes = writer.packs.stored_bytes;

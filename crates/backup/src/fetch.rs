@@ -102,7 +102,7 @@ async fn read_adjacent(
     let data = match namespace.get_object(PACKS, &pack.name, Some(range)).await {
         // Prune may have moved the chunks, so this is no sign of damage.
         Err(Error::NotFound(_)) => return Ok(Vec::new()),
-        // Every chunk then fails to decode.
+        // With empty data, every chunk fails to decode and is handled as damaged below.
         Err(Error::Damaged(_)) => Bytes::new(),
         other => other?,
     };
@@ -116,8 +116,8 @@ async fn read_adjacent(
         return Ok(chunks);
     }
 
-    // The stored index is only a hint, and a wrong entry must not get an intact pack flagged. So
-    // the pack's own table must confirm where a failed chunk is.
+    // With `is_hint`, the locations come from the stored index and may be wrong. The pack's own
+    // table must then confirm them, or a wrong entry could get an intact pack flagged.
     if !index.is_hint || is_in_table(namespace, &failed).await? {
         tracing::debug!(pack = %pack.name, chunks = failed.len(), "read damaged chunks");
         flag_damaged(namespace, &pack.name).await;

@@ -176,8 +176,9 @@ impl PackScan {
                 Err(error) => return Err(error),
             };
 
-            // The run (a sorted file of entries) refers to a pack by its position in `packs`, so
-            // even a pack without rows is added to both.
+            // The builder writes a run, a sorted index file that refers to packs by position. Even
+            // a pack without rows is added to both `packs` and `builder`, so that the positions
+            // agree.
             rows.retain(|row| filter.is_none_or(|is_wanted| is_wanted(&row.id)));
             packs.push((pack.clone(), state));
             builder.add_pack(pack, rows);

@@ -303,7 +303,8 @@ impl Namespace {
         backup.read_section(self, backup.manifest.disks.len() + number).await
     }
 
-    /// Deletes a backup if it exists and is neither pinned nor locked. [`Self::prune`] frees the space.
+    /// Deletes a backup if it exists. Fails if it is pinned, or is still under S3 Object Lock.
+    /// [`Self::prune`] frees the space.
     pub async fn delete(&self, id: &str) -> Result<()> {
         validate_id(id)?;
         // An unmounted repository must not make the backup look deleted already.
@@ -328,10 +329,10 @@ impl Namespace {
             return Err(Error::Locked(format!("backup \"{id}\""), until));
         }
 
-        // This may be the last backup. A listing without backups would let prune delete all data,
-        // so it trusts one only if it shows the marker, an empty object among the backups. Releases
-        // up to 0.2.0 created namespaces without one. A full repository must still allow the
-        // deletion.
+        // This may be the last backup. Prune refuses a listing without backups unless it shows
+        // `LISTING_MARKER`, because a faulty listing would make it delete all data. Namespaces
+        // created by releases up to 0.2.0 lack that marker, so it is added here. `Full` is ignored,
+        // because deleting backups is how a full repository regains space.
         match self.storage().put_new(&self.path(BACKUPS, LISTING_MARKER), Bytes::new()).await {
             Ok(_) | Err(Error::Full(_)) => {}
             Err(error) => return Err(error),

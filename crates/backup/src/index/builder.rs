@@ -129,8 +129,8 @@ impl RunBuilder {
                 // Backups and restores are needed most when a disk is full, so use memory instead.
                 Err(error) => {
                     tracing::warn!(%error, "cannot write a backup index to the cache directory");
-                    // The run holds its share of the budget until it is dropped. If the budget is
-                    // used up, the disk's error is returned.
+                    // `MEMORY_BUDGET` limits the total size of such runs, and each holds its share
+                    // until it is dropped. If the budget is used up, the disk's error is returned.
                     let size_mib = (size >> 20) as u32;
                     let reserved = MEMORY_BUDGET.try_acquire_many(size_mib);
                     memory_permit = Some(reserved.map_err(|_| error)?);

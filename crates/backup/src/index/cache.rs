@@ -87,7 +87,8 @@ impl IndexCache {
             return Ok(None);
         }
 
-        // Segments never change, so those in a cached run need no download.
+        // The builder starts with the cached runs, except those that are largely outdated or
+        // redundant. Segments never change, so those in a remaining run need no download.
         let cache = self.clone();
         let listed = wanted.clone();
         let mut builder = cache_io(move || Ok(cache.builder(lock, &listed))).await?;

@@ -132,9 +132,9 @@ fn context(name: &str) -> String {
     format!("index segment {name}")
 }
 
-/// Makes the stored index cover each pack once, in few segments. A segment is an immutable object
-/// with copies of many packs' tables. `writers` are the sessions that will add their own packs.
-/// Concurrent calls can only leave duplicates.
+/// Adds missing packs to the stored index, and merges its segments that are less than half in use.
+/// A segment is an immutable object with copies of many packs' tables of chunks. `writers` are the
+/// sessions that will add their own packs. Concurrent calls can at worst index a pack twice.
 pub(crate) async fn rebuild(namespace: &Namespace, writers: &BTreeSet<String>) -> Result<()> {
     // Segments are listed before packs, so a pack that a segment names but the listing lacks has
     // been deleted. `is_complete` means that the index also covers the packs from before the
@@ -161,7 +161,8 @@ pub(crate) async fn rebuild(namespace: &Namespace, writers: &BTreeSet<String>) -
         }
     }
 
-    // Running writers index their own packs, unless they began before the upgrade to format 2.
+    // Running writers index their own packs, so those are skipped. While the index is incomplete,
+    // none are skipped: a writer may have begun before the upgrade, and would not index its packs.
     if is_complete {
         uncovered.retain(|pack| !writers.contains(session_of(&pack.name)));
     }
