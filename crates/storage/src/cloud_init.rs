@@ -44,7 +44,8 @@ pub fn build(
     let user_data = settings.user_data.as_deref().unwrap_or_default();
 
     // The password and the guest agent's setup go into the vendor data, so that the user data stays
-    // unchanged and takes precedence. Without either, there is no vendor data.
+    // unchanged and takes precedence. Without either, there is no vendor data. A password also
+    // enables SSH password logins, unless the VM has an SSH key.
     let has_ssh_key = !settings.ssh_keys.is_empty();
     let vendor_data = vendor_data(password, has_ssh_key)?;
     let vendor_data = crate::guest_agent::vendor_data(vendor_data, settings.guest_agent);

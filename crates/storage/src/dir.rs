@@ -242,7 +242,8 @@ impl DirPool {
         Some(base)
     }
 
-    /// Grows a disk that is not in use to at least `size`.
+    /// Durably grows a disk that is not in use to at least `size`. The maximum size of a qcow2
+    /// volume applies to a raw one too.
     async fn enlarge(
         &self,
         disk: &BackingImage,

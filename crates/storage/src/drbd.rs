@@ -136,10 +136,9 @@ impl DrbdPool {
                 self.attach(uid, record, *resync_rate, *condition).await
             }
             Action::SetResyncRate(rate) => {
-                // Setting the rate makes DRBD check all disk options again. A thin volume's maximum
-                // discard size overflows in that check, and resyncs then stop using discards. So
-                // the maximum is lowered first, because the kernel resets it whenever the volume
-                // grows.
+                // Setting the rate makes DRBD read the disk's maximum discard size again. A thin
+                // volume's default overflows in DRBD, and resyncs then stop using discards. The
+                // attach has lowered that maximum, but the kernel resets it when the volume grows.
                 if let Some(devices) = self.backing.activate(uid).await? {
                     setup::limit_discards(&devices.data)?;
                 }
@@ -217,6 +216,9 @@ impl DrbdPool {
             }
         }
 
+        // `FreeSpace` is for an outdated copy, whose resync would fail in a full thin pool.
+        // `UnfinishedResync` is for a disconnected primary whose peer has newer data: its disk must
+        // be marked as inconsistent, so that DRBD cannot take it for an up-to-date one.
         match condition {
             Some(AttachCondition::FreeSpace) => self.backing.require_space().await?,
             Some(AttachCondition::UnfinishedResync) => {
@@ -229,10 +231,10 @@ impl DrbdPool {
         record.settings.resync_rate = resync_rate;
         dir.write(&record)?;
 
-        // An earlier failure of the disk must stay recorded until an attach succeeds, because DRBD
-        // refuses a disk that has missed writes. But clearing the marker `Failed` afterwards could
-        // erase a new failure that the helper has just reported. So `begin_repair` renames the old
-        // marker to `WasFailed`, and only that one is cleared.
+        // The marker `Failed` tells the agent that the disk has missed writes, and that must stay
+        // known if the attach fails. But clearing it after the attach could erase a new failure
+        // that the helper has just reported. So `begin_repair` renames it to `WasFailed`, which
+        // also counts as a failure, and only that marker is cleared.
         dir.begin_repair()?;
         setup::attach(record.minor, &devices, resync_rate).await?;
         dir.set(Marker::WasFailed, false)

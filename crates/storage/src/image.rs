@@ -206,12 +206,13 @@ impl Importer {
         sha256: Option<&str>,
         progress: Progress<'_>,
     ) -> Result<Uploaded> {
-        // A complete upload is reported without the lock, which its slow import may hold. The check
-        // is repeated because the upload may complete during the wait for the lock. The lock is
-        // shared with the sink's writer thread, which outlives a cancelled request.
+        // A complete upload is reported without the lock, which its slow import may hold.
         if let Some(completed) = self.completed_upload(image)? {
             return Ok(completed);
         }
+
+        // Wait a limited time for the previous part, which may complete the upload. The lock is
+        // shared with the sink's writer thread, which outlives a cancelled request.
         let lock = Arc::new(self.locks.lock_image_soon(image).await?);
         if let Some(completed) = self.completed_upload(image)? {
             return Ok(completed);
@@ -223,7 +224,8 @@ impl Importer {
             Staging::fresh(staging.clone())?.keep();
         }
         let mut sink = self.open_part(image, &staging, &part, &lock).inspect_err(|_| {
-            // After a later part is refused, the client can still resume at the right offset.
+            // A refused first part leaves nothing to resume. If a later part is refused, the data
+            // stays, so that the client can resume at the right offset.
             if part.offset == 0 {
                 self.discard_upload(image, &staging);
             }

@@ -181,7 +181,8 @@ impl Backend for Rbd {
             self.change(&["snap", "create", &parent], TIMEOUT).await?;
         }
 
-        // With format 2, Ceph keeps a deleted snapshot for as long as it has clones.
+        // Clone format 2 allows the parent snapshot to be deleted, as the temporary one is next.
+        // Ceph keeps its data for as long as it has clones.
         self.change(&["clone", &parent, &child, "--rbd-default-clone-format=2"], TIMEOUT).await?;
         if is_temporary {
             self.change(&["snap", "rm", &parent], TIMEOUT).await?;
@@ -252,7 +253,7 @@ impl Sharing for Rbd {
 
     /// Fences the image's clients, so that Ceph rejects their further I/O. It blocklists the
     /// watchers, the lock owners, and the clients that `record_clients` stored in the image's
-    /// metadata before their guest was frozen.
+    /// metadata in case their guest is frozen when its node's lease expires.
     ///
     /// All three are needed. A client that Ceph has not heard from for 30 s is no longer a watcher,
     /// but keeps its lock. If it has never written, it has no lock either, and only the record
@@ -280,7 +281,8 @@ impl Sharing for Rbd {
             tracing::info!(image = name, address, "blocklisted a Ceph client");
         }
 
-        // The record is reset to the bare name last, so that a retry still finds every client.
+        // A record with only the image's name lists no clients. It is emptied last, so that a retry
+        // after a failure still finds every client.
         if recorded.is_some() {
             self.write_metadata(name, CLIENTS, name).await?;
         }

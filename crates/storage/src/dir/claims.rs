@@ -36,7 +36,8 @@ pub fn folder(pool: &Path, volume: Uuid) -> PathBuf {
 /// whenever the VM moves to another node. Older claims and those of other VMs are removed.
 ///
 /// Fails if the VM has a claim with a later epoch, which means that another node has taken it over.
-/// On a full pool, it may succeed without a record.
+/// On a full pool, it may succeed without a record. The VM then relies on the fencing of its
+/// previous node, which claims only back up.
 ///
 /// Epochs are compared only within one VM, so a claim does not keep other VMs off the volume.
 pub fn claim(pool: &Path, volume: Uuid, claim: &Claim) -> Result<()> {

@@ -69,6 +69,8 @@ impl DirPool {
             size,
             keys,
         };
+
+        // Syncing during the copy shortens the final sync.
         early_sync::during(path, Box::pin(self.inner.qemu_img.copy(&copy, progress))).await?;
 
         // The caller publishes the file next, and a published volume counts as complete.
@@ -81,7 +83,8 @@ impl DirPool {
     }
 
     /// Receives the file of a volume that is moving here, points it at this pool's copy of its base
-    /// image, and returns its final path. `keep` selects all content or only the qcow2 snapshots.
+    /// image, and returns its final path. `keep` selects all content, or only the qcow2 snapshots
+    /// for a live move, whose block mirror copies the current content afterwards.
     ///
     /// An existing file is replaced, but not atomically. Callers first ensure with
     /// [`DirPool::prepare_incoming`] that such a file can only be a leftover of the same move.

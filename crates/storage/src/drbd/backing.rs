@@ -173,8 +173,9 @@ impl Backing {
         let metadata = self.activate_volume(&partial).await?.ok_or_else(missing)?;
         let size = self.thin.size(&data).await?.ok_or_else(missing)?;
         match content {
-            // A new thin volume reads as zeros, so it is marked as consistent. `Zeros` is requested
-            // only if the primary has tracked every write since the volume was empty.
+            // A new thin volume reads as zeros, so it is marked as consistent and skips the full
+            // resync. `Zeros` is requested only if the primary has tracked every write since the
+            // volume was empty, so DRBD still sends the blocks that differ.
             InitialContent::Zeros => write_initial_metadata(minor, &metadata, uid, size).await?,
             // Fresh metadata marks the disk as inconsistent, so it gets a full resync.
             _ => setup::on_metadata(minor, &metadata, &["create-md"]).await?,

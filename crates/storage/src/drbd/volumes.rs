@@ -111,8 +111,9 @@ impl DrbdPool {
         on_device(&path, device::mark_complete).await
     }
 
-    /// Creates the volume as a full copy of another one, unless it exists. After an error, the
-    /// qcow2 header stays marked as incomplete, so the next attempt starts over.
+    /// Creates the volume, a qcow2 image on a DRBD device, as a full copy of another one, unless it
+    /// exists. It gets at least the original's virtual size. After an error, the qcow2 header stays
+    /// marked as incomplete, so the next attempt starts over.
     ///
     /// Nothing may write to the original during the copy, unless a snapshot of it is copied. The
     /// agent's `clone_volume` ensures that: it holds the original's volume lock, and has checked

@@ -63,11 +63,12 @@ impl Importer {
             None
         };
 
+        // If the source is an OVF or VMDK descriptor from a URL, these are the files that it names.
         let files = FileSet::downloaded(staging)?;
         let mut build = Build { work: &work.path, unpacked: &unpacked.path, files, progress };
 
         // `main` is the file that the image is built from, after decompressing and unpacking. The
-        // image is unconverted if that is still the source file, and is used unchanged.
+        // image is unconverted if that is still the source file, and is used unchanged (`is_kept`).
         record.unconverted = if format.is_some_and(ImageFormat::is_raw) {
             // The format is `Raw` or `RawCompressed`, and only the latter is decompressed. A raw
             // disk may begin with anything, even a tar archive, so neither is unpacked.
@@ -77,6 +78,7 @@ impl Importer {
             let is_kept = self.make_content(&main, None, &build, &mut record).await?;
             is_kept && main.path == source
         } else if let Some(ova) = ova::find_disks(&source) {
+            // This OVA can be converted without unpacking it. Any other takes the next branch.
             require_format(format, ImageFormat::Ova)?;
             self.convert_ova(&source, &ova, &build, &mut record).await?;
             false
@@ -114,6 +116,7 @@ impl Importer {
         // `machine.disks` and `ova.disks` both follow the descriptor's list of disks.
         let mut disks = Vec::new();
         for (declared, range) in machine.disks.iter_mut().zip(&ova.disks) {
+            // Validate the untrusted VMDK before `qemu-img` reads it. `size` is its virtual size.
             let size = vmdk::check_range(&file, range)?;
             self.check_virtual_size(size)?;
 
@@ -190,8 +193,8 @@ impl Importer {
 
     /// Builds the image's files in `build.work`, and describes them in `record`. `main` is the
     /// decompressed source, or the disk or descriptor that was chosen from its archive. Fails if
-    /// its format differs from `required_format`. Returns whether it became the image's disk or ISO
-    /// unchanged; a container's archive is neither.
+    /// its format differs from `required_format`. Returns `true` only if `main` became the image's
+    /// disk or ISO unchanged, and thus `false` for a container image or a bundle.
     async fn make_content(
         &self,
         main: &MainFile,
@@ -225,6 +228,7 @@ impl Importer {
                 step(build.progress, steps::UNPACK);
                 bundle::unpack(main, build.work, self.limits.virtual_size).await?
             }
+            // A Proxmox backup archive.
             Detected::Vma => {
                 step(build.progress, steps::UNPACK);
                 let from = main.to_owned();

@@ -165,8 +165,8 @@ impl Unpacker {
         self.describe_bundle(manifest)
     }
 
-    /// Describes the unpacked bundle, and consumes the file with the VM's configuration if it has
-    /// one.
+    /// Describes the unpacked bundle. If it has a file with the VM's configuration, that file is
+    /// read and deleted, and an invalid configuration is an error.
     fn describe_bundle(&self, manifest: Manifest) -> Result<Bundle> {
         let machine = if manifest.vm.is_some() {
             // The configuration goes into the image's record, so its file is not published.

@@ -138,7 +138,8 @@ pub fn detect(path: &Path) -> Result<Detected> {
         return Ok(Detected::Vma);
     }
     if head.starts_with(&vmdk::MAGIC) {
-        // A snapshot is converted together with its parents, through generated descriptors.
+        // A VMDK with a parent is a snapshot. It needs other files, as a descriptor does, so it is
+        // reported as one. `extents::prepare` then validates the whole chain.
         let parent = descriptor::vmdk_parent(&super::file_set::read_head(path)?)?;
         if parent.is_some() {
             return Ok(Detected::VmdkDescriptor);
@@ -216,7 +217,8 @@ fn check_qcow2(file: &File) -> Result<Detected> {
             .hint("repair it with `qemu-img check -r all FILE` where it was made"));
     }
 
-    // The import drops internal snapshots. This many suggest an attack or a mistake.
+    // Internal snapshots are accepted, and the conversion drops them. Only an implausible number is
+    // refused, because it suggests a crafted or damaged header.
     if header.snapshots > SNAPSHOTS_MAX {
         let message = format!("the image has {} snapshots inside", header.snapshots);
         return Err(Error::invalid("spec.source", message)
@@ -238,6 +240,7 @@ fn refuse_unsupported(head: &[u8; 512]) -> Result<()> {
         return Err(Error::invalid("spec.source", message).hint(*hint));
     }
 
+    // `Compression` has the formats that the import can decompress, and `COMPRESSED` the others.
     if let Some(compression) = Compression::of(head) {
         let message = format!("the image is still compressed with {}", compression.name());
         return Err(Error::invalid("spec.source", message)

@@ -91,7 +91,7 @@ fn read_layer(path: &Path) -> Result<Vec<u8>> {
 /// Validates the extents of one VMDK disk, links them into `to`, appends their lines to the
 /// generated descriptor `text`, and returns their total size. `layer` is the disk's file, `content`
 /// holds its original descriptor, and `depth` is its position in the snapshot chain. `sparse_files`
-/// are the sparse extents of the chain so far.
+/// collects the sparse extents of the whole chain, and one that is already in it is refused.
 fn add_extents(
     text: &mut String,
     layer: &Path,

@@ -43,7 +43,8 @@ pub async fn run<T: Send + 'static>(
 impl Extractor {
     /// Copies `from` to its end into the sparse file `to` at `offset`, and returns the number of
     /// bytes. The file then ends where the copy does, so several calls must come in ascending
-    /// order. `unreadable` describes an error of `from`.
+    /// order. `unreadable` converts a read error of `from`. The bytes count against the import's
+    /// size limits, and the copy fails if it exceeds them, would fill the pool or is cancelled.
     pub fn copy(
         &mut self,
         from: &mut dyn Read,
@@ -95,10 +96,11 @@ impl Extractor {
             return Err(Error::unavailable("the import was cancelled"));
         }
 
+        // Every byte counts against the limit on the virtual size.
         self.check_length(chunk.len() as u64)?;
         self.length += chunk.len() as u64;
 
-        // Blocks of zeros become holes, which take no space.
+        // Blocks of zeros become holes, so only the others count against the limit on stored data.
         let blocks = chunk.chunks(sparse::BLOCK);
         let blocks = blocks.filter(|block| **block != sparse::ZEROS[..block.len()]);
         let data_bytes: u64 = blocks.map(|block| block.len() as u64).sum();

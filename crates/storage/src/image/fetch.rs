@@ -154,7 +154,8 @@ impl Fetch {
         self.url.host_str().unwrap_or_default()
     }
 
-    /// Makes one request for the data that `sink` still lacks, and appends the response to it.
+    /// Makes one request for the data that `sink` still lacks, and appends the response to it. If
+    /// the file has changed or the server cannot resume, `accept_response` empties `sink` first.
     async fn resume(&mut self, sink: &mut Sink, progress: Progress<'_>) -> Result<(), FetchError> {
         // Ask for no HTTP compression, so that lengths and ranges refer to the file's own bytes.
         let mut request = self.client.get(self.url.clone()).header(ACCEPT_ENCODING, "identity");

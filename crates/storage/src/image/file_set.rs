@@ -250,8 +250,9 @@ pub async fn download_referenced(
         limit = Bytes(limit.0.saturating_sub(size.0));
         tracing::debug!(?path, bytes = size.0, "downloaded a file that a descriptor references");
 
-        // A disk next to an OVF descriptor may be a VMDK descriptor. The build rejects one in a
-        // subdirectory, and a raw disk is never inspected.
+        // This file may itself be a VMDK descriptor, whose files are needed too. A file in a
+        // subdirectory is not inspected, because the build rejects a descriptor there. Nor is a raw
+        // disk, whose content may only look like a descriptor.
         let may_be_descriptor = !name.contains('/') && !is_named_raw(&name);
         if may_be_descriptor {
             let mut more = referenced_names(&path)?;

@@ -138,6 +138,7 @@ impl Header<'_> {
             return Err(self.damaged("its cluster size is impossible"));
         }
 
+        // The map's directory is the L1 table, which holds the byte offsets of the L2 tables.
         let cluster_size = 1_u64 << cluster_bits;
         let map = BlockMap {
             directory: self.big_endian(40, 8),

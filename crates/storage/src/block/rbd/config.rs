@@ -29,7 +29,8 @@ pub(super) async fn write(spec: &RbdPool, key: Option<&str>, directory: &Path) -
     let mut monitors = spec.monitors.join(",");
     let mut key = key.map(str::to_owned);
 
-    // A pool without monitors uses the host's Ceph cluster. Only then may it use the host's key.
+    // A pool without monitors uses the host's Ceph cluster. Only then may it use the host's key, so
+    // that key is never used with monitors that a pool's spec has chosen.
     if monitors.is_empty() {
         let client = format!("client.{}", spec.user());
         monitors = host_setting(&client, "mon_host").await?;
