@@ -327,8 +327,8 @@ impl QemuHypervisor {
                 "guests use the host CPU model and can live-migrate only to identical CPUs: {why}"
             ));
         }
-        // A log is a sparse file that starts just below the maximum file size, so that the kernel
-        // limits its growth while no daemon trims it.
+        // While no daemon trims a log, only the maximum file size bounds it: the log begins with a
+        // hole of almost that size, so QEMU can append only a little.
         if self.shared.largest_file.is_none() {
             remarks.push(
                 "the data directory's file system has no maximum file size: guest serial logs can \

@@ -84,12 +84,13 @@ impl Migration for QemuHypervisor {
     /// A background task drives the transfer to its end.
     async fn send(&self, handle: &Handle, params: &MigrationParams) -> Result<Streams> {
         let guest = self.guest(handle)?;
-        // The target cannot reproduce the devices of a guest whose disks changed without hot-plug
-        // slots.
+        // Both sides need the same device layout. This refuses a guest whose disks or PCI ports
+        // differ from those that the target would create.
         guest.check_as_started()?;
 
-        // Until QEMU has accepted `migrate`, its status is that of an earlier attempt. `is_pending`
-        // keeps that status from being reported as the failure of this one.
+        // The attempt is recorded in the run directory, where a restarted daemon finds it. Until
+        // QEMU has accepted `migrate`, its status is that of an earlier attempt. `is_pending` keeps
+        // that status from being reported as the failure of this one.
         guest.run.mark_sending(OutgoingMigration { id: params.id, is_pending: true })?;
 
         // The caller has started a mirror job for each disk that moves. From now on they write to
@@ -358,7 +359,8 @@ impl Guest {
         let mut capabilities: Vec<Value> =
             method_capabilities.iter().chain(extra_capabilities).map(to_json).collect();
 
-        // QEMU before 7.1 has no preemption. Admission ensures that both sides agree on it.
+        // QEMU before 7.1 does not know `postcopy-preempt`, so it is left out there. The control
+        // plane allows a post-copy only if both nodes have it or both lack it.
         let known = self.call("query-migrate-capabilities", Value::Null).await?;
         let is_preempt = |entry: &Value| entry["capability"] == "postcopy-preempt";
         if !items(&known).any(is_preempt) {

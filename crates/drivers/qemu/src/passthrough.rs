@@ -129,9 +129,9 @@ impl Passthrough for QemuHypervisor {
         let guest = self.guest(handle)?;
         let host = &self.shared.devices;
 
-        // After a failed unplug, nothing is released. The release below keeps only members of
-        // `devices`, so it would take the stuck device from a guest that still uses it. Devices
-        // that were already unplugged are released by a later call, or when the guest exits.
+        // A failed unplug must return before `release_except`, which would take the stuck device
+        // from a guest that still uses it. Devices that were already unplugged are then released by
+        // a later call, or when the guest exits.
         let wanted: Vec<String> = devices.iter().map(device_id).collect();
         for id in guest.host_device_ids().await?.iter().filter(|id| !wanted.contains(id)) {
             let guest = &guest;

@@ -54,9 +54,9 @@ impl PostCopy for QemuHypervisor {
 }
 
 impl Guest {
-    /// Switches to post-copy. The guest is paused here, not by QEMU's post-copy code: if the stream
-    /// breaks after its last byte, QEMU 10.0 resumes a guest that it paused itself, even though the
-    /// target is running.
+    /// Pauses the guest on the source, and switches its migration to post-copy. The pause is not
+    /// left to QEMU: if the stream breaks after its last byte, QEMU 10.0 resumes a guest that it
+    /// paused itself, even though the target is running.
     ///
     /// Returns `Ok` without switching if the transfer is about to complete, or has ended.
     pub(super) async fn start_post_copy(&self) -> Result<()> {
@@ -68,8 +68,8 @@ impl Guest {
         let sync_result = self.await_mirrors(|job| job.done >= job.total).await;
         let info = self.call("query-migrate", Value::Null).await;
 
-        // The transfer may have completed by now, so that the target runs the guest. If the run
-        // state cannot be read, the guest must therefore stay paused.
+        // The pre-copy may have completed meanwhile, and the guest must not run on both nodes. So
+        // it is not resumed if this query fails, or if it has left the state `paused`.
         if self.run_state().await? != "paused" {
             // After `stop`, any other state means that QEMU has reached the final pre-copy pass.
             tracing::debug!(uid = %self.handle.uid, "the migration ends without post-copy");

@@ -67,6 +67,7 @@ impl Shared {
         // `supported_machine` drops them.
         self.tuning_record(machine).write(&run)?;
         let mut machine = self.supported_machine(machine);
+        // For a test boot, which must not change the disks, this substitutes throwaway overlays.
         super::overlays::create(&mut machine, &run)?;
         let machine = &machine;
 
@@ -145,9 +146,9 @@ impl Shared {
             super::disk_source::link_sockets(run, drive)?;
         }
 
-        // A post-copy needs a userfaultfd device that the guest's user can open, and a second
-        // monitor. A pre-copy works without the device, so the start continues if it cannot be
-        // made.
+        // An incoming migration may become a post-copy. That needs a userfaultfd device that the
+        // guest's user can open, and an out-of-band monitor that works while QEMU is blocked on a
+        // missing page. A pre-copy works without the device, so a failure to make it is ignored.
         let private_userfaultfd = machine.incoming
             && user.is_some_and(|user| user::make_device(run.path(), user).is_ok());
         if machine.incoming {
@@ -165,6 +166,7 @@ impl Shared {
         let firmware = state_dir.firmware(machine.firmware, machine.uefi_loader.as_deref())?;
         state_dir.enroll_certificates(machine)?;
         let tpm_sockets = if machine.tpm { Some(tpm::sockets()?) } else { None };
+        // QEMU gets the `tpm` end of the socket pair, and the emulator gets the other.
         let (tpm, swtpm) = tpm_sockets.unzip();
 
         let key_pipes = key_pipes(machine)?;
@@ -189,7 +191,8 @@ impl Shared {
             tpm::start(&state_dir.tpm()?, &socket, log.try_clone().map_err(log_failed)?)?;
         }
 
-        // The next daemon needs both to adopt the process, so they are written before it exists.
+        // A restarted daemon needs the UUID and the epoch (the counter of the VM's node changes) to
+        // adopt the process, so they are written before it exists.
         run.write_epoch(machine.epoch)?;
         run.write_uuid(machine.smbios_uuid.unwrap_or(machine.uid))?;
 
