@@ -100,7 +100,8 @@ async fn watch_assignments(node: &Arc<Node>, watches: &mut Watches) -> Option<()
             changes = watches.assigned.next() => changes?,
             changes = watches.snapshots.next() => changes?,
             changes = watches.images.next() => changes?,
-            // Any VM may be waiting for a member to rejoin or be removed, so all are relisted.
+            // After a recovery from quorum loss, no VM starts until the absent members have
+            // rejoined, been fenced or been removed. A member's change may thus unblock any VM.
             changed = watches.members.next() => return changed.map(drop),
             changed = watches.own_node.next() => {
                 // The cluster may have fenced this node and continued without it. The caller
@@ -124,7 +125,7 @@ async fn watch_assignments(node: &Arc<Node>, watches: &mut Watches) -> Option<()
                 Change::Removed { key: object_key, .. } => {
                     node.actors.wake(&object_key);
                 }
-                // An entry of a stream changes no object.
+                // An entry in a log, such as the event stream, changes no object.
                 Change::Entry { .. } => {}
             }
         }

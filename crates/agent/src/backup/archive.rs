@@ -93,13 +93,17 @@ pub(crate) fn pending(volume: &Object<Volume>) -> Option<&VolumeArchive> {
 /// Performs the [`pending`] step of archiving a volume, and reports its result. A failed upload is
 /// such a result. After any other error, the caller must try again.
 ///
-/// Archiving uploads the volume to a backup repository (step `Stored`), and then deletes it from
-/// its pool (`Released`). When the volume has been restored to the pool (recalled), or the
-/// archiving is cancelled, the repository's copy is deleted (`Discarded`).
+/// The controller requests work by setting the archive's phase, and this node reports the step that
+/// it has completed:
+///
+/// * `Uploading`: copy the volume to a backup repository, and report `Stored` or `Failed`.
+/// * `Archived`: delete the pool's copy, and report `Released`.
+/// * `Discarding`: delete the repository's copy, and report `Discarded`. This follows a
+///   cancellation, or a recall, which restores the volume to its pool.
 pub(crate) async fn run(node: &Node, key: &Key, volume: &Object<Volume>) -> Result<()> {
     let Some(archive) = pending(volume) else { return Ok(()) };
     let uid = volume.meta.uid;
-    // Only a successful upload replaces `Failed`, so a failed one adds just its error.
+    // Before the upload there is no report. A new one says `Failed` until a step succeeds below.
     let initial = ArchiveProgress {
         id: archive.id,
         step: ArchiveStep::Failed,
@@ -135,8 +139,9 @@ pub(crate) async fn run(node: &Node, key: &Key, volume: &Object<Volume>) -> Resu
             progress.step = ArchiveStep::Released;
         }
         ArchivePhase::Recalling | ArchivePhase::Discarding => {
-            // `pending` never returns `Recalling`, so the pool has the data here. If that data came
-            // from a recall, the archive is deleted only if their size and encryption match.
+            // Only `Discarding` gets here, because `pending` filters out `Recalling`. If the last
+            // step was `Released`, the pool's data comes from a recall, and the archive is deleted
+            // only if that data matches it in size and encryption.
             if progress.step == ArchiveStep::Released {
                 mismatch = compare_recalled(node, key, volume, archive).await?;
             }
@@ -202,9 +207,9 @@ async fn delete_from_pool(
         return Ok(false);
     }
 
-    // The volume's data is removed from its status before the file is deleted, because this commit
-    // fails if the node's view is outdated. Another node may have recalled (restored) the volume
-    // into a shared pool meanwhile, and then the file is its only copy.
+    // This node's view may be outdated: another node may have recalled (restored) the volume into a
+    // shared pool, and the file is then its only copy. The commit that clears `status.data` fails
+    // if the archive has changed, so it must precede the deletion of the file.
     let txn = Txn::new().delete(key::section(key.as_str(), DATA));
     let txn = txn.require(report::unchanged(&state, &key::section(key.as_str(), ARCHIVE)));
     commit(node, &state, key, txn).await?;
@@ -335,8 +340,8 @@ async fn upload(
     let layers = disks::layers_of(node, &node.store.snapshot(), key, volume).await?;
     let original = volume_info::read(node, key, volume).await?;
     let disks = vec![CaptureDisk { layers, size: original.size, base_bitmap: None }];
-    // The driver exports disks by VM. Each volume needs its own export directory, so its UID stands
-    // for that of a VM. No guest has the volume open, and no dirty bitmap is created.
+    // The driver serves disks over NBD from a directory that is named after a VM. An archive has no
+    // VM, so the volume's UID is used. There is no guest, and no dirty bitmap is created.
     let capture =
         Capture { vm: uid, handle: None, disks, new_bitmap: String::new(), scratch_limit: None };
     let exported = driver(node)?.export(&capture).await.and_then(|mut exports| {
@@ -352,7 +357,8 @@ async fn upload(
     let streams = disks::Exports { view: export.view, bitmap: None, current: export.current };
 
     let store = async {
-        // The whole disk is read. The reason for that is not stored, so it is empty.
+        // `Rescan` reads the whole disk. Its text tells users why, but an archive does not store
+        // it.
         let input = disks::connect(&Name::new(DISK)?, Base::Rescan(""), streams).await;
         let mut request =
             BackupRequest::new(&archive.id.to_string(), &uid.to_string(), volume.name());

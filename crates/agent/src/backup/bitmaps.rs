@@ -81,7 +81,8 @@ impl Bitmaps<'_> {
             return Ok(Base::Rescan(reason));
         }
 
-        // Each bitmap that is rejected gives a more specific reason than this one.
+        // `reason` tells users why the whole disk is read. The bitmaps are tried newest first, and
+        // each unusable one for this repository replaces it with a more specific reason.
         let mut reason = match disk.layers.format {
             DiskFormat::Raw => "a raw disk keeps its dirty bitmap only while its guest runs",
             DiskFormat::Qcow2 => {

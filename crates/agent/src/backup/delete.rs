@@ -62,6 +62,7 @@ pub(super) async fn run(node: &Node, key: &Key, backup: &Object<Backup>) -> Resu
         }
     }
 
+    // This allows the object's removal, and clears the error of any earlier attempt.
     let txn = report::cleaned(node, &state, key, backup.meta.uid, DELETE_ERROR)?;
     commit(node, &state, key, txn).await
 }

@@ -52,11 +52,12 @@ pub(super) async fn run(node: &Node, state: &Snapshot, key: &Key) -> Result<()> 
     }
     node.progress.clear(uid);
 
-    // After a shutdown, the next daemon continues the scrub from its journal.
+    // A scrub, which verifies all of a project's backups in a repository, records its progress in a
+    // journal. It is removed unless the agent is shutting down: the next daemon resumes from it.
     if !node.shutdown.is_cancelled()
         && let Some(journal) = scrub_journal(node, uid)
     {
-        // Only a verification of a whole namespace (a scrub) writes one, so it is usually absent.
+        // Other jobs write no journal, so the file is usually absent.
         let _ = std::fs::remove_file(journal);
     }
     Ok(())
@@ -68,12 +69,14 @@ fn scrub_journal(node: &Node, job: Uuid) -> Option<PathBuf> {
 }
 
 impl JobRun<'_> {
-    /// Carries out the job's operation, and collects what it finds in `self.result`.
+    /// Carries out the job's operation on each namespace: the project's backups under one
+    /// encryption key. Collects the findings in `self.result`, and the IDs of the repository's
+    /// backups in `self.listed`.
     async fn perform(&mut self) -> Result<()> {
         let job = self.job;
 
         // A sync copies missing backups from another repository, and a repair replaces damaged data
-        // from one. A sync then scans, which finds the backups that the project does not list yet.
+        // from one. A sync then scans, which makes the copied backups known to the cluster.
         if let Some(from) = &job.spec.from {
             Box::pin(self.copy_from(from)).await?;
         }
@@ -92,8 +95,8 @@ impl JobRun<'_> {
                 for (key, namespace) in &namespaces {
                     self.prune(key, namespace).await?;
                 }
-                // A prune reports no list. It refuses to run if a known backup is missing, and
-                // leaves it to a scan to mark that backup as lost.
+                // A prune does not set `self.listed`. It refuses to run if a known backup is
+                // missing, and leaves it to a scan to mark that backup as lost.
                 return Ok(());
             }
         }
@@ -168,8 +171,8 @@ impl JobRun<'_> {
         let uid = self.job.meta.uid;
         let single_backup = spec.backup.as_ref().map(|name| self.id_of(name)).transpose()?;
 
-        // The journal lets a restarted job skip what it has already read. A repair changes the
-        // data, and must read it again, so it has no journal.
+        // The journal lets a restarted job skip what it has already read. A repair job also calls
+        // this, but gets no journal, because it may have rewritten that data before the restart.
         let can_resume = spec.operation == BackupOperation::Verify;
         let journal = if can_resume { scrub_journal(node, uid) } else { None };
         let transfer = transfer(spec.bandwidth);

@@ -37,6 +37,7 @@ pub(super) fn in_namespace(
             && backup.meta.deleting.is_none()
         {
             let description = format!("backup \"{}\"", backup.name());
+            // This covers the state `Missing` as well as `Damaged`.
             let is_damaged = backup.status.state != BackupState::Ready;
             known.insert(id.to_string(), Known { description, is_damaged });
         }

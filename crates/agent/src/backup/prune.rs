@@ -41,8 +41,9 @@ impl JobRun<'_> {
         Ok(())
     }
 
-    /// Runs the engine's prune, which refuses unless the repository lists every backup that the
-    /// cluster knows. An incomplete listing would make chunks in use look unused.
+    /// Runs one pass of garbage collection on `namespace`, the project's backups under the
+    /// encryption key `key`. It refuses unless the repository lists every backup that the cluster
+    /// knows, because an incomplete listing would make chunks in use look unused.
     async fn prune_once(&self, key: &Name, namespace: &Namespace) -> Result<PruneReport> {
         let spec = &self.job.spec;
         let read_known = || known::in_namespace(self.node, self.key, &spec.repository, key);
@@ -58,9 +59,9 @@ impl JobRun<'_> {
                 Err(error) => error,
             };
 
-            // Backups may have been deleted on purpose since they were read from the store. Give
-            // this node's copy of the store time to show that, and retry if it explains all missing
-            // ones.
+            // Another node may have just deleted the missing backups on request. Wait for this
+            // node's copy of the cluster state to catch up, and retry if it then expects none of
+            // them.
             if let EngineError::Unlisted(ids) = &error {
                 tokio::time::sleep(VIEW_DELAY).await;
                 let known = read_known()?;
@@ -90,6 +91,8 @@ fn explain(error: EngineError, repository: &Name, known: &BTreeMap<String, Known
                  is missing"
             ))
         }
+        // An empty listing is trusted only if it shows a marker file, which releases up to 0.2.0
+        // did not write.
         EngineError::EmptyListing => engine_error(error).hint(
             "restore the missing files; if release 0.2.0 deleted all backups, add --allow-empty",
         ),

@@ -74,9 +74,10 @@ impl Attempt<'_> {
         let result = self.store(&bitmaps, &disks, &mut closers).await;
         join_all(closers).await;
 
-        // A failed clean-up does not fail the backup. `create::run` tries again to remove the
-        // point-in-time view of the disks, and a later backup uses a leftover dirty bitmap only if
-        // the repository has the attempt that created it.
+        // The clean-up ends the point-in-time view of the disks, and keeps the new dirty bitmaps
+        // only if this attempt stored the backup. Its failure does not fail the backup:
+        // `create::run` tries again to end the view, and a later backup uses a leftover bitmap only
+        // if the repository has the attempt that created it.
         let is_stored_by_this_attempt =
             matches!(&result, Ok(AttemptOutcome::Stored(outcome)) if outcome.created);
         if let Err(error) = self.clean_up(&bitmaps, &disks, is_stored_by_this_attempt).await {
