@@ -80,9 +80,9 @@ pub(super) async fn apply(node: &Node, repair: bool) -> Failures {
     // The network loop inspects the host again when these change.
     applied.vxlan_peers.clone_from(&wanted.peers);
 
-    // A network that failed here keeps its failure until the next repair, even if this node no
-    // longer needs it. Otherwise two nodes that both fail would hand the role of the network's
-    // gateway back and forth without a pause.
+    // The driver retries the wanted networks. One that has failed and is no longer wanted keeps its
+    // failure until the next repair. Otherwise a node would look healthy as soon as it lost the
+    // role of the network's gateway, and two failing nodes would keep swapping that role.
     let mut earlier = std::mem::take(&mut applied.failures.networks);
     earlier.retain(|uid, _| !repair && wanted.networks.iter().all(|network| network.uid != *uid));
 
@@ -158,6 +158,8 @@ pub(crate) async fn prepare(node: &Node, vm: &Object<Vm>, machine: &Machine) -> 
         return Ok(());
     }
 
+    // Switch ports need privileges and programs on this host, which `check` tests. Their rules can
+    // be built only after the control plane has bound the ports to this node.
     if !needed.is_empty() {
         node.config.network.check()?;
         if timeout(BINDING_TIMEOUT, wait_for_ports(node, vm.meta.uid, &needed)).await.is_err() {
@@ -167,9 +169,9 @@ pub(crate) async fn prepare(node: &Node, vm: &Object<Vm>, machine: &Machine) -> 
         }
     }
 
-    // A forward is a NAT rule, and would take the traffic of a process that listens on the same TCP
-    // or UDP port of the host. A guest that is migrating here is not refused for that, and a
-    // simulated one takes no traffic.
+    // A port forward is a NAT rule, and would take the traffic of a host process on the same TCP or
+    // UDP port, so such a conflict is an error. An incoming migration is exempt, and gets its
+    // forwards only after the move. A simulated guest takes no traffic.
     if !machine.incoming && !node.config.host.simulated {
         let uid = vm.meta.uid.to_string();
         let ports = object::indexed::<Port>(&node.store.snapshot(), PORT_VM_INDEX, &uid);

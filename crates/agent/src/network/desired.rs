@@ -83,8 +83,8 @@ fn has_process(vm: &Object<Vm>) -> bool {
     runtime.is_some_and(|runtime| !matches!(runtime.state, VmState::Stopped | VmState::Failed))
 }
 
-/// The networks, floating IPs and confined guests that a node must have. Leaves out
-/// [`NodeNetworks::has_user_mode_guests`], which reads every VM of the node.
+/// The networks, floating IPs and confined guests that a node must have. The caller fills in
+/// `replication`, `encryption` and [`NodeNetworks::has_user_mode_guests`].
 pub(super) fn node_networks(state: &Snapshot, node: &Name, resolved: &Resolved) -> NodeNetworks {
     let mut desired = NodeNetworks {
         has_managed_networks: has_managed_networks(state),
@@ -112,7 +112,8 @@ pub(super) fn node_networks(state: &Snapshot, node: &Name, resolved: &Resolved) 
     }
 
     // A tenant's guest is confined: it cannot connect to the node's loopback addresses. One that is
-    // told to stop stays confined until its process has ended.
+    // told to stop stays confined until its process has ended. Only the metadata is decoded here,
+    // so that a VM with an unreadable spec is still confined.
     for vm_key in assigned_vms(state, node) {
         let Ok(Some(MetaOnly { meta })) = state.read::<MetaOnly>(vm_key.as_str()) else { continue };
         if is_confined(&meta) && may_run(state, &vm_key) {
@@ -177,7 +178,8 @@ impl Builder<'_> {
             routed.iter().flat_map(|other| ports_on(state, other.uid)).collect();
 
         let gateway = network.status.gateway.as_ref().and_then(|gateway| gateway.node.as_ref());
-        // A port counts on both nodes while its VM migrates.
+        // This node routes between the router's networks if it has a port on any of them. A port
+        // counts on both nodes while its VM migrates.
         let is_here = |port: &Object<Port>| port.status.binding.nodes().any(|other| other == node);
         let is_routing = ports.iter().chain(&routed_ports).any(is_here);
         if !is_routing {
@@ -196,6 +198,8 @@ impl Builder<'_> {
             return Ok(());
         };
 
+        // The network also needs node-wide rules: the accepted senders of VXLAN packets, and NAT
+        // for its floating IPs and port forwards.
         self.add_members(desired, &members);
         self.add_translations(desired, network.meta.uid, gateway, &ports);
 

@@ -52,16 +52,15 @@ pub(super) fn peers(
         }
     };
 
-    // A managed network is an overlay across all nodes. Each one lists all cluster members, so the
-    // first list is enough. It has no data addresses; the loop over `links` replaces the entries of
-    // the peers that need one.
+    // Every overlay network lists all cluster members, so the first non-empty list is enough.
     let mut lists = network_keys(state).into_iter().map(|key| desired::underlay(state, &key));
     for member in lists.find(|members| !members.is_empty()).unwrap_or_default() {
         add(&member.node, &member.address, member.wireguard_key, None);
     }
 
     // `links` are the connections of replicated volumes. They use the separate data network only if
-    // both nodes have an address in it.
+    // both nodes have an address in it. A peer that was added above is replaced, so that it gets
+    // that address.
     let own = object::get::<Member>(state, None, node.as_str()).ok().flatten();
     let has_data_address = own.is_some_and(|own| own.status.data_address.is_some());
     for link in links {

@@ -84,6 +84,9 @@ async fn reconcile(node: &Node, state: &Snapshot, rollbacks: &mut Rollbacks) -> 
     let uplinks = read_all(state)?;
     let desired: Vec<_> =
         uplinks.iter().map(|uplink| desired_uplink(node, state, uplink)).collect::<Result<_>>()?;
+
+    // The driver only repairs the settings that are in effect. Changed settings go through a trial
+    // below, which undoes them if they cut the node off.
     let observed = match node.config.network.uplinks() {
         Some(driver) => driver.reconcile(desired.clone()).await,
         None => Err(Error::unsupported("the node cannot configure its host's links")),

@@ -97,8 +97,8 @@ impl Certificates {
             let keys = plain.strip_prefix(&secret_prefix(context.balancer.meta.uid));
             let keys = keys.and_then(|keys| serde_json::from_str::<IssuedKeys>(keys).ok());
             let keys = keys.ok_or_else(|| Error::internal("the issued key cannot be read"))?;
-            // An older load balancer has an ACME account of its own, which is stored with the key.
-            // The field is empty for one that uses its project's account.
+            // A load balancer that predates per-project ACME accounts stores its own account with
+            // the key, and renewals keep using it. The field is empty for any other.
             if self.own_account.is_none() && !keys.account.is_empty() {
                 self.own_account = Some(keys.account);
             }
@@ -241,7 +241,9 @@ impl Certificates {
         self.error = Some(format!("the ACME order failed: {message}; next attempt at {next}"));
     }
 
-    /// Stores an issued certificate with its encrypted key, unless the load balancer has moved.
+    /// Stores an issued certificate, with its key and the load balancer's own ACME account, if any,
+    /// in one encrypted secret. Fails if the placement has changed since `context.state`, because
+    /// the load balancer may now be on another node.
     async fn store(&mut self, context: &Context<'_>, certificate: &Certificate) -> Result<()> {
         let Context { node, state, key, balancer } = *context;
         let account = self.own_account.clone().unwrap_or_default();

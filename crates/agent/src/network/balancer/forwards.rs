@@ -152,7 +152,7 @@ fn local_guest(node: &Node, state: &Snapshot, key: &Key) -> Result<Option<(Handl
 
 /// Forwards a free host port to a port of the guest. The host ports to try come from a hash of the
 /// guest and its port, so a call that was interrupted before its report chooses the same port again
-/// instead of leaking one.
+/// instead of leaking one. The driver accepts a forward that the guest already has.
 async fn add_forward(
     node: &Node,
     state: &Snapshot,

@@ -94,14 +94,16 @@ impl Runner {
             return Ok(POLL_INTERVAL);
         }
 
-        // The proxy refuses listeners whose port or address it cannot use. Unless they have worked
-        // before, they are not tried again until the spec changes: a later attempt could take the
-        // port of a program that is just restarting.
+        // If the proxy has refused this spec's port or address, and these listeners have never
+        // worked, the refusal stands until the spec changes. Another attempt could take the port of
+        // a program that is just restarting.
         if let Some(refusal) = self.final_refusal(&context)? {
             store_report(&context, &refusal, events::for_new_report(balancer, &refusal)).await?;
             return Ok(POLL_INTERVAL);
         }
         self.refusal = None;
+
+        // `remove` needs the timeout, and may run after the spec has been deleted.
         self.drain_timeout = balancer.spec.drain_timeout.0;
 
         let address = placement.address.parse().map_err(|_| Error::internal("invalid address"))?;
