@@ -121,8 +121,9 @@ async fn reconcile(node: &Arc<Node>, slot: &ActorSlot) -> Result<Next> {
         return Ok(Next::Idle);
     }
 
-    // A search, which follows a restore of the cluster's state, and a move both settle which pool
-    // has the data. So even a deletion waits for them.
+    // The spec may name the wrong pool during a move, and after a restore of the cluster's state
+    // until this node has searched its pools for the volume. Even a deletion waits for these two,
+    // because it could otherwise leave the data behind.
     if volume.status.search_requested_at.is_some() {
         super::volume_search::run(node, &state, slot.object_key(), &volume).await?;
         return Ok(Next::Idle);
@@ -289,7 +290,8 @@ fn report_txn(
     data: &VolumeData,
 ) -> Result<Txn> {
     let mut txn = report::section(state, key, SECTION, data)?;
-    // The volume may have been assigned to another node, which has no file yet.
+    // The commit must fail if the volume was assigned to another node meanwhile: `data` describes
+    // this node's file, and the other node has none yet.
     let location = key::section(key.as_str(), "location");
     txn.preconditions.push(report::unchanged(state, &location));
 
@@ -371,7 +373,9 @@ async fn ensure(
     })))
 }
 
-/// Creates the disk with its first content: zeros, an image, another volume or a backup.
+/// Creates the disk with its first content: zeros, an image, another volume or a backup. The disk
+/// is usable only if the result is `Complete`: a clone's source can be in use, and a clone or a
+/// restore can be cancelled.
 async fn create_disk(
     node: &Arc<Node>,
     slot: &ActorSlot,
@@ -478,8 +482,8 @@ pub(crate) async fn grow(
             // The actors of the copies enlarge the DRBD device that holds the image.
             replicas.wait_for_capacity(uid, size).await?;
         } else if matches!(source, DiskSource::Block(_)) && format == DiskFormat::Raw {
-            // The hypervisor cannot enlarge a device; it only announces the new size, which the
-            // pool may have rounded up. A raw device is grown without an encryption key.
+            // The hypervisor cannot enlarge a block device, so the pool does that first, and may
+            // round the size up. It needs no key, because raw volumes are never encrypted.
             size = pool.volumes().grow_volume(uid, format, size, None).await?;
         }
 
@@ -488,7 +492,8 @@ pub(crate) async fn grow(
         }
     }
 
-    // There is no guest, or `grow` has returned `None` because the guest does not have this disk.
+    // There is no guest, or `resize.grow` has returned `None` because the guest does not have this
+    // disk. The volume's lock keeps a guest from starting while the pool resizes it.
     let key = volume_key::open(node, &object_key_of(state, volume)?, volume).await?;
     pool.volumes().grow_volume(uid, format, size, key.as_ref()).await
 }

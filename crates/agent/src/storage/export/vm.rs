@@ -52,10 +52,12 @@ pub(crate) async fn as_image_source(
     Ok(PoolImageSource::Upload { length: Some(size.0), content: bytes })
 }
 
-/// Builds the bundle, after waiting for an export slot and for the locks of the VM's volumes.
+/// Packs a stopped VM, or a snapshot of a VM, into a bundle: one archive with its configuration and
+/// disks. `identity` says whether that keeps the VM's NICs, cloud-init data and firmware state.
 ///
-/// The disks are staged in temporary files, so the locks are released on return. The slot is held
-/// until the content has been read or dropped.
+/// It first waits for an export slot and for the locks of the VM's volumes. The disks are staged in
+/// temporary files, so the locks are released on return. The slot is held until the content has
+/// been read or dropped.
 async fn export_bundle(
     node: &Arc<Node>,
     vm: &Object<Vm>,

@@ -66,8 +66,8 @@ pub(crate) fn missing(
         let Some(image) = object::get::<Image>(state, Some(project_of(key)?), name)? else {
             continue;
         };
-        // The VM's own image is needed only if it is a bundle or a container image. For a plain
-        // disk image, the VM's volume is enough.
+        // The VM's own image is needed only if it is a container image or a bundle, which can hold
+        // a kernel for direct boot. For a plain disk image, the VM's volume is enough.
         let is_needed = drive.is_some() || is_needed_at_boot(&image);
         if is_needed && let Some(absent) = check_missing(node, state, key, &image)? {
             missing.push(Missing { drive, ..absent });
@@ -172,8 +172,8 @@ pub(super) async fn reconcile(
         return Ok(());
     }
     if own_copy.is_some_and(|copy| copy.ready.is_some()) {
-        // If the commit of that report returned an error but was stored, the VMs and volumes that
-        // wait for the image have not been woken yet.
+        // The commit that marked the copy as ready may have been stored although it returned an
+        // error. That pass then ended without waking the VMs and volumes that wait for the image.
         return wake_users(node, image);
     }
 
@@ -208,7 +208,8 @@ pub(super) async fn reconcile(
     wake_users(node, image)?;
 
     if fetched.is_err() {
-        // Waiting actors wake this one each time they reconcile; that must not shorten the delay.
+        // The caller's back-off ends at any wake-up, and waiting VMs and volumes wake this actor on
+        // each of their passes. This sleep ignores them, so the fetch is not retried at once.
         tokio::select! {
             () = sleep(RETRY_DELAY) => {}
             () = wait_for_deletion(node, slot, uid) => {}

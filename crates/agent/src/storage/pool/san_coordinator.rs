@@ -141,7 +141,8 @@ impl Coordinator for StoreCoordinator {
         Holder { node: self.node.to_string(), boot_id: self.boot_id.clone() }
     }
 
-    /// Takes the pool's metadata lock. Fails if one other node keeps it for [`LOCK_TIMEOUT`].
+    /// Takes the pool's metadata lock. Fails if the same other node keeps it for [`LOCK_TIMEOUT`].
+    /// The lock excludes only other nodes; the caller excludes this node's tasks with a lock file.
     async fn lock(&self) -> Result<()> {
         // The owner that this call is waiting for, and since when.
         let mut waiting: Option<(Name, Instant)> = None;
@@ -155,8 +156,9 @@ impl Coordinator for StoreCoordinator {
 
             let lock = self.read(&state)?;
             let Some(owner) = lock.owner.clone().filter(|owner| *owner != self.node) else {
-                // The lock is free, or already this node's. `write` returns `false`, after a short
-                // delay, if the record has changed since `state`.
+                // The lock is free, or already this node's. It is written in both cases, so that a
+                // delayed commit of an earlier `unlock` fails. `write` returns `false`, after a
+                // short delay, if the record has changed since `state`.
                 waiting = None;
                 if self.write(&state, SanLock { owner: Some(self.node.clone()), ..lock }).await? {
                     return Ok(());

@@ -134,10 +134,10 @@ impl Actor {
         self.changes = Some(drbd.watch(uid));
         let copy = &drbd.observe(uid).await?;
 
-        // Only the intended primary times how long its peer has been disconnected, and measures the
-        // qcow2 image so that the DRBD device can grow before the image fills it. It stops when its
-        // copy is being removed, because measuring opens the device, which would fail each
-        // demotion.
+        // Only the intended primary times how long its peer has been disconnected. Once promoted,
+        // it also measures the qcow2 image, so that the DRBD device can grow before it is full. A
+        // copy that is being removed does neither: measuring opens the device, and DRBD cannot
+        // demote an open device.
         let is_location = volume.status.location.iter().any(|location| location.node == *here);
         let is_active = is_location && placement.nodes.contains(here);
         let active_resource = if is_active { copy.resource.as_ref() } else { None };
@@ -243,7 +243,9 @@ impl Actor {
         u8::try_from(done - done % PERCENT_STEP).ok()
     }
 
-    /// Takes the first step that is not throttled, or else brings the report up to date.
+    /// Takes the most urgent step that is due for this node's copy, skipping those that are in a
+    /// back-off after a recent attempt. If there is none, it stores the copy's report if that has
+    /// changed, and returns when to look again.
     async fn advance(
         &mut self,
         context: Context<'_>,
@@ -278,7 +280,9 @@ impl Actor {
             return Ok(context.retry_after(&error));
         }
 
-        // `Commit` and `FencePeer` carry a new replica set, which the commit above has stored.
+        // `Commit` and `FencePeer` carry a new replica set: the list of copies that have every
+        // acknowledged write. The commit above has stored it, so a peer is out of the set before
+        // the fence lets this node write without it.
         match step {
             // The set also carries the result of the last verification.
             Step::Commit(set) if set.verification != view.set.verification => {
@@ -439,8 +443,8 @@ impl Context<'_> {
         let mut own = own.clone();
         // A stale primary is one outside the replica set. If it has a disk when a rebooted peer
         // connects, DRBD completes the suspended writes on that disk alone, and the peer misses
-        // them. Such a peer therefore connects only while this node reports a failed disk.
-        // Reporting `Detached` before the attach keeps it from connecting.
+        // them. Such a peer therefore connects only while this node reports its disk as failed.
+        // `Detached` does not count as failed, so reporting it first makes the peer wait.
         if matches!(step, Step::Do(Action::Attach { .. })) && own.is_primary && view.is_stale() {
             own.disk = ReplicaDisk::Detached;
         }

@@ -77,8 +77,8 @@ pub(super) enum Step {
 }
 
 /// The steps that are due for this node's copy, the most urgent first. Each rule returns at most
-/// one. The actor skips throttled steps, so each is safe whether or not those before it have been
-/// taken.
+/// one. The actor skips a step that is in a back-off, so no rule may assume that the steps before
+/// its own have been taken.
 pub(super) fn due_steps(view: &View<'_>) -> Vec<Step> {
     let mut steps = Vec::new();
     if !view.is_placed_here() {
@@ -86,8 +86,9 @@ pub(super) fn due_steps(view: &View<'_>) -> Vec<Step> {
         return steps;
     }
 
-    // The fence lets this node write without its peer, so it must be gone before the peer joins the
-    // replica set. The set is therefore not updated while the fence has yet to be cleared.
+    // The fence is a local mark that lets this node write without its peer. It must be cleared
+    // before the peer joins the replica set, which lists the copies with every acknowledged write.
+    // So the set is not updated while `clear_fence` is due.
     steps.extend(clear_fence(view).or_else(|| update_set(view)));
 
     // These come early, because a guest's suspended writes and failovers wait for them. There is no
@@ -405,7 +406,8 @@ fn add_to_set(view: &View<'_>) -> Option<ReplicaSet> {
 /// DRBD suspends a primary's writes when it loses its peer. Fencing removes the peer from the
 /// replica set, which lists the *current* copies: those with every acknowledged write.
 fn fence_peer(view: &View<'_>, resource: &Resource) -> Option<Step> {
-    // Blocks that a verification found to differ are repaired by disconnecting and reconnecting.
+    // A connected peer is fenced too if a verification has found blocks that differ: their repair
+    // takes a reconnection, during which the guest must be able to write.
     let must_write_alone = view.peer_connection().is_none() || view.needs_repair(resource);
     if !view.is_location || !view.has_usable_data(resource) || !must_write_alone {
         return None;
@@ -427,8 +429,9 @@ fn fence_peer(view: &View<'_>, resource: &Resource) -> Option<Step> {
         return None;
     }
 
-    // A secondary may have lost its last writes in a reboot, and must not take over alone. An empty
-    // set means that no copy is known to be current; DRBD decides once both are connected.
+    // If this host has rebooted since it was a secondary, its copy may lack the last writes, and
+    // must not take over alone. It empties the set instead, which means that no copy is known to be
+    // current; DRBD decides once both are connected.
     if view.may_lack_unflushed_writes() {
         return Some(Step::Commit(view.with_current(&[])));
     }
@@ -507,8 +510,8 @@ fn disconnect(view: &View<'_>, resource: &Resource) -> Option<Step> {
     // fenced first, so that the guest can write while it is disconnected.
     let is_repairing = view.needs_repair(resource) && view.copy.is_peer_fenced;
 
-    // While it is connected to a primary with an unfinished resync, DRBD attaches only a disk with
-    // the generation of that resync.
+    // While it is connected to a primary with an unfinished resync, DRBD attaches only a disk whose
+    // data generation UUID is that of the resync. So this node disconnects before it attaches.
     let blocks_attach = attach_disk(view).is_some()
         && view.is_peer_primary()
         && view.peer_disk() == Some(DiskState::Inconsistent);
@@ -617,7 +620,8 @@ fn extend_disk(view: &View<'_>) -> Option<Step> {
     None
 }
 
-/// Gives the logical volume to DRBD: after its creation, after a boot, and after an I/O error.
+/// The step that attaches the logical volume as DRBD's backing disk: after its creation, after a
+/// boot, and after an I/O error. `None` if there is nothing to attach, or that is not safe yet.
 fn attach_disk(view: &View<'_>) -> Option<Step> {
     let is_attached = view.disk().is_some_and(|disk| disk != DiskState::Diskless);
     let has_logical_volume = view.copy.size.is_some();
@@ -638,17 +642,17 @@ fn attach_disk(view: &View<'_>) -> Option<Step> {
         return None;
     }
 
-    // A condition is checked when the action runs, because that takes access to the disk.
+    // The attach fails unless its condition holds. The action checks that, because it takes I/O.
     let condition = match view.resource().map(|resource| resource.link) {
         // `depends_on_peer` means a diskless primary whose peer has the data. After an unfinished
-        // resync, DRBD refuses to connect it until its disk is attached. That disk is marked as
-        // inconsistent, so DRBD cannot take it for an up-to-date one.
+        // resync, DRBD refuses to connect it until its disk is attached. The condition requires the
+        // disk to be marked as inconsistent, so that DRBD cannot take it for an up-to-date one.
         Some(Link::StandAlone) if view.depends_on_peer() => Some(AttachCondition::UnfinishedResync),
         // In any other case, a primary that works on its peer's disk does not attach its own: if
         // the link failed meanwhile, DRBD would wait for the guest's suspended writes forever.
         _ if view.depends_on_peer() => return None,
-        // A copy outside the set is resynced at once, which would fail the disk again in a full
-        // thin pool.
+        // A connected copy outside the set is resynced at once. That needs free space in the thin
+        // pool, or the disk would fail again.
         Some(Link::Connected(_)) if view.is_stale() => Some(AttachCondition::FreeSpace),
         _ => None,
     };
