@@ -82,8 +82,8 @@ impl Namespace {
     /// chunks to new packs. It deletes those marked by an earlier run that no writer can still use.
     /// Freeing space therefore takes two runs, [`PruneOptions::grace`] apart.
     ///
-    /// Fails without deleting any pack if a backup object or a map node is damaged or absent, because
-    /// its chunks are then unknown. In a full repository, a run does as much as fits.
+    /// Fails without deleting any pack if a backup object or one of its map nodes, which list its
+    /// chunks, is damaged or absent. In a full repository, a run does as much as fits.
     pub async fn prune(&self, options: &PruneOptions) -> Result<PruneReport> {
         // Prune writes packs, so it holds a lease like any writer. An early return drops the
         // session, which releases the lease. The survey revokes expired leases, and finds the marks
@@ -96,7 +96,9 @@ impl Namespace {
         // period has passed. Other packs can only be marked by this run.
         let mut due = self.list_due_marks(&survey, options.grace).await?;
 
-        // Without the index, each backup that is committed meanwhile would need a new scan.
+        // The stored index locates chunks without a scan, which reads the table of every pack. If
+        // it stayed incomplete, each backup that is committed during this run would need a new
+        // scan.
         if !segment::list(self).await?.is_complete {
             // A rebuild normally skips the packs of running writers, which index their own. This
             // one skips none, because a writer may have started before the repository had an index.
@@ -123,8 +125,8 @@ impl Namespace {
         }
         let references = references?;
 
-        // A pack that counts as unused may have the last intact copy of a chunk, if another pack
-        // was found damaged since the scan. `MISSING_CHUNKS` is a flag, and names no pack.
+        // Only one copy of a chunk counts as used. If its pack was found damaged since the scan, an
+        // unused pack may have the last intact copy. `MISSING_CHUNKS` is a flag, and names no pack.
         let damaged = list_names(self, DAMAGED).await?;
         if damaged.difference(&scan.index.damaged).any(|name| name != MISSING_CHUNKS) {
             tracing::warn!(namespace = ?self, "this prune deletes no pack: new damage was found");
@@ -209,8 +211,9 @@ impl Namespace {
     ///
     /// It works on a few packs at a time, so that it makes progress with little free space.
     ///
-    /// `due` has the packs whose mark every writer has seen and whose grace period has passed, so
-    /// no running backup reuses them. `copy_used_chunks` makes the copies durable first.
+    /// `due` has the packs that an earlier run marked and that no running backup reuses. They can
+    /// still have used chunks, if a writer reused them before they were marked. `copy_used_chunks`
+    /// makes the copies durable before such a pack is deleted.
     async fn repack(
         &self,
         writer: &mut PackWriter,
@@ -272,8 +275,9 @@ impl Namespace {
             return Err(Error::Unlisted(unlisted));
         }
 
-        // An empty listing would make every pack unused. It is trusted only if it shows the marker,
-        // a hidden object that is stored among the backups for this purpose.
+        // An empty listing would let prune delete all data, but may come from an incomplete copy of
+        // the repository. The marker, a hidden object that is stored among the backups and outlasts
+        // them, shows that their directory is present.
         if ids.is_empty() && !scan.packs.is_empty() {
             let objects = self.list_with_hidden(BACKUPS).await?;
             if objects.iter().all(|object| object.name != LISTING_MARKER) {
@@ -289,8 +293,9 @@ impl Namespace {
         Ok(ids.into_iter().collect())
     }
 
-    /// Finds the scanned chunks that any backup needs, and records whether some are missing.
-    /// `earlier_backups` were listed before the scan, which must therefore have all their chunks.
+    /// Finds the scanned chunks that any backup needs, and sets or clears the repository's
+    /// `MISSING_CHUNKS` flag. While it is set, a new backup looks up the chunks that it inherits
+    /// from its parent, instead of assuming that they exist.
     async fn find_references(
         &self,
         scan: &Arc<PackScan>,
@@ -300,8 +305,8 @@ impl Namespace {
         let listed = self.list_completely(scan, options).await?;
         let mut references = References::new(self, scan);
 
-        // While the flag `MISSING_CHUNKS` is set, a new backup looks up the chunks that it inherits
-        // from its parent, instead of assuming that they exist.
+        // `earlier_backups` were committed before the scan, so any of their chunks that it did not
+        // find is really missing.
         references.add_backups(earlier_backups, &options.expected).await?;
         if references.has_missing {
             if !scan.index.damaged.contains(MISSING_CHUNKS) {

@@ -52,8 +52,9 @@ impl Namespace {
         Ok(report)
     }
 
-    /// Repairs one backup if necessary, and returns whether it is intact now. Adds the size of the
-    /// new packs to `stored_bytes`.
+    /// Verifies one backup, and replaces its damaged or missing data from `source`, a replica in
+    /// another repository. Returns whether the backup is intact now. Adds the size of the new packs
+    /// (objects that store chunks) to `stored_bytes`.
     async fn verify_and_repair(
         &self,
         source: &Self,
@@ -71,7 +72,8 @@ impl Namespace {
         }
 
         tracing::info!(namespace = ?self, backup = id, from = ?source, "repairing a backup");
-        // Damage to the chunks that a map node lists is found only once that node is repaired.
+        // A damaged map node (a stored list of chunks) hides the damage to its chunks until it is
+        // repaired, so several passes may be needed.
         for _ in 0..REPAIR_PASSES {
             let written_bytes = self.repair_backup(source, id, transfer).await?;
             *stored_bytes += written_bytes;
@@ -130,8 +132,9 @@ impl Namespace {
         if let Some(nodes) = readable(self.nodes_of(id).await)? {
             let are_readable = repair_nodes(&mut copier, nodes.clone()).await?;
             if !are_readable {
-                // A source of format 1 has no stored nodes to copy. They are rebuilt from its
-                // backup object, and then their chunks can be repaired.
+                // If `source` has repository format 1, its nodes are inside its backup object, so
+                // they could not be copied. Once they are stored from there, their chunks can be
+                // repaired.
                 store_inline_nodes(&mut copier, id).await?;
                 repair_nodes(&mut copier, nodes).await?;
             }
@@ -144,11 +147,12 @@ impl Namespace {
         }
 
         // The repair fails if its lease has expired, because prune may then delete the packs
-        // (objects with chunks) that it wrote or reused. Under S3 Object Lock, these must also be
-        // locked for as long as the backup is. `until` is `None`, and nothing is locked, if the
-        // backup is absent or has no active lock.
+        // (objects with chunks) that it wrote or reused.
         let writer = copier.writer;
         writer.session.check_lease().await?;
+
+        // Under S3 Object Lock, those packs must be locked for as long as the backup is. Nothing is
+        // locked if the backup is absent or has no active lock.
         let until = optional(self.locked_until(id).await)?.flatten();
         let until = until.filter(|until| *until > SystemTime::now());
         self.lock_data(writer.take_packs_to_lock(), until).await?;

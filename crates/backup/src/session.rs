@@ -37,7 +37,8 @@ pub(crate) struct SessionSurvey {
 }
 
 impl Session {
-    /// Takes a lease, publishes the marks that exist now, and starts the heartbeat.
+    /// Starts a writer's session: takes a lease, and starts its heartbeat. The lease keeps prune
+    /// from deleting the packs (objects that store chunks) that the writer creates or reuses.
     ///
     /// A mark announces that prune will delete a pack, and a writer that has seen it does not reuse
     /// that pack. The session's state object lists those marks, and the heartbeat rewrites it.
@@ -90,7 +91,8 @@ impl Session {
         self.check_lease().await?;
 
         if let Some(lock) = self.namespace.storage().object_lock() {
-            // Prune cannot delete locked packs, so the lease no longer matters.
+            // The lease needs no second check here: locking fails if prune has deleted a pack, and
+            // prune cannot delete a pack that is locked.
             let until = SystemTime::now() + lock.period();
             self.namespace.lock_data(packs, Some(until)).await?;
             return lock.put_locked(&self.namespace.path(BACKUPS, id), object, until).await;
@@ -135,7 +137,8 @@ impl Session {
     pub async fn survey(&self, timeout: Duration) -> Result<SessionSurvey> {
         let objects = self.namespace.list_objects(SESSIONS).await?;
 
-        // Only the storage's times are compared, so a node's wrong clock cannot revoke a lease.
+        // `now` is the start of this session by the storage's clock, so that a node's wrong clock
+        // cannot revoke a lease.
         let own_lease = objects.iter().find(|object| object.name == self.id);
         let now = own_lease.ok_or(Error::LeaseExpired)?.modified;
 

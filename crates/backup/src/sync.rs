@@ -25,9 +25,11 @@ pub struct SyncReport {
 }
 
 impl Namespace {
-    /// Copies the backups that `target` lacks, oldest first: all, or those in `only`. The target is
-    /// a namespace of the same key in another repository. Chunks are verified on the way, and a
-    /// copy is pinned if its original is. Nothing is deleted from the target.
+    /// Copies the backups that `target` lacks, oldest first: all, or those in `only`. Fails unless
+    /// `target` is in another repository and has the same encryption key.
+    ///
+    /// Chunks are verified on the way, and a copy is pinned (protected from deletion) if its
+    /// original is. Nothing is deleted from the target.
     pub async fn sync_to(
         &self,
         target: &Namespace,
@@ -157,14 +159,15 @@ impl<'a> Copier<'a> {
         }
     }
 
-    /// Copies a backup's chunks, and then commits it. Returns false if the target has got the
-    /// backup meanwhile. The nodes shared with `parent`, a backup in the target, are not read.
+    /// Copies a backup's chunks, and then commits it. Returns false if another writer has committed
+    /// it meanwhile. The data shared with `parent`, a backup in the target, is skipped.
     async fn copy_backup(&mut self, id: &str, parent: Option<&String>) -> Result<bool> {
         let backup = self.read_backup(id).await?;
         let mut nodes = backup.maps.concat();
 
-        // A map node lists the chunks of one part of a disk. Only a node that is stored outside the
-        // backup object has an id, and can be shared. An unreadable parent shares nothing.
+        // A map node lists the chunks of one part of a disk. The nodes that the parent has too move
+        // from `nodes` to `inherited`, and are not copied. They are matched by id, which a node
+        // inside the backup object lacks. An unreadable parent shares nothing.
         let mut inherited = Vec::new();
         if let Some(parent) = parent
             && nodes.iter().any(|node| node.id().is_some())
@@ -172,8 +175,6 @@ impl<'a> Copier<'a> {
         {
             inherited.push(shared);
         }
-        // `take_shared_nodes` has removed any shared nodes from `nodes`. Their chunks are not
-        // copied, so `commit` checks that the parent is still usable.
         self.copy_nodes(nodes).await?;
 
         // A pin protects a backup from deletion. It is set before the commit, so that the copy
@@ -182,6 +183,7 @@ impl<'a> Copier<'a> {
             self.writer.namespace.set_pinned(id, true).await?;
         }
 
+        // `commit` checks that the inherited data is still usable.
         match self.writer.commit(id, backup.object.clone(), inherited).await {
             // Some of the parent's data is missing, damaged or about to be pruned. The second
             // attempt goes through all nodes, and inherits nothing.

@@ -59,8 +59,9 @@ struct Verifier<'a> {
 }
 
 impl Namespace {
-    /// Reads all data of one backup. If it finds damage, it also names the other backups that
-    /// this damage affects. Later backups do not use the damaged packs.
+    /// Reads and verifies all data of one backup. Damage is flagged in the repository, so that
+    /// later backups do not reuse that data, and the report names the other backups that it
+    /// affects.
     pub async fn verify(&self, id: &str, transfer: &Transfer) -> Result<VerifyReport> {
         // The map nodes list the backup's chunks. `None` means that the backup object is damaged,
         // which `check_backup` reports below.
@@ -79,11 +80,14 @@ impl Namespace {
             return Ok(VerifyReport { checked_backups: 1, ..verifier.report });
         }
 
-        // Only a scan finds every other copy. Backups are listed first, so it has all their packs.
+        // The other copies are found by a scan, which reads the table of every pack. Backups are
+        // listed first, because one that is committed after the scan would seem to lack chunks.
         tracing::debug!(backup = id, "scanning all packs to verify a backup");
         let mut others = self.backup_ids().await?;
         others.retain(|other| other != id);
-        // Without nodes, the empty list selects no pack, whereas `None` would select all of them.
+
+        // `check_packs` scans, and reads the packs with this backup's chunks. Without nodes, the
+        // empty list selects no pack, whereas `None` would select all of them.
         let mut checker = verifier.check_packs(Some(&nodes.unwrap_or_default())).await?;
         verifier.check_backup(&mut checker, id).await?;
 
@@ -182,8 +186,11 @@ impl<'a> Verifier<'a> {
         }
     }
 
-    /// Reads these packs in full, and records their damage. Returns false if one has been deleted
-    /// since it was listed; prune may have moved its chunks.
+    /// Reads these packs (objects that store chunks) in full. Adds the damaged ones to the report,
+    /// and flags them in the repository so that later backups do not reuse them.
+    ///
+    /// Returns false if a pack has been deleted since it was listed. Prune may have moved its
+    /// chunks, so the caller must locate them again.
     async fn read_packs(&mut self, packs: Vec<PackRef>) -> Result<bool> {
         self.transfer.progress.add_total(packs.iter().map(|pack| pack.size).sum());
 

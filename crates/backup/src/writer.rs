@@ -84,8 +84,9 @@ impl BackupWriter {
     /// Writes a backup object. Returns false if one with this id exists.
     ///
     /// `inherited` are the parts of the backup that reuse the chunks of an earlier backup, their
-    /// parent. Prune keeps those chunks only while the parent exists. The parent is therefore
-    /// checked both before and after the write.
+    /// parent. Until the new object exists, only the parent keeps prune from deleting those chunks,
+    /// so it is checked both before and after the write. Fails with [`Error::ParentUnusable`] if
+    /// they cannot be reused.
     pub async fn commit(
         &mut self,
         id: &str,
@@ -94,9 +95,10 @@ impl BackupWriter {
     ) -> Result<bool> {
         self.packs.flush().await?;
 
-        // A part is trusted if its chunks can be assumed to exist, which needs at least an existing
-        // parent and no known damage. Every chunk of the other parts is looked up here.
+        // `check_inherited` returns the parts whose chunks it assumes to exist, because the parent
+        // does and no damage is known. It looks up every chunk of the other parts.
         let trusted = self.check_inherited(inherited).await?;
+
         // A sample of each trusted part detects the loss of many packs at a fixed cost.
         for part in &trusted {
             self.check_present(&part.parent, part.sample()).await?;

@@ -66,16 +66,19 @@ impl Drop for DemandFetch<'_> {
 }
 
 impl Namespace {
-    /// Opens a disk of a backup for a running guest. It is like [`Self::open_disk_without`], but
-    /// prefetches by profiles, which record the order of the reads in earlier boots. `lost` has the
-    /// byte ranges that are known to be damaged, which read as zeros.
+    /// Opens a disk of a backup for a running guest. `lost` has the byte ranges that are known to
+    /// be damaged, which read as zeros.
+    ///
+    /// The reader prefetches data by profiles, which record the order of the reads in earlier
+    /// boots. A background task periodically saves the profile of this boot to the repository.
     pub async fn open_disk_for_guest(
         &self,
         id: &str,
         disk: &str,
         lost: &[Range<u64>],
     ) -> Result<PrefetchingReader> {
-        // The name leaves out the backup's id, so all backups of one disk share their profiles.
+        // The name is a keyed hash (`chunk_id`) that leaves out the backup's id, so all backups of
+        // one disk share their profiles.
         let source = self.manifest(id).await?.source_id;
         let profile_name =
             hex(&self.cipher.chunk_id(format!("profile/{source}/{disk}").as_bytes()));
