@@ -86,10 +86,12 @@ impl Backups for QemuHypervisor {
         self.image_tool().remove_bitmap(disk.source.require_path()?, disk.key.as_ref(), name).await
     }
 
-    /// Prepares a capture, the point-in-time view of a VM's disks that a backup reads. Starts each
-    /// disk's new dirty bitmap, which records the changes for the next backup, and sets up
-    /// copy-before-write for the disks that the guest has open. After an error, the caller's
-    /// `release` removes all but the bitmaps.
+    /// Prepares a capture, the point-in-time view of a VM's disks that a backup reads. The disks
+    /// that the guest has open get copy-before-write filters, which `capture` later activates
+    /// together.
+    ///
+    /// Each disk's new dirty bitmap starts here, before that instant, so the next backup misses no
+    /// write. After an error, the caller's `release` removes all but the bitmaps.
     async fn prepare(&self, capture: &Capture) -> Result<()> {
         // A disk that no guest has open does not change, so it needs only its bitmap.
         let mut open_disks = Vec::new();
@@ -114,7 +116,7 @@ impl Backups for QemuHypervisor {
         }
 
         let guest = self.guest(handle)?;
-        // In QEMU before 8.1, a backup could crash a guest that has I/O threads.
+        // A guest with I/O threads is refused in QEMU before 8.1, which a backup could crash.
         guest.check_io_threads().await?;
         self.add_scratch_images(&guest, &open_disks, capture.scratch_limit).await?;
         for (node, disk) in &open_disks {

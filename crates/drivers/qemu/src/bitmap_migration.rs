@@ -18,9 +18,9 @@ const NEGLIGIBLE_BITS: u64 = 64 << 10;
 impl Guest {
     /// Lets a migration switch over although large dirty bitmaps remain to be sent.
     ///
-    /// QEMU counts each of their bits as a pending byte, and the bandwidth that it measures on the
-    /// idle stream never seems enough for them. So it is given the longest downtime, and a
-    /// bandwidth at which they fit.
+    /// QEMU overestimates the bitmaps by counting each bit as a pending byte, and underestimates
+    /// the bandwidth once the stream is idle. This sets its downtime limit to `max_downtime`, and
+    /// the bandwidth that it assumes to one at which those bytes fit.
     ///
     /// Call it when no memory remains to be sent. `info` is the result of `query-migrate`.
     pub(super) async fn allow_for_bitmaps(

@@ -51,12 +51,14 @@ impl Cgroups {
         let mut cgroups = Self::default();
         for Tree { device, mount } in trees {
             let parent = mount.join(delegated_service.unwrap_or(UNDELEGATED));
-            // A tree may be mounted several times, some of them read-only.
+            // A hierarchy (identified by `device`) may be mounted several times, also read-only.
+            // `usable` creates the parent and tests it for writing, so the first writable mount is
+            // used.
             if !seen.contains(&device) && usable(&parent) {
                 seen.insert(device);
                 cgroups.parents.push(parent);
-                // Adopted guests may have cgroups from before the delegation, which must be removed
-                // too.
+                // Guests that started before the service was delegated have their cgroups under the
+                // other parent. It is recorded so that their cleanup finds them.
                 if delegated_service.is_some() {
                     cgroups.undelegated.push(mount.join(UNDELEGATED));
                 }

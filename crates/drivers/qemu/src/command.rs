@@ -355,9 +355,10 @@ impl Args {
 
         let mtu = match (tap, self.nic_mtus.get(index)) {
             (None, _) => ETHERNET_MTU,
-            // The guest has run in another process before. A migration needs the same device, even
-            // if the MTU of the managed network (one with a namespace) has changed since.
+            // A migration needs the same device, so the guest keeps the MTU that it booted with,
+            // even if that of its managed network (one with a namespace) has changed since.
             (Some(_), Some(mtu_at_boot)) if nic.namespace.is_some() => *mtu_at_boot,
+            // At a boot, and always on a bridge of the host, the bridge's current MTU applies.
             (Some(tap), _) => tap.mtu,
         };
         if mtu != ETHERNET_MTU && nic.model == NicModel::Virtio {

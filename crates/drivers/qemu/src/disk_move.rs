@@ -207,10 +207,12 @@ impl Guest {
 
     /// Opens the disk that will replace block node `node`, and returns the name of its own node.
     async fn open_move_target(&self, node: &str, plan: &DiskMove) -> Result<String> {
-        // Shared storage needs direct I/O, because the page cache would be stale after the guest
-        // has run on another node. The target also inherits direct I/O from a source file, which
-        // may have it from the VM's tuning profile. A block device has it regardless of the
-        // profile, so it is not inherited from one.
+        // A target on shared storage needs direct I/O, because the page cache would be stale after
+        // the guest has run on another node.
+        //
+        // Direct I/O that the VM's tuning profile asked for must also be kept, so it is copied from
+        // the source's block node. Only a file can show that choice: a block device uses direct I/O
+        // with any profile.
         let nodes = self.block_nodes().await?;
         let is_direct =
             nodes.iter().any(|info| info["node-name"] == node && info["cache"]["direct"] == true);

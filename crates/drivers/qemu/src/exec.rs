@@ -256,7 +256,8 @@ impl Session {
             frames += 1;
         }
 
-        // The client sends at most `INPUT_WINDOW` frames before it waits for an acknowledgement.
+        // The acknowledgement is only flow control: the client waits for it after `INPUT_WINDOW`
+        // frames. Sending it first lets the next frames arrive during the write.
         self.send(ExecItem::Event(ExecEvent::Ack { frames })).await?;
         self.spool.write_input(&bytes).await?;
         Ok(true)

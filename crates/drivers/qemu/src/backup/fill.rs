@@ -47,9 +47,9 @@ impl Guest {
         self.export_node(node, id, json!({"allocation-depth": true})).await
     }
 
-    /// Ends the instant restore of the disk at block node `node`, which has been filled with all
-    /// data of its backing image, the backup. Removes the disk's NBD export and its backing image.
-    /// In an instant restore, the guest already runs on the disk while that data is being copied.
+    /// Ends an instant restore, in which the guest runs on a disk while it is filled from its
+    /// backing image, the backup. Removes the NBD export and the backing image of block node
+    /// `node`.
     ///
     /// Only a `block-stream` job can drop that image: `blockdev-reopen` would make QEMU open the
     /// disk's file again, which is not permitted after it has dropped its privileges.
@@ -77,15 +77,16 @@ impl Guest {
         loop {
             match self.fill_job(&id).await? {
                 Some(job) if job["status"] == "paused" && job["io-status"] != "ok" => {
-                    // The error is reported, but the job tries again, and a later call waits for
-                    // it.
+                    // An I/O error has paused the job. This call fails, but resumes the job first,
+                    // so that the next attempt can wait for it.
                     self.call("job-resume", json!({"id": id})).await?;
                     return Err(copy_error(&"a read or write failed"));
                 }
                 Some(_) => {}
                 None if self.has_backing(node).await? => {
-                    // The job pauses to show an error, and vanishes when it is done. If it stayed
-                    // until it is dismissed, QEMU 10.0 would crash in `query-named-block-nodes`.
+                    // With `on-error: stop`, a failed job stays visible as paused. Disabling
+                    // `auto-dismiss` is no alternative: a finished job that is not dismissed
+                    // crashes QEMU 10.0 in `query-named-block-nodes`.
                     let job = json!({"job-id": id, "device": node, "on-error": "stop"});
                     self.call("block-stream", job).await?;
                     tracing::debug!(

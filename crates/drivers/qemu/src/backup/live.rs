@@ -150,9 +150,9 @@ impl Guest {
         self.call("blockdev-reopen", json!({"options": options})).await.map(drop)
     }
 
-    /// Exports a disk over NBD twice: as it was when the capture started (`view`), and as it is now
-    /// (`current`). The backup needs both to find the empty ranges that it can skip, because the
-    /// view's block status cannot tell holes from the data of a backing image.
+    /// Exports a disk over NBD twice: as it was at the backup's point in time (`view`), and as it
+    /// is now (`current`). The view's block status cannot tell holes from the data of a backing
+    /// image, so the backup skips a range only if it is also zero in `current`.
     ///
     /// `release` removes the exports and helper nodes, also after an error, so the returned `close`
     /// has nothing to do.
@@ -169,7 +169,9 @@ impl Guest {
         });
         self.call("blockdev-add", options).await?;
 
-        // NBD cannot export a bitmap that still changes, so the view gets a disabled copy.
+        // The base bitmap has the changes since the previous backup. NBD cannot export it while it
+        // still records writes, so the view gets a disabled copy. Writes that are newer than the
+        // view only make the backup read more.
         let mut bitmaps = Vec::new();
         if let Some(base) = &disk.base_bitmap {
             let add = json!({"node": node, "name": EXPORTED_BITMAP, "disabled": true});
@@ -197,7 +199,8 @@ impl Guest {
         name: String,
         mut options: Value,
     ) -> Result<NbdExport> {
-        // The socket file shows that the NBD server for backups has been started.
+        // The first export starts the NBD server for backups, and the socket file records that.
+        // `stop_backup_server` removes the file, also after a failed start.
         if !self.run.has(SOCKET) {
             // QEMU has only one NBD server. A guest that was migrated here while paused still runs
             // the one that received its disks.
@@ -270,7 +273,9 @@ impl Guest {
         // Any node may be a captured disk. Its helper nodes are named after it and their role.
         let names = self.node_names().await?;
         for node in &names {
-            // QEMU deletes only unused nodes, so each role comes before those that it uses.
+            // QEMU deletes only unused nodes, so each role comes before those that it uses. `view`
+            // is what the backup reads. The last three are the layers of the scratch image, where
+            // the filter saves overwritten data.
             for role in ["view", "switch", "filter", "scratch", "window", "file"] {
                 let name = helper(role, node);
                 if !names.contains(&name) {
@@ -294,7 +299,8 @@ impl Guest {
             }
         }
 
-        // Dropping the claim also stops the task that grows the scratch space.
+        // Dropping the claim leaves its reserved disk space to other backups, and stops the task
+        // that grows the scratch images.
         self.scratch_claim.lock().take();
         Ok(())
     }

@@ -115,7 +115,9 @@ impl QemuHypervisor {
         // `disks`, in the same order.
         let mut windows: Vec<_> =
             disks.iter().map(|(node, disk)| Window::new(node, disk.size, limit)).collect();
-        // The guest holds the claim. Dropping it cancels `released`, which ends the task below.
+
+        // `claim_scratch_space` shrinks the windows to fit the claim, and stores the claim in
+        // `guest`. Dropping it cancels `released`, which ends the task below.
         let released = self.shared.stop.child_token();
         let claim_mib = self.claim_scratch_space(guest, &mut windows, free_mib, &released)?;
         tracing::debug!(uid = %guest.handle.uid, claim_mib, free_mib, "claimed scratch space");
@@ -219,8 +221,8 @@ impl Guest {
 
         self.call("blockdev-add", window.options()).await?;
 
-        // Without a `discard` option the image ignores trims, for which it would allocate the
-        // tables of the whole disk.
+        // The `discard` option is left out so that the image ignores the backup's trims. They would
+        // make it allocate qcow2 tables for the whole disk.
         let name = helper("scratch", node);
         let mut image = json!({
             "driver": "qcow2", "node-name": name, "file": helper("window", node), "backing": null,

@@ -40,9 +40,13 @@ impl Args {
             machine_options += ",pflash0=firmware,pflash1=variables";
         }
         if machine.firmware == Firmware::UefiSecure {
-            // Only code in system management mode may write the variables.
+            // The variables hold the Secure Boot keys, so only firmware code in system management
+            // mode (SMM) may write them.
             machine_options += ",smm=on";
             self.option("-global", "driver=cfi.pflash01,property=secure,value=on");
+
+            // With Secure Boot, suspend to RAM (S3) is off in every hardware version.
+            // `sleep_states` turns it off only in the newer ones.
             self.option("-global", "ICH9-LPC.disable_s3=1");
         }
         self.option("-machine", machine_options);

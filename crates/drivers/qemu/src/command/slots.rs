@@ -66,8 +66,8 @@ impl Args {
         self.use_io_thread(BLK_DISKS, &mut scsi);
         self.json("-device", scsi);
 
-        // Free page reporting is off with huge pages: the reported pages would return to the host's
-        // huge page pool.
+        // Free page reporting returns the guest's free memory to the host. It is off with huge
+        // pages, which would only return to the huge page pool, not to the host's general memory.
         let reporting = machine.tuning.is_none_or(|options| !options.huge_pages);
         let balloon = json!({
             "driver": "virtio-balloon-pci", "id": "balloon", "free-page-reporting": reporting,
