@@ -145,13 +145,14 @@ async fn probe(node: &Node, key: &Key, repository: &Object<RepositoryKind>) -> R
     };
     let mut opened = opened.map_err(engine_error)?;
 
-    // Once the cluster expects an ID, a repository without one may be another repository. It then
-    // gets the ID only if the spec says so. A failure to store the ID is left to `check_id`, which
-    // fails if one is expected.
+    // `assign_id` writes only to a repository without an ID. If the cluster has seen an ID here,
+    // such a repository may be a different one, so an administrator must confirm it by setting
+    // `spec.id`. After a failed write, `check_id` fails if an ID is expected.
     let may_assign_id = repository.spec.id.is_some() || repository.expected_id().is_none();
     if may_assign_id && let Err(error) = opened.assign_id(repository.expected_id()).await {
         tracing::debug!(%error, "cannot store the ID of a repository");
     }
+
     // The status shows only an error's message as its reason, so the hint becomes part of it.
     let mut opened =
         check_id(opened, repository).map_err(|error| Error::new(error.code, error.with_hint()))?;

@@ -99,11 +99,12 @@ impl Restore<'_> {
         repository::open_namespace(self.node, self.key, &source.repository, &source.key).await
     }
 
-    /// Restores the volume in place. After an error, the caller tries again.
+    /// Restores the volume in place. After an error, the caller tries again. The VM cannot start
+    /// while the restore is unfinished, even between attempts.
     ///
     /// Each volume of the VM runs this separately, and none changes until the whole backup is
     /// verified. The one that the restore names as `first_volume` verifies it, and the others wait
-    /// for its report. A retry after a reported error must pass [`Self::check_retry`] instead.
+    /// for its report. An attempt that finds a report of its own volume skips the verification.
     async fn overwrite(&self) -> Result<()> {
         let progress = self.volume.status.restore_progress(self.source.request);
         if progress.is_none() {
@@ -119,6 +120,8 @@ impl Restore<'_> {
             // After this report the disk may have changed, so the restore is never abandoned.
             self.report(RestorePhase::Writing, None).await?;
         } else if let Some(last_error) = progress.and_then(|progress| progress.error.as_ref()) {
+            // This fails if another volume has abandoned the restore, or still can, because the VM
+            // would then get disks from different times.
             Box::pin(self.check_retry(last_error)).await?;
         }
 

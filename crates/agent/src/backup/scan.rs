@@ -69,7 +69,8 @@ impl JobRun<'_> {
         // An older cluster version cannot store pins, archives or unreadable backups.
         let has_integrity_version = self.node.has_version(BACKUP_INTEGRITY);
 
-        // The placeholder is imported if nothing more can be read.
+        // The placeholder stands in for a damaged backup. Such a backup makes every prune fail, so
+        // the user needs an object through which to repair or delete it.
         let repository = self.job.spec.repository.clone();
         let mut spec = BackupSpec::new(Name::new(UNKNOWN_VM)?, repository, entry.key.clone());
         spec.pinned = entry.pinned && has_integrity_version;
@@ -104,8 +105,8 @@ impl JobRun<'_> {
             Err(error) if error.code == Code::Unavailable => Err(error),
             // The backup was deleted during the scan.
             Err(_) if is_gone(entry.namespace, id).await => Ok(None),
-            // A backup of a newer version may be intact. It stops no prune, so it needs no
-            // placeholder.
+            // A backup from a newer release may be intact and does not make a prune fail, so it
+            // gets no placeholder.
             Err(error) if error.code == Code::Unsupported => {
                 warn!(backup = %id, %error, "the scan skips an unsupported backup");
                 self.result.error.get_or_insert(error);
@@ -115,8 +116,6 @@ impl JobRun<'_> {
                 warn!(backup = %id, %error, "the scan cannot read a backup");
                 self.result.damaged_backups.push(id);
 
-                // A damaged backup stops a prune, so the placeholder lets the user repair or delete
-                // it.
                 if !has_integrity_version {
                     return Ok(None);
                 }
@@ -202,7 +201,7 @@ async fn read_archive(
 }
 
 /// Describes a VM's backup. Without `has_integrity_version`, it leaves out the fields that the
-/// cluster version [`BACKUP_INTEGRITY`] has added.
+/// cluster version [`BACKUP_INTEGRITY`] has added, and refuses a backup of encrypted volumes.
 async fn read_backup(
     namespace: &Namespace,
     manifest: &Manifest,

@@ -229,7 +229,8 @@ impl FrozenGuest {
             Verdict::Thaw => {}
         }
 
-        // Only a thaw needs a lease, so the kills above do not wait for one.
+        // A thaw could make the VM run on two nodes, so it needs a lease and the checks below. A
+        // kill cannot, so the kills above do not wait for them.
         let Some(lease_number) = lease_number else { return Ok(false) };
 
         // While this node is fenced, or a member has not returned after a cluster recovery, the VM
@@ -314,7 +315,8 @@ impl FrozenGuest {
     }
 
     /// Builds the transaction that permits a thaw. It writes only an event, and commits only if the
-    /// node has not been fenced and the records from which [`verdict`] has decided are unchanged.
+    /// node has not been fenced and these are still as in `state`: the VM's placement and
+    /// migration, and the replica set (`SET`) and primary location of each replicated volume.
     fn thaw_txn(
         &self,
         state: &Snapshot,
@@ -325,7 +327,8 @@ impl FrozenGuest {
         let mut records =
             Vec::from(["placement", "migration"].map(|name| key::section(vm_key.as_str(), name)));
         let placed_on = vm.status.placement.as_ref().and_then(|placement| placement.node.as_ref());
-        // The verdict depends on replicated volumes only for a VM that is placed here.
+        // A process whose VM is placed elsewhere only serves a migration, and may be thawed
+        // wherever the volumes' primary copies are.
         if placed_on == Some(&self.node.config.node) {
             for volume in volumes.iter().filter(|volume| volume.status.replication().is_some()) {
                 let volume_key = object_key_of(state, volume)?;

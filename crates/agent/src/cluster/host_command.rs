@@ -104,15 +104,16 @@ async fn run_command(
         needs_reboot: false,
         error: None,
     };
-    // A power-off is not confirmed by a commit, because the cluster may have no quorum left.
-    // Instead, it is skipped if the request is old, or the node's guests may run again.
+
+    // The request may have been withdrawn while this node was cut off. Storing the unfinished
+    // result before the first run fails in that case. A power-off may have no quorum left for that
+    // commit, so it checks locally that the request is recent and the guests must stay stopped.
     if request.action == HostAction::PowerOff {
         let may_power_off = prepare_power_off(node, commands, request).await;
         if !may_power_off {
             return Ok(());
         }
     } else if stored.is_none() {
-        // The commit proves that the request has not been withdrawn while this node was cut off.
         store_result(node, node_key, request, &result).await?;
     }
 

@@ -202,6 +202,8 @@ async fn report_node(node: &Node, started: Time, cache: &mut Option<HostState>) 
     };
     host.add_to_report(node, &mut report);
     *cache = Some(host);
+
+    // This picks from the addresses just added to `report`, and may add a warning to it.
     report_data_address(node, &state, &mut report).await?;
 
     if own.status.report.as_ref() == Some(&report) {
@@ -331,9 +333,9 @@ async fn report_pool(
 
     let old = pool.status.on(node.name());
     let is_san = pool.spec.san.is_some();
-    // A SAN pool has no paths until its login has succeeded, and a query that is still in `queries`
-    // has timed out. The stored error of the previous login says more than that timeout, so it is
-    // kept.
+
+    // While a slow SAN login is retried, keep the stored error, which says more than a timeout.
+    // Such a pool has no paths yet, and `query_usage` has left its timed-out query in `queries`.
     let is_logging_in = is_san && paths.is_empty() && queries.contains_key(&pool.meta.uid);
     if is_logging_in && old.is_some_and(|old| old.error.is_some()) {
         return Ok(());

@@ -37,8 +37,8 @@ pub(crate) async fn run(node: Arc<Node>, mut slot: ActorSlot) {
         let wanted = match open_jobs(&node, slot.object_key()) {
             Ok(jobs) => jobs,
             Err(error) => {
-                // The running jobs continue, because aborting virt-v2v would leave a guest half
-                // converted, and such a conversion cannot be repeated.
+                // An unreadable plan withdraws no job, so the tasks continue. Aborting virt-v2v
+                // would leave a guest half converted, and such a conversion cannot be repeated.
                 tracing::warn!(%error, "cannot read the import plan");
                 node.shutdown.run_until_cancelled(slot.wait_for_wakeup()).await;
                 continue;
@@ -56,6 +56,7 @@ pub(crate) async fn run(node: Arc<Node>, mut slot: ActorSlot) {
             {
                 tracing::error!(%error, "a job of an import has panicked");
             }
+            // Progress is kept under the UID of the imported VM, the source's `copy`.
             node.progress.clear(id.copy);
         }
 

@@ -406,6 +406,8 @@ async fn expected_vm(node: &Node, from: &Name, request: &StreamRequest) -> Resul
                 && migration.to == node.config.node
         });
 
+        // The steps run in this order: `Prepare`, `Snapshots` (disk files with snapshots), `Copy`
+        // (disks and memory). After those, only a post-copy's remaining memory can arrive.
         match (migration.map(|migration| migration.step), request.kind) {
             (Some(MigrationStep::Snapshots), StreamKind::File(_))
             | (Some(MigrationStep::Copy), _)
@@ -413,7 +415,7 @@ async fn expected_vm(node: &Node, from: &Name, request: &StreamRequest) -> Resul
                 Some(MigrationStep::PostCopy | MigrationStep::Resume),
                 StreamKind::ResumeControl | StreamKind::Memory,
             ) => return Ok(vm),
-            // The local store is behind the source's; wait for it to catch up.
+            // The stream belongs to a later step, which the local store has yet to see.
             (Some(MigrationStep::Prepare | MigrationStep::Snapshots), _) => {
                 sleep(POLL_INTERVAL).await;
             }

@@ -66,9 +66,9 @@ impl LeaseWriter<'_> {
     /// The stored absence tells the leader how long not to mark this node as lost. It is committed
     /// before the local lease is extended, so that no guest outlasts the leader's wait.
     ///
-    /// `parts` is unlocked during the commit, because renewals need it and a commit can outlast the
-    /// lease. Calls never overlap: a restart is announced only after `follow_suspensions` has
-    /// ended.
+    /// `self.parts` holds the granted lease and its extension. It is unlocked during the commit,
+    /// because renewals need it and a commit can outlast the lease. Calls still never overlap: a
+    /// restart is announced only after `follow_suspensions` has ended.
     async fn extend(&self, absence: PlannedRestart) -> Result<()> {
         let LeaseState::Leased(lease) = self.node.leases.now() else { return Ok(()) };
         let now = self.leasing.watchdog.now();
@@ -78,11 +78,13 @@ impl LeaseWriter<'_> {
         // The absence is covered if this lease, not an earlier one, is extended far enough.
         let current = lease_parts.extension.filter(|current| current.number == lease.number);
         let is_covered = current.is_some() && needed_until <= lease_parts.needed_until + TOLERANCE;
-        // A restart is stored even if it is covered, because its record prevents power fencing.
+
+        // A covered suspension needs no commit. A restart always does, because its record keeps the
+        // cluster from powering off the silent node.
         if is_covered && absence.is_suspension {
             // If the suspension was shortened, remember its earlier end, so that prolonging it
-            // again stores a new absence. The cluster reads the stored absence to confirm that this
-            // node's lease lasts for the whole suspension.
+            // again causes a commit. The HA status lists this node as unprotected while its stored
+            // absence predates the last time that a suspension was prolonged.
             lease_parts.needed_until = lease_parts.needed_until.min(needed_until);
             return Ok(());
         }

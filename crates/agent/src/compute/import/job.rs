@@ -104,7 +104,7 @@ fn copied_bytes(checkpoints: &[DiskCheckpoint]) -> u64 {
 
 impl Job {
     /// The job that the plan has given to this node for the VM `entry`. Returns `None` if there is
-    /// no such job, it already has a result, or the VM's copy has not been created and has no UID.
+    /// no such job, it already has a result, or the VM to import into has not been created yet.
     pub fn open(
         node: &Arc<Node>,
         key: &Key,

@@ -38,8 +38,8 @@ const LOCK_CONFIRMATION_DELAY: Duration = Duration::from_secs(2);
 const RATE_SAMPLE_MIN: u64 = 16 << 20;
 
 /// Makes one pass over a source VM that may be running: takes a snapshot, copies what the volumes
-/// lack, and removes the snapshot. A cold import copies only after the source's shutdown, so for it
-/// this only checks the source.
+/// lack, and removes the snapshot. A cold import copies only at the cutover, after the source's
+/// shutdown. For it, this checks the source, resets the checkpoints and estimates that copy's size.
 ///
 /// An error may leave the snapshot behind. The job's report records that, and the next pass or
 /// clean-up job removes it.
@@ -49,7 +49,8 @@ pub(super) async fn while_running(job: &mut Job, connection: &Connection) -> Res
     let source_api = connection.export()?;
     let mut source = inspect(job, connection).await?;
 
-    // The plan's check may be weeks old, and a snapshot or the shutdown comes next.
+    // The plan may have checked its access to the source weeks ago. Check again, so that a problem
+    // shows before the source gets a snapshot or is shut down.
     source.access = source_api.check_access(&source).await;
     let precedes_shutdown = job.entry.step == ImportStep::Prepare;
     let warm = !job.entry.cold;
@@ -58,7 +59,8 @@ pub(super) async fn while_running(job: &mut Job, connection: &Connection) -> Res
         return Err(error);
     }
 
-    // The controller has to grow the volumes first.
+    // If source disks have grown, report them and copy nothing: the controller has to grow their
+    // volumes first.
     let grown = grown_disks(job, &source);
     if !grown.is_empty() {
         return Ok(Findings { grown, ..Findings::default() });
@@ -248,7 +250,8 @@ async fn inspect(job: &mut Job, connection: &Connection) -> Result<SourceVm> {
     };
 
     let warm = !job.entry.cold;
-    // The source must have no snapshot at this point, not even one from an earlier pass.
+    // A pass reads the base disks, which lack all writes since an existing snapshot. So the source
+    // must have none, not even one from an earlier pass.
     let allowed_snapshot = None;
     let disk_read_errors = source.disk_read_errors(warm, allowed_snapshot);
     if let Some(error) = disk_read_errors.into_iter().next() {
@@ -311,8 +314,8 @@ struct TargetDisk {
 /// Waits until the volumes of the imported VM exist here at their full size, and locks them.
 /// Returns them in the order of the job's disks.
 ///
-/// Fails unless the import forbids the VM to start, because a guest may otherwise be using them. A
-/// later start takes the same locks, so it waits until the result is dropped.
+/// No guest may use them meanwhile. [`writable_volumes`] fails unless the import forbids the VM to
+/// start, and a later start takes the same locks, so it waits until the result is dropped.
 async fn lock_volumes(job: &Job) -> Result<Volumes> {
     loop {
         let state = job.node.store.snapshot();
@@ -475,8 +478,10 @@ impl<'a> Pass<'a> {
         let name = &disk.known.name;
         info!(vm = %job.entry.name, disk = %name, bytes = disk.bytes_to_read(), "copying a disk");
 
-        // A volume without a checkpoint is taken to hold zeros, so it gets one before any write.
-        // An export overwrites the whole volume, and cannot be resumed.
+        // Store an empty checkpoint, which means "unknown content", before the first write. After
+        // an interruption, a new volume would otherwise still be taken to hold zeros, and one that
+        // an export (a stream of the whole disk) has partly overwritten would keep its old
+        // checkpoint.
         let is_new = job.report.disks.iter().all(|checkpoint| checkpoint.name != *name);
         let is_exported = disk.file.is_none();
         if is_new || is_exported {

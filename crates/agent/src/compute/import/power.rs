@@ -69,6 +69,8 @@ pub(super) async fn shut_down(job: &mut Job, connection: &Connection) -> Result<
 
 /// Starts the source VM again if a cutover has shut it down, or if a rollback undoes a cutover
 /// whose copy (the imported VM) may have run. A template is never started.
+///
+/// The controller stops a started copy before it assigns this job, so the two do not run at once.
 pub(super) async fn start_source(job: &mut Job, connection: &Connection) -> Result<()> {
     job.show(step::START_SOURCE);
     if job.entry.start_failed {

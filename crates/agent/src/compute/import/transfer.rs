@@ -58,8 +58,9 @@ impl Delta {
     /// these `kept` bytes, only later changes are copied. Of the rest, allocated ranges are copied
     /// and the gaps are zeroed.
     ///
-    /// `tracking_trusted` means that this import enabled changed-block tracking, and no disk has
-    /// grown since. It affects only the allocation map: without it, all of the rest is copied.
+    /// The allocation map comes from changed-block tracking, which can be silently corrupt. So all
+    /// of the rest is copied unless `tracking_trusted`: this import enabled the tracking, and no
+    /// disk has grown since. The list of changes is used either way; only `--verify` checks it.
     pub async fn since(
         source: &dyn RemoteDisk,
         checkpoint: Option<&DiskCheckpoint>,

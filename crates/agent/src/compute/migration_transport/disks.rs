@@ -246,10 +246,9 @@ pub(super) async fn receive_file(
     let content = content.map(move |chunk| chunk.map_err(broken)).boxed();
 
     let receive = async {
-        // A late stream must not overwrite a file that the incoming process has open. That process
-        // starts only after the source has reported the files as sent, and never while a transfer
-        // is registered. This transfer is registered now, so writing is safe unless the source's
-        // current report (`departure`) says that the files were sent.
+        // A late stream must not overwrite a file that the incoming QEMU has open. QEMU does not
+        // start while a transfer is registered, but it may have started just before, if the source
+        // had reported all files as sent. So that report (`departure`) is read again now.
         let departure = expected_vm(node, from, request).await?.status.departure;
         // The source's report stays at `Ready` for as long as it sends files.
         let is_reported_sent = departure

@@ -206,7 +206,9 @@ impl GuestSender {
         // The transfer leaves `Active` when the guest has halted. The target waits for this notice
         // before it switches over.
         let mut transfer = self.wait_for_change(&mut control, TransferState::Active).await?;
-        // For a post-copy, this daemon starts counting the downtime earlier than the hypervisor.
+
+        // For a post-copy, this daemon halts the guest itself, before the hypervisor starts
+        // counting the downtime. The longer of the two times is therefore reported.
         let halted_ms = self.halted_at().map_or(0, millis_since);
         transfer.statistics.downtime_ms = transfer.statistics.downtime_ms.max(halted_ms);
         write_json(&mut control, &transfer.statistics.after(disk_stats))

@@ -234,8 +234,9 @@ impl Actor {
             return Ok(Next::Wait(Some(time)));
         }
         let Decision { runtime, then } = decide(&view);
-        // A stop's timeout runs from the press of the power button. An unresponsive process cannot
-        // receive one, so for it the stop request is recorded as the press.
+
+        // A stop's timeout runs from the press of the power button. `stop_timer` keeps the recorded
+        // press, but counts a stop request as one if the process is too unresponsive to receive it.
         self.local_state.power_button_press = unresponsive::stop_timer(&view);
 
         // The status is reported only while this node is responsible for the VM, and the VM is not
@@ -253,9 +254,9 @@ impl Actor {
 
         let Step::Do(effect) = then else {
             let has_guest = observations.guest.is_some();
-            // A disk's claim records which placement of the VM may open it. After a migration, it
-            // may still name the source's. It is updated in a pass without an effect, after the
-            // resume, to keep the downtime short.
+            // A disk's claim keeps earlier placements of the VM from opening it. A migration's
+            // switchover usually updates it; this covers one that did not. It waits for a pass
+            // without an effect, so that it does not delay the guest's resume.
             if has_guest && self.is_claim_due {
                 self.is_claim_due = false;
                 claim::record_after_migration(&node, &state, &key, &vm).await;
@@ -323,7 +324,8 @@ impl Actor {
         let is_placed_here = self.epoch.is_some();
         let has_just_started = self.started_handle.is_some();
 
-        // The stored handle may name another node's process, from before the guest came here.
+        // Look for the process that this actor has just started, or else for the one in the status.
+        // The latter counts only for the current placement, as it may name another node's process.
         let placement = vm.status.placement.as_ref();
         let is_current = |handle: &Handle| {
             is_placed_here && placement.is_some_and(|placement| placement.owns_epoch(handle.epoch))
@@ -340,11 +342,13 @@ impl Actor {
             ProcessState::Gone { exit_message } => (None, exit_message),
         };
 
-        // A process of an earlier placement may still be registered, so any stored handle counts.
+        // The watchdogs may still list a process of an earlier placement, so without a guest, even
+        // an outdated stored handle is unregistered.
         let exited = if guest.is_none() { known.or(stored) } else { None };
-        // The fencing watchdog kills a guest only after the node's lease has expired. The driver
-        // does not know that cause, so the watchdog's reason replaces the driver's message, even if
-        // it is empty.
+
+        // A kill reason exists only if the guest was fenced after the node's lease expired; an
+        // empty one means that there are no details. The driver does not know of the fencing, so
+        // its exit message is dropped in both cases.
         let kill_reason = self.unregister(exited).await?;
         let lease_expired = kill_reason.is_some();
         let exit_message = match kill_reason {
@@ -627,8 +631,8 @@ impl Actor {
         }
     }
 
-    /// Commits a changed runtime status, with the resulting events. The caller takes the step
-    /// `then` only if this succeeds.
+    /// Commits the runtime status and the resulting events, if the status has changed or the next
+    /// step, `then`, needs confirmation. The caller takes that step only if this succeeds.
     async fn report(
         &self,
         state: &Snapshot,
@@ -638,8 +642,8 @@ impl Actor {
     ) -> Result<(), CommitError> {
         // A step has a risk if it could harm the guest or its disks when decided from outdated
         // state, as a start could. Before such a step, even an unchanged status is committed, so
-        // that its preconditions are checked. A kill is exempt, so that it works while the cluster
-        // cannot commit.
+        // that its preconditions are checked. A kill does not force a commit, so that once its
+        // status is stored, it works even while the cluster cannot commit.
         let risk = StepRisk::of_step(then, runtime);
         let must_commit = risk.is_some_and(|risk| risk != StepRisk::Kill);
         let stored = vm.status.runtime.as_ref();
