@@ -182,9 +182,9 @@ impl Pipeline {
     fn next_batch(&self) -> Option<(Batch, Vec<oneshot::Sender<CommitResult>>)> {
         let mut queue = self.lock();
 
-        // A batch takes at most half of the active writers: those that wait, and those of the last
-        // batch. One half then gets its results while the other is replicated. Otherwise the first
-        // writer and all the others would take turns, and nothing would overlap.
+        // The writers of the last batch are likely to write again, so they count as active too.
+        // Above `MIN_BATCH_LIMIT`, a batch takes at most half of the active writers, so that one
+        // half prepares its next transactions while those of the other half are replicated.
         let writers = queue.waiting.len() + queue.last_batch_len;
         let limit = writers.div_ceil(2).clamp(MIN_BATCH_LIMIT, MAX_BATCH);
 

@@ -198,7 +198,7 @@ impl RaftLogStorage<TypeConfig> for Log {
     }
 
     /// Queues entries for the background writer of the log files. `callback` is called once they
-    /// are durable, or at once if this member replicates them as the leader.
+    /// are durable, or at once if they are transactions that this leader sends to other voters.
     async fn append<I>(
         &mut self,
         entries: I,
@@ -208,8 +208,8 @@ impl RaftLogStorage<TypeConfig> for Log {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        // `save_committed` keeps the commit index in memory, and it is written with the next
-        // entries. That is early enough, because it only saves a quorum round trip after a restart.
+        // Write the commit index that `save_committed` has left in memory. A crash may safely lose
+        // it: the restarted member then learns it again, at the cost of a quorum round trip.
         let mut frames = Vec::new();
         let committed = self.index().take_unwritten_commit();
         if let Some(committed) = committed {

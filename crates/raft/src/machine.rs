@@ -145,9 +145,11 @@ impl Machine {
         Outcomes(batch.txns.iter().map(|proposal| &proposal.txn).map(apply).collect())
     }
 
-    /// Applies entries to `state`, and returns their outcomes in order. The transactions that
-    /// succeed are added to `applied_txns`, for the watches. A refused transaction is an outcome,
-    /// whereas an error stops Raft.
+    /// Applies entries to `state`, and returns their outcomes in order. Also updates this machine's
+    /// last applied log id, its membership, and the counters that trigger a snapshot.
+    ///
+    /// The transactions that succeed are added to `applied_txns`, for the watches. A refused
+    /// transaction is an outcome, whereas an error stops Raft.
     #[expect(clippy::result_large_err, reason = "openraft defines the error")]
     fn apply_entries(
         &mut self,
@@ -204,15 +206,15 @@ impl RaftStateMachine<TypeConfig> for Machine {
     {
         let entries: Vec<Entry> = entries.into_iter().collect();
 
-        // A leader acknowledges its entries before they are on its disk. A crash must not undo what
-        // a reader has already seen.
+        // A leader's log reports entries to openraft as written before they are on its disk. Wait
+        // until they are, so that a crash cannot undo a change that a reader has seen.
         if let Some(last) = entries.last() {
             let durable = self.log.wait_durable(last.log_id.index).await;
             durable.map_err(|error| StorageIOError::write_logs(&error))?;
         }
 
-        // Readers wait while the state changes in place, so large entries change a copy. Either
-        // way, `published` then holds the lock on the new state.
+        // Small entries are applied in place, under the lock that readers need. Large ones would
+        // block the readers for too long, so they are applied to a copy that is then swapped in.
         let shared = self.shared.clone();
         let bytes: usize = entries.iter().map(entry_size_hint).sum();
         let mut applied_txns = Vec::new();
@@ -259,6 +261,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
     }
 
     /// Replaces the snapshot file and then the whole state with a snapshot from the leader.
+    /// `install_file` verifies the received file first, and makes the replacement durable.
     async fn install_snapshot(
         &mut self,
         meta: &SnapshotMeta,

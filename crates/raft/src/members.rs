@@ -144,6 +144,8 @@ pub fn next_step(
         return Some(ChangeMembers::ReplaceAllVoters(wanted.voters.clone()));
     }
 
+    // Only learners are left to remove, unless `wanted.voters` is empty. Even then no voter is
+    // lost, because openraft refuses to remove one with `RemoveNodes`.
     let removed: BTreeSet<u64> =
         by_number.keys().filter(|number| !wanted.members.contains_key(number)).copied().collect();
     if removed.is_empty() { None } else { Some(ChangeMembers::RemoveNodes(removed)) }

@@ -63,10 +63,9 @@ impl Survivor {
             Some(Loaded { meta, state, .. }) => (state, meta.last_log_id, meta.last_membership),
         };
 
-        // Entries that are not known to be committed count too: the lost leader may have
-        // acknowledged them to a writer.
+        // Replay to the end of the log, beyond the commit index that this member knows: the lost
+        // leader may have committed those entries and acknowledged them to a writer.
         let first_index = last.map_or(0, |last| last.index + 1);
-
         // A log that has just been opened has no cached entries, so `on_disk` lists them all.
         let locations = recovered.index.find(first_index, u64::MAX).on_disk;
         let entries = log::read_entries(disk, &locations);
@@ -118,7 +117,8 @@ impl Survivor {
         let mut state = State::load(revision, self.state.dump());
         state.apply(first).map_err(|error| OpenError::Raft(error.to_string()))?;
 
-        // A former member that returns must be behind, so that it receives the whole state.
+        // The term and the log index also jump beyond any that the lost members can have reached.
+        // If one of them returns, its log is then older, and a snapshot replaces its state.
         let node = options.node;
         let term = self.term + TERM_JUMP;
         let last = LogId::new(CommittedLeaderId::new(term, node), self.last.index + INDEX_JUMP);
@@ -134,6 +134,7 @@ impl Survivor {
 
         let disk = RealDisk::open(dir)?;
         let failed = |error| OpenError::io(disk.path(""), error);
+        // The new store is a snapshot at `last`, and an empty log that continues from there.
         snapshot::write(&disk, &meta, &state).map_err(failed)?;
         let vote = Vote::new_committed(term, node);
         log::continue_from(&disk, options, vote, last).map_err(failed)?;

@@ -65,8 +65,9 @@ impl Route<'_> {
                 Leader::Unknown => {}
             }
 
-            // The transaction has certainly had no effect, so a retry cannot apply it twice. But
-            // there is no retry once this member's store has failed or is shutting down.
+            // No leader has accepted the transaction, so a retry cannot apply it twice. Give up if
+            // this member's store has failed or is shutting down. The pipeline reports that as
+            // `Unknown` even for a transaction that it never proposed, and so does this.
             if let Some(why) = self.pipeline.failure() {
                 return Err(CommitError::Unknown(why));
             }

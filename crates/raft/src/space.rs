@@ -59,7 +59,8 @@ impl Space {
     /// spare is the log's next segment, filled with zeros in advance. The reserve is a file that
     /// holds space for the time when the disk is full.
     pub fn open(disk: Arc<dyn Disk>, options: &Options) -> io::Result<Arc<Self>> {
-        // This only frees space, so it may fail: the next spare overwrites the file.
+        // Free the space of a spare that the last run did not finish. A failed removal is harmless,
+        // because the next spare overwrites the file.
         let _ = disk.remove(SPARE_TEMPORARY);
 
         // A missing or unreadable reserve counts as empty, and is created again below.

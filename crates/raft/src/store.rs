@@ -119,6 +119,8 @@ impl RaftStore {
         let (machine, shared) =
             Machine::new(disk.clone(), space.clone(), &options, loaded, durable.clone());
 
+        // The network shares three things with the store and its elections: when each peer last
+        // responded, how many forwarded commits are waiting, and what is known about the leader.
         let last_contact = Arc::<LastContact>::default();
         let remote_waiters = Arc::<RemoteWaiters>::default();
         let leadership = Arc::new(Leadership::new());
@@ -147,7 +149,8 @@ impl RaftStore {
             spread: options.election_spread,
         });
 
-        // Dropping the store aborts these tasks.
+        // Dropping the store aborts these tasks. `take_over_leadership` campaigns when the leader's
+        // process exits, without waiting for the election timeout.
         let tasks = [
             tokio::spawn(take_snapshots(raft.clone(), shared.due.clone())).abort_handle(),
             tokio::spawn(publish_leader(raft.clone(), leader.clone(), durable.clone()))
@@ -233,7 +236,8 @@ impl RaftStore {
                 encode(&self.commit_locally(proposal.txn).await, &[])
             }
             Request::Confirm(vote) => {
-                // Compare only leader ids: a new leader may not have announced its win yet.
+                // A leader asks whether this member's vote is still for it. Only the term and node
+                // are compared: the vote is not marked as committed until the win is known here.
                 let holds_vote = self.log.vote().is_some_and(|own| own.leader_id == vote.leader_id);
                 encode(&holds_vote, &[])
             }
@@ -615,8 +619,9 @@ async fn start_raft(
         raft.trigger().elect().await.map_err(|error| failed(&error))?;
     }
 
-    // Any other member needs its peers for an election, and they may be down. `initialize` can
-    // return before the metrics, which `is_only_voter` reads, show the new membership.
+    // Only a single voter waits to become the leader; any other election needs peers, which may be
+    // down. `must_bootstrap` implies a single voter, even if the metrics that `is_only_voter` reads
+    // do not show the new membership yet.
     if !must_bootstrap && !is_only_voter(&raft) {
         return Ok(raft);
     }

@@ -59,6 +59,8 @@ pub fn recover(
     }
 
     let mut index = reader.build_index()?;
+    // A former leader gives up its term here, because it could reuse the ids of entries that it had
+    // replicated but not yet written.
     index.resume(options.node, reader.meta.vote);
 
     // A crash interrupted the last write. Its remains must be erased before the space is reused.

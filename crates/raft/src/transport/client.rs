@@ -299,14 +299,16 @@ impl Peers for PeerConnections {
             loop {
                 let attempt_start = Instant::now();
 
-                // Between attempts, traffic may switch to or from the member's fallback address.
+                // A member may have a second address, on the data network. Which of the two is in
+                // use can change between attempts.
                 let peer = &self.fallback.route(peer);
                 if let Ok(connection) = self.rpc_connection(peer).await {
                     was_connected = true;
                     connection.closed.cancelled().await;
                 }
 
-                // After a lasting connection, probe quickly: the process may be about to exit.
+                // If a long-lived connection has just closed, the process may be exiting with its
+                // port still open, so the next attempts follow quickly.
                 if attempt_start.elapsed() > RETRY_MAX {
                     backoff.reset();
                 }
