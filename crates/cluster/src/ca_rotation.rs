@@ -81,8 +81,8 @@ impl Member {
         let mut members = BTreeSet::new();
         // `broadcast` returns one report for each member, in the order of `all`.
         for (member, report) in all.iter().zip(reports) {
-            // A member that is being promoted is listed as a replica while it still runs as a
-            // worker.
+            // A worker that is being promoted is already listed as a replica. It is treated as a
+            // worker here, and fetches the key itself after the rotation.
             let gets_key = member.spec.replica && !report.is_worker;
             let group = if gets_key { &mut replicas } else { &mut workers };
             group.push(member.clone());
@@ -95,9 +95,9 @@ impl Member {
         self.broadcast(&replicas, &with_key).await?;
         self.broadcast(&workers, &RotationStep::Switch { serial, ca: ca(), key: None }).await?;
 
-        // This step also closes connections that were authenticated with the old CA. Those of the
-        // current members stay open, because a migration may depend on one. `members` identifies
-        // them by number and key fingerprint.
+        // This step also closes the connections that were authenticated with the old CA, except
+        // those whose member number and key fingerprint are in `members`. The current members keep
+        // theirs, because a migration may depend on one.
         info!(serial, "retiring the old CA");
         self.broadcast(all, &RotationStep::Retire { serial, ca: ca(), members }).await.map(drop)
     }

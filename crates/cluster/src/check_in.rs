@@ -66,8 +66,9 @@ impl Member {
         // The responses are in the order of `peers`, with `None` for a peer that cannot be reached.
         let responses = join_all(calls).await;
 
-        // A cluster that was restored from a backup also reports the old members as removed. One
-        // replica that has a leader and still counts this member therefore outweighs such reports.
+        // A peer or the local store may show this member as removed. But a peer that was restored
+        // from a backup reports that of all old members, even if their cluster still runs. So the
+        // member stays if any replica that has a leader still counts it as a member.
         let is_confirmed_member =
             responses.iter().flatten().any(|response| response.has_leader && !response.removed);
         let is_reported_removed = responses.iter().flatten().any(|response| response.removed);

@@ -231,7 +231,8 @@ async fn send_join_request(request: &JoinRequest, invitation: &JoinString) -> Re
     let mut cluster =
         connected.with_context(unreachable).map_err(|error| error.hint(FIREWALL_HINT))?;
 
-    // The connection is already open. `ANY_MEMBER` is a name in every replica's certificate.
+    // The request uses the open connection, so the URL's host is never resolved. `ANY_MEMBER` is
+    // the host name that all replicas' certificates share.
     let body = full(serde_json::to_vec(request).map_err(internal)?);
     let request =
         Request::post(format!("https://{ANY_MEMBER}{JOIN}")).body(body).map_err(internal)?;

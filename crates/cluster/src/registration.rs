@@ -39,9 +39,9 @@ impl Member {
         };
         self.commit_with_retry(register).await?;
 
-        // `commit_with_retry` repeats only after a failed precondition. This loop also repeats
-        // other failures, because it runs after a join or an upgrade, when leaders tend to change.
-        // The last attempt follows the loop, and returns its error.
+        // The version changes after a join or an upgrade, when leaders tend to change too. So its
+        // commit is retried after any error, whereas `commit_with_retry` alone retries only a
+        // failed precondition. The last attempt follows the loop, and returns its error.
         let report_version = |state: &Snapshot| version::report_version(state, name, max_version);
         for _ in 1..ATTEMPTS {
             match self.commit_with_retry(report_version).await {

@@ -138,7 +138,8 @@ impl ReplicaLink {
         self.lock().known.front().cloned()
     }
 
-    /// Posts a request to a replica, and returns its response if the status is a success.
+    /// Posts a request to a replica, and returns its response if the status is a success. Cancels
+    /// the `removed` token if the replica reports that the cluster has removed this worker.
     async fn post(
         &self,
         peer: &Peer,
@@ -162,13 +163,12 @@ impl ReplicaLink {
             Err(_) => status.to_string(),
         };
 
-        // This status means that the cluster has removed this worker. The token notifies the
-        // service that handles the removal.
         if status == StatusCode::GONE {
             self.removed.cancel();
         }
-        // An error response means that the request had no effect. Like a request that was never
-        // sent, it is safe to repeat.
+
+        // `NotSent` tells the caller that the request is safe to repeat. That holds for a commit
+        // too: once a replica has attempted one, it sends any outcome with a success status.
         Err(CallError::NotSent(reason))
     }
 

@@ -256,6 +256,9 @@ impl ReplicaRpcHandler {
                 }
                 other => other?,
             };
+
+            // Refuse a binary that is too old for the cluster. The join is only planned so far, so
+            // a refusal does not use up the token.
             member::version::check(&state, &joining.name, join.max_version)?;
 
             // An empty transaction means that the node repeats a join that has succeeded. It gets
@@ -264,6 +267,7 @@ impl ReplicaRpcHandler {
                 return Ok(joined);
             }
 
+            // The audit record is added to the join's transaction, so both are stored or neither.
             let mut admitted = Admitted { txn: joined.txn.clone(), task: None };
             let actor = auth::Caller::of_node(joining.name.as_str());
             let action = audit::AuditedAction::on::<MemberKind>("join", joining.name.as_str());

@@ -140,7 +140,8 @@ impl Worker {
                 known_replicas = Some(replicas);
             }
 
-            // Promotion fetches the cluster's keys, which only a member that may vote can have.
+            // The cluster promotes a worker by listing it as a replica with a role that may vote. A
+            // replica requires both before it hands over the keys that `promote` fetches.
             let listed = self.peers.member(self.number);
             let is_promoted =
                 listed.is_some_and(|listed| listed.spec.replica && listed.spec.role.may_vote());
