@@ -114,7 +114,8 @@ impl Autoscaler {
         (meta.uid, tracked)
     }
 
-    /// Decides a group's size from its current and predicted load, and commits any change.
+    /// Decides a group's size from its current and predicted load, and commits any change. Updates
+    /// `tracked`, the group's in-memory state between evaluations, and the group's metrics.
     async fn evaluate(
         &self,
         group: &Object<ScalingGroup>,
@@ -126,9 +127,9 @@ impl Autoscaler {
         let predictions =
             tracked.forecasts.update(&*self.metrics, group, &readings, now, &mut series).await;
 
-        // The queries take time. If the group was changed meanwhile, they answer an old policy, and
-        // the decision is left to the next evaluation. Otherwise `latest` differs only in its
-        // status.
+        // The queries take time, so the group is read again for its latest status. Any change of
+        // the spec also changes `meta`. The readings may then belong to an old policy, so the
+        // decision is left to the next evaluation.
         let state = self.store.snapshot();
         let project = object::expect::<novacron_model::Project>(&state, None, project_of(group))?;
         let latest = object::get::<ScalingGroup>(&state, Some(project.meta.uid), group.name())?;

@@ -163,7 +163,9 @@ impl ControlLoop {
             commits.push(async move { (key, span.scope(async { store.commit(txn).await }).await) });
         }
 
-        // Concurrent commits share one fdatasync.
+        // The commits run concurrently to share one fdatasync. Each has its own preconditions, so
+        // the store refuses a stale plan. `requeue` then queues the whole round again, because the
+        // other plans may have depended on that one.
         let outcomes = join_all(commits).await;
         self.requeue(&round, outcomes);
     }

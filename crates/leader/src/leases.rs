@@ -129,7 +129,7 @@ impl Leases {
     }
 
     /// Asks one member, the presumed leader, to renew this node's lease. If that is another member,
-    /// `call_leader` calls [`Leases::handle_renewal`] on it, and yields `None` without a response.
+    /// `call_leader` runs [`Leases::handle_renewal`] there, and yields `None` if no response comes.
     ///
     /// A missing response is treated as a refusal. Raft's view on this node may be stale, so after
     /// a refusal, later calls try the other members too.
@@ -144,8 +144,9 @@ impl Leases {
             return RenewResponse::Alone;
         }
 
-        // `search` picks its `candidate` if it has one, and otherwise the members in round-robin
-        // order. Whenever Raft names another leader, that member becomes the candidate.
+        // The search for the leader continues across calls. It picks its `candidate` if it has one,
+        // and otherwise the next member in round-robin order. Whenever Raft names another leader,
+        // that member becomes the candidate.
         let mut leader_watch = store.leader();
         let raft_leader = *leader_watch.borrow_and_update();
         let peer = {
@@ -170,11 +171,13 @@ impl Leases {
             _ = leader_watch.changed() => None,
         };
 
-        // Raft's leader may have refused only because it is new: it grants no lease until it has
-        // recorded its leadership in the store. So it is asked again after each round-robin request
-        // that has yielded no other candidate.
+        // `record` sets the next candidate: the peer if it has granted the lease, or else the
+        // leader that a peer named in response to a round-robin request.
         let (search, last_raft_leader) = &mut *self.search();
         let outcome = search.record(&peer, response.as_ref());
+
+        // Without a candidate, requests alternate between the round robin and Raft's leader. That
+        // leader may have refused only because it had not yet recorded its leadership in the store.
         if search.candidate.is_none() && search.was_round_robin {
             search.candidate = *last_raft_leader;
         }
@@ -264,8 +267,9 @@ async fn monitor_leases(leases: &Leases, store: &RaftStore) {
 /// Starts a tenure if one is due. Otherwise commits the changes of the nodes' health that follow
 /// from their lease renewals.
 ///
-/// A tenure is the stored record of the leader and its lease length, without which it grants no
-/// lease. One is due when either changes, and when earlier, longer leases have expired.
+/// A tenure is the stored record of the leader and its lease length. A leader grants no lease until
+/// it has stored one. A new tenure is due when the leader or the length changes, and again after a
+/// reduction of the length, to record that the longer leases have expired.
 async fn check_leases(leases: &Leases, store: &RaftStore) -> Result<()> {
     // Without a quorum no node can renew, so silence says nothing about it. A transaction that
     // declared it lost would wait in the log, and commit as soon as the quorum is back.
@@ -298,8 +302,9 @@ async fn check_leases(leases: &Leases, store: &RaftStore) -> Result<()> {
         }
     }
 
-    // While HA is suspended, guests keep running without contact with the cluster. This stores each
-    // suspension's remaining time, from which a new leader continues, and deletes expired ones.
+    // HA can be suspended for a limited time, in which guests keep running without a lease. Store
+    // each suspension's remaining time, so that a new leader continues the countdown, and delete
+    // the suspensions that have expired.
     if !suspensions_txn.is_empty() {
         commit(store, suspensions_txn).await?;
     }

@@ -30,8 +30,8 @@ pub(super) struct Forecasts {
 
 impl Forecasts {
     /// Feeds the readings to a predictor for each signal (metric or query) that the group's policy
-    /// targets, and returns the peak load that each predicts until a new member could be serving.
-    /// Records the loads and the peaks in `series`.
+    /// targets. Returns the peak load that each predicts for the time that a new member (a VM of
+    /// the group) would need to start serving. Records the loads and the peaks in `series`.
     pub async fn update(
         &mut self,
         metrics: &dyn MetricsQuery,
@@ -43,8 +43,8 @@ impl Forecasts {
         let policy = &group.spec.policy;
         let settings = Some((policy.interval, policy.season));
 
-        // Only the predictors of the current targets are put back. A predictor is built for one
-        // interval and season, so a change of either discards them all.
+        // The loop below puts back only the predictors that are still in use. Each is built for one
+        // evaluation interval and season (the load's period), so a change of either discards all.
         let mut old_predictors = std::mem::take(&mut self.predictors);
         if self.settings != settings {
             self.settings = settings;
@@ -52,7 +52,7 @@ impl Forecasts {
         }
 
         // The forecast must cover a member's start-up, the time until the next evaluation, and the
-        // lag of the metrics, which are averages over the window.
+        // lag of the metrics: an average over a window lags by half of that window.
         let startup = group.status.fleet.startup.unwrap_or(STARTUP_DEFAULT);
         let horizon = millis(startup) + millis(policy.interval) + millis(policy.window) / 2;
 

@@ -33,7 +33,8 @@ impl Schedule {
     }
 }
 
-/// Reads the power state from each BMC whenever its check is due, and never returns.
+/// Checks that this node can use each BMC, before fencing depends on it: reads the power state
+/// whenever a check is due, and records the result in the BMC's status. Never returns.
 pub(super) async fn run(control: &PowerControl) {
     // A BMC has the name of its node. Its `next_at` is `None` while its check is running.
     let mut schedules: BTreeMap<String, Schedule> = BTreeMap::new();

@@ -100,7 +100,9 @@ async fn change_power(control: &PowerControl, pending: &PendingOperation) -> Res
     // A cycle that a new leader resumes skips this step if the power-off is recorded already.
     if pending.needs_power_off() {
         power_off(control, pending, &bmc).await?;
-        // If the node is lost, this record may also mark it as fenced.
+        // Record that the machine is off, which may also mark a lost node as fenced. For a cycle,
+        // this stores a power-on marker, which keeps fencing and a new leader from cutting the
+        // power again while the machine boots.
         commit(control, |state, now| pending.record_off(state, now)).await?;
         if action != PowerAction::Cycle {
             return Ok(());
@@ -110,14 +112,14 @@ async fn change_power(control: &PowerControl, pending: &PendingOperation) -> Res
 
     match bmc.power_state().await {
         Ok(PowerState::On) => return Ok(()),
-        // If the operation ends with a power-on, `record_off` also marks the machine as about to
-        // boot, so that neither fencing nor a new leader cuts the power again. A cycle has stored
-        // that marker above.
+        // A plain power-on has skipped the step above, so it stores its power-on marker here.
+        // `record_off` requires that the BMC has reported the machine as off.
         Ok(PowerState::Off) if action == PowerAction::On => {
             commit(control, |state, now| pending.record_off(state, now)).await?;
         }
         Err(error) if action != PowerAction::Cycle => return Err(error),
-        // One failed read must not leave the machine off in the middle of a cycle.
+        // The machine is powered on unless it is known to be on. A cycle does so even after a
+        // failed read, which must not leave the machine off.
         Ok(PowerState::Off | PowerState::Unknown) | Err(_) => {}
     }
 
