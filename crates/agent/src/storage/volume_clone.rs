@@ -55,8 +55,9 @@ pub(crate) async fn clone_volume(
 
     let key = super::volume_key::open(node, slot.object_key(), &source).await?;
     let original = CopySource { uid: source_uid, snapshot, key };
-    // A clone of a whole VM also needs the driver's state, such as UEFI variables. The source VM is
-    // certain to exist only until the copy is ready.
+
+    // A clone of a whole VM also needs the driver's state, such as UEFI variables. It is copied
+    // before the disk, because the source VM may be deleted as soon as the new volume is ready.
     copy_driver_state(node, slot.object_key(), &source, volume).await?;
 
     info!(source = source.name(), from_snapshot = snapshot.is_some(), "cloning a volume");

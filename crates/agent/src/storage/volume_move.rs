@@ -149,9 +149,10 @@ impl Mover<'_> {
     fn check_wanted(&self, guest: Option<&Handle>) -> Result<()> {
         let state = self.node.store.snapshot();
         let volume = self.current(&state)?;
-        // A VM without a guest cannot start while the copy holds the volume's lock. The copy gives
-        // way if that VM is meant to run, unless it is idle: stopped or failed, with no start or
-        // retry pending.
+
+        // A VM cannot start while the copy holds the volume's lock, so the copy stops for a VM that
+        // waits to start. An idle VM does not wait, even if its spec says to run: it has stopped or
+        // failed, and no start or retry is pending.
         let offline_vm = match &volume.status.attachment {
             Some(attachment) if guest.is_none() => {
                 object::get::<Vm>(&state, Some(project_of(self.key)?), attachment.vm.as_str())?
@@ -182,8 +183,12 @@ impl Mover<'_> {
             .hint("start the move again")
     }
 
-    /// Replaces the stored report, and retries until the outcome is known. Fails if another report
-    /// is stored, such as a late one of a daemon that died.
+    /// Replaces the move's stored report, and retries until the outcome is known or the daemon
+    /// shuts down.
+    ///
+    /// Fails if another report is stored, such as a late one of a daemon that died, or if `new` is
+    /// `Copied` and the move was cancelled. The transaction's preconditions catch both cases if
+    /// they arise after the checks.
     async fn store_report(&mut self, new: MoveReport) -> Result<()> {
         loop {
             let state = self.node.store.snapshot();
@@ -247,9 +252,10 @@ impl Mover<'_> {
         let moving = self.moving;
         let guest = self.guest().await?;
 
-        // After a restore of the cluster's state, the pools' records tell which copy is current. So
-        // the source is recorded as obsolete before the guest writes to the target. But the guest's
-        // I/O is held and cannot wait for a pool that fails, so the error is checked later.
+        // Each pool keeps a record beside its copy, which tells after a restore of the cluster's
+        // state whether that copy is current. So the source is recorded as obsolete before the
+        // guest writes to the target. An error is checked only after the switch, because the
+        // guest's I/O is suspended until then.
         let recorded = self.record(&moving.from, Content::Obsolete).await;
         if let Some(handle) = &guest {
             self.driver()?.switch(handle, moving.task).await?;
@@ -275,7 +281,8 @@ impl Mover<'_> {
             self.node.config.hypervisor.destroy(handle).await?;
         }
 
-        // Other work on this node looks for the volume in the pool that its spec names.
+        // The leader changes the spec to the target pool. Until this node sees that, its other work
+        // still looks for the volume in the source pool, so the deletion waits.
         self.wait_for_view(|volume| volume.spec.pool == moving.to).await?;
         from.volumes().delete_volume(uid).await?;
         info!(pool = %moving.from, "deleted the source of the move");

@@ -182,9 +182,9 @@ async fn search_pool(
         }
     }
 
-    // The size is not read in the pools that require qcow2 (SAN and DRBD), whose volumes cannot be
-    // opened until the search has ended. An error is ignored: a damaged header must not hide a
-    // volume that a backup can still be restored into.
+    // The store may also predate a resize. The size is not read in the pools that require qcow2
+    // (SAN and DRBD), whose volumes cannot be opened until the search has ended. An error is
+    // ignored: a damaged header must not hide a volume that a backup can still be restored into.
     let mut grown_size = None;
     if let Some(format) = format
         && required_format != Some(DiskFormat::Qcow2)
@@ -203,12 +203,14 @@ async fn search_pool(
 
 /// Decides which pool or archive has the volume's current data, after the store was restored or
 /// recovered and may be outdated. Returns `None` if no pool has data and the store expects none.
+/// Fails if the data cannot be found, or if it cannot choose between several copies.
 fn choose_copy(volume: &Object<Volume>, survey: &Survey) -> Result<Option<FoundVolume>> {
     let findings = &survey.findings;
     let has_disk = |finding: &Finding| finding.format.is_some();
 
     // `content` is what a pool has recorded about its disk. The target of a move (`Incoming`) is
-    // complete only once its source has been recorded as `Obsolete`.
+    // complete only once its source has been recorded as `Obsolete`. A disk without a record counts
+    // as current.
     let is_copied = findings.iter().any(|finding| finding.content() == Some(&Content::Obsolete));
     let is_current = |finding: &&Finding| match finding.content() {
         Some(Content::Obsolete) => false,

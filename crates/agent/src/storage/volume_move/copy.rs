@@ -64,11 +64,13 @@ impl Mover<'_> {
             None => false,
         };
         if !is_adopted {
-            // An earlier attempt's commit of `Copied` may still be in flight. Changing the report
-            // makes it fail, before the target is overwritten.
+            // An earlier attempt's commit of `Copied` may still be in flight, and must not succeed
+            // while the target is being overwritten. It requires an unchanged report, so storing a
+            // new attempt number makes it fail.
             let last = self.last_report();
             self.store_report(MoveReport { attempt: last.attempt + 1, ..last }).await?;
-            // Waits only for this node's view of the store to show the new report.
+            // The next report is checked against this node's view of the store, which must show
+            // this one first. `wait_for_view` always waits for that, so no condition is added.
             self.wait_for_view(|_| true).await?;
         }
 
@@ -166,15 +168,17 @@ impl Mover<'_> {
             };
 
             self.create_target(guest, &request, keep).await?;
-            // This record in the pool keeps the unfinished target from being taken for the volume's
-            // data after a restore of the cluster's state.
+            // After a restore of the cluster's state, the pools are searched for the volume's data.
+            // `Incoming` makes that search skip the target until the source is obsolete.
             self.record(&moving.to, Content::Incoming).await?;
+            // With `All`, `create_target` has already copied the whole file.
             if keep == Some(ReceiveMode::All) {
                 return self.check_target().await;
             }
-            // The copy cannot pause while the target grows, so its space is reserved. An offline
-            // copy releases the unused part below. After a mirror or a failure, the pool does so
-            // once the volume is idle.
+
+            // In a pool that extends volumes on demand, a guest can pause for more space but the
+            // copy cannot, so its space is reserved. An offline copy releases the unused part
+            // below. After a mirror or a failure, the pool does so once the volume is idle.
             to.volumes().reserve(uid, self.data_size(&state, &source)?.min(size)).await?;
         }
 
@@ -295,8 +299,8 @@ impl Mover<'_> {
         Ok(())
     }
 
-    /// Creates the target. `keep` says what it takes from the source's file: everything, or only
-    /// the snapshots. With `None`, it is empty.
+    /// Creates the target, after deleting that of an earlier attempt. `keep` says what it takes
+    /// from the source's file: everything, or only the snapshots. With `None`, it is empty.
     async fn create_target(
         &self,
         guest: Option<&Handle>,
@@ -359,7 +363,8 @@ impl Mover<'_> {
         self.while_wanted(self.driver()?.copy_stopped(plan, &mut progress)).await
     }
 
-    /// Publishes the mirror's progress until the target has caught up.
+    /// Waits until the mirror's target has caught up, and publishes the progress. Makes the mirror
+    /// synchronous after its first pass. Fails if the mirror fails or the move must stop.
     async fn wait_for_mirror(&self, handle: &Handle, plan: &DiskMove) -> Result<()> {
         let driver = self.driver()?;
         let uid = self.volume.meta.uid;
