@@ -465,7 +465,8 @@ pub fn commit_error(error: &CommitError) -> Error {
             Error::new(Code::PreconditionFailed, "the request conflicted with a concurrent change")
                 .hint("try again")
         }
-        // A counter with a limit stands for a quota, or else for capacity.
+        // The store enforces both quotas and capacity with counters that have a limit. The
+        // counter's name tells which of the two the request would exceed.
         CommitError::Limit { name, limit, .. } => quota::limit_error(name, *limit)
             .unwrap_or_else(|| crate::compute::capacity::exhausted(name)),
         CommitError::StorageFull => {

@@ -73,6 +73,10 @@ impl Resource for Backup {
 
         let vm = object::get::<Vm>(state, scope, spec.vm.as_str())?;
         let vm = vm.ok_or_else(|| Error::not_found("vm", spec.vm.as_str()).at("spec.vm"))?;
+
+        // `check_source` returns the VM's node. Each of these three calls also adds preconditions
+        // to `txn`: the commit fails if a conflicting operation begins on the VM, or if the
+        // repository or the encryption key changes.
         let node = check_source(state, &mut txn, &without_excluded(&vm, &spec)?)?;
         repository::resolve(state, &mut txn, &spec.repository, "spec.repository")?;
         let key =
@@ -130,7 +134,8 @@ impl Resource for Backup {
         if options.force && !old.status.is_unfinished() {
             let leaves_data = old.status.data.is_some() && old.status.missing_at.is_none();
             if leaves_data {
-                // The key is still needed to read that data, which a deletion of the key must know.
+                // Only the backup's key can decrypt that data. Once it is marked, the key can be
+                // deleted only after an export, or with `force`.
                 key::mark_key_still_needed(
                     request.state,
                     &mut txn,
@@ -384,8 +389,9 @@ pub(crate) fn plan(state: &Snapshot, backup_key: &str, now: novacron_model::Time
         return Ok(Plan::commit(txn));
     }
 
-    // The assignment that created the backup marks the VM as busy. A pending pin must not prolong
-    // that, so this assignment is removed below, and the next plan makes a new one for the pin.
+    // `is_assigned_to_vm_node` means that the assignment that created the backup is still there,
+    // and marks the VM as busy. A pending pin must not prolong that, so this assignment is removed
+    // below, and the next plan makes a new one for the pin.
     let is_pinning = pin::is_pending(&backup) && !is_assigned_to_vm_node(state, backup_key);
     if backup.meta.deleting.is_some() || is_pinning {
         return repository::keep_assigned(
@@ -438,6 +444,8 @@ fn assign_to_vm_node(
         return Ok(Plan::default());
     };
 
+    // The commit fails if the backup or its assignment has changed meanwhile. The index rows keep
+    // the VM marked as being backed up.
     let mut txn = guarded_txn(state, backup_key);
     assign(&mut txn, state, backup_key, node, running_rows(project, &vm))?;
     Ok(Plan::commit(txn))

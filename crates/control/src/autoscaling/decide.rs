@@ -93,7 +93,7 @@ pub fn decide(
     let missing =
         signals::horizontal(policy).into_iter().find(is_missing).map(|signal| signal.metric);
 
-    // A policy without metrics has a configured size, which applies without any delay.
+    // Without metrics, `reactive` is the configured size, to which no forecast or delay applies.
     let (reactive, mut cause) = reactive_size(policy, situation, readings);
     let mut size = reactive;
     if policy.uses_metrics() {

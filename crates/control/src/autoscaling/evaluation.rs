@@ -45,6 +45,9 @@ pub struct Evaluation {
 impl Evaluator {
     /// Decides the number and the size of a group's members, and returns a transaction if the
     /// autoscaler's status has changed. `group` must have been read from `state`.
+    ///
+    /// `self` remembers the recommended sizes, so that later calls do not shrink the group or its
+    /// members on a brief drop in load.
     pub fn evaluate(
         &mut self,
         state: &Snapshot,
@@ -206,7 +209,7 @@ fn describe_change(
     };
 
     // `outcome` was decided from this policy and these readings, so the rule at `position` exists
-    // and has a reading.
+    // and has a reading. `Unchanged` keeps the size, so that case has already returned above.
     let text = match outcome.cause {
         Cause::Size | Cause::Unchanged => format!("the configured size is {}", outcome.desired),
         Cause::Target(position) => {

@@ -185,7 +185,8 @@ impl Replay<'_> {
         (outcome, serving)
     }
 
-    /// Replays the request's policy through the autoscaler's own [`decide`].
+    /// Replays the request's policy through the autoscaler's own [`decide`]. With predictive
+    /// scaling, `predict` gets each load with its time, and returns the forecast peak, if any.
     ///
     /// Returns the outcome, and the number of serving members in each step of the series.
     fn run_policy(&self, predict: Predict<'_>) -> (ScalingOutcome, Vec<u32>) {

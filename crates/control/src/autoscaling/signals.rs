@@ -160,6 +160,9 @@ pub fn read(
     // An empty group counts as one member, which avoids a division by zero.
     let serving = f64::from(group.status.serving.max(1));
     let mean = sum / f64::from(count);
+
+    // `Requests` and `Query` measure the whole group, so their average is derived. `AverageQuery`
+    // measures the load per member, so its total is derived.
     Some(match signal.metric {
         ScalingMetric::Cpu | ScalingMetric::Memory => {
             Reading { total: sum, average: mean, complete }

@@ -80,6 +80,8 @@ impl Resource for Template {
             .map_err(within_template)?;
         vm::unattend::seal(request, Some(&old.spec.vm), &mut new.spec.vm)
             .map_err(within_template)?;
+
+        // The stored password is kept only for the same registry, so it is never sent to another.
         new.spec.vm.drop_credentials_of_old_registry(&old.spec.vm);
         let stored = old.spec.vm.password_kept_by(&new.spec.vm).cloned();
         if let Some(password) = new.spec.vm.password_mut() {
@@ -229,8 +231,9 @@ fn add_version(
     // The version records the UIDs behind the names in its spec, so that it follows renames.
     let mut recorded = RecordedTargets::of_spec(request.state, project.uid, &spec.vm)?;
     if let Some(DiskCopy { image, .. }) = &disk_copy {
-        // This transaction creates the image, so the snapshot lacks it. It is recorded directly,
-        // and `check_spec` is skipped, whose trial member would need the image.
+        // The image exists only in `txn`, so `of_spec` has not found it. `check_spec` would not
+        // find it either, and is skipped. The spec is that of an existing VM, from which `copy_vm`
+        // has removed the settings that only one VM can have.
         rows.push(row(index::IMAGE, &image.uid));
         recorded.targets.push(image.clone());
     } else {
@@ -381,7 +384,8 @@ fn delete_copies(
 /// Removes the versions before the latest [`VERSIONS_KEPT`], and returns their numbers.
 ///
 /// A version stays if a scaling group pins it, has a member of it, or has it as `stable`: the last
-/// version that served the whole group, to which a failed rollout falls back.
+/// version that served the whole group, to which a failed rollout falls back. The groups are read
+/// from the request's snapshot, and are not checked again at the commit.
 fn prune_versions(
     request: &Request<'_>,
     txn: &mut Txn,

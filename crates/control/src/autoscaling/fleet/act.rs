@@ -45,7 +45,9 @@ impl Context<'_> {
         }
     }
 
-    /// Creates a member from a template version, for the warm pool if `reserve` is set.
+    /// Returns the transaction that creates a member's VM from a template version, and adds the
+    /// member to `self.fleet`. With `reserve`, it joins the warm pool: the spare members that are
+    /// booted and then paused until the group grows.
     fn create(&mut self, version: &TemplateRef, reserve: bool) -> Result<Txn> {
         let project = self.project.meta.uid;
         let definition = template::definition(self.state, project, version)?;

@@ -74,7 +74,7 @@ impl Context<'_> {
         let active = self.active_members();
         if active.len() < desired {
             // A member of the warm pool is kept booted in order to serve at once, so resuming one
-            // goes before all other actions.
+            // goes before all other actions. A new member is the fallback if none can be resumed.
             actions.splice(0..0, self.activation_actions());
             actions.extend(self.creation_actions());
         }

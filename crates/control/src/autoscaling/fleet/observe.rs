@@ -49,7 +49,8 @@ impl Context<'_> {
         self.forget_failure();
     }
 
-    /// Moves a member to the phase that its VM and its health call for.
+    /// Moves a member to the phase that its VM and its health call for. If the VM has no node yet,
+    /// the reason is recorded as what blocks the group, unless something else already does.
     fn observe_member(&mut self, position: usize) {
         let member = self.fleet.members[position].clone();
         // `observe` has already dropped the members whose VM is gone.
@@ -266,7 +267,8 @@ impl Context<'_> {
     /// last one that served the whole group.
     pub(super) fn count_failure(&mut self, member: &ScalingMember, reason: &str) {
         // `since` is the start of the phase in which the member failed. The template is not to
-        // blame if the member had been ready long before that, or if its node is lost.
+        // blame if the member had been ready long before that, or if its node is lost. Only the
+        // stable and the wanted version need a back-off, because no other gets new members.
         let was_proven = member.ready.is_some_and(|ready| ready.plus(PROVEN) <= member.since);
         let is_stable = self.fleet.stable.as_ref() == Some(&member.template);
         let is_lost = self.vm(member).is_some_and(|vm| self.is_on_lost_node(vm));

@@ -37,6 +37,8 @@ pub fn launch(
         _ => error,
     })?;
 
+    // The commit fails if the template is deleted or updated meanwhile, which may remove the
+    // version.
     require_unchanged(&mut admitted.txn, Some(project.uid), template);
     Ok(admitted)
 }

@@ -54,6 +54,8 @@ pub(super) fn copy_vm(
     let source: Object<Vm> =
         reference::find(request.state, txn, project, from.vm.as_str(), "spec.from.vm")?;
     txn.merge(conflict::admit_vm(request.state, Operation::CreateTemplate, &source)?);
+
+    // A client asks for another copy by removing this time, which counts as a change of `from`.
     from.copied = Some(request.now);
 
     let copies_disks = !from.no_disks && !source.spec.disks.is_empty();
@@ -68,8 +70,8 @@ pub(super) fn copy_vm(
     for (position, disk) in spec.vm.disks.iter_mut().enumerate() {
         let Some(name) = disk.volume.take() else { continue };
         let volume = object::expect::<Volume>(request.state, project, name.as_str())?;
-        // The volumes of a stopped VM are read directly, without a snapshot, so no conflicting
-        // operation may be in progress on them.
+        // The volumes of a stopped VM are read directly, without a snapshot, as when a volume is
+        // cloned. So the operations that conflict with a clone also conflict with this copy.
         if copies_disks && vm::is_stopped(&source) {
             txn.merge(conflict::admit_volume(request.state, Operation::CloneVolume, &volume)?);
         }
@@ -113,7 +115,8 @@ fn copy_definition(source: &Object<Vm>, spec: &mut TemplateSpec) {
 }
 
 /// Starts to copy a VM's disks to a new image, and returns the image and the task that fills it.
-/// Unless the VM is stopped, the disks are read from a snapshot, which `txn` creates too.
+/// Unless the VM is stopped, the disks are read from a snapshot, which `txn` creates too. The
+/// image's planner deletes that snapshot after the copy.
 fn copy_disks(
     request: &mut Request<'_>,
     txn: &mut Txn,
@@ -121,7 +124,7 @@ fn copy_disks(
     template: &str,
     version: u64,
 ) -> Result<(Object<Image>, Uuid)> {
-    // A VM has no runtime status until a node has reported on it.
+    // A VM's node creates its disks, so they count as missing until a node has reported on the VM.
     if source.status.runtime.is_none() {
         let message = format!("the disks of VM \"{}\" have not been created yet", source.name());
         return Err(Error::conflict(message).at("spec.from.vm").hint("wait, or use --no-disks"));
@@ -180,8 +183,9 @@ fn clear_unique_fields(spec: &mut VmSpec) {
     }
 }
 
-/// The path of the first field in `spec` with a setting that only one VM can have, and that a
-/// template therefore cannot have.
+/// The path of the first field in `spec` that a template cannot have, because its setting is
+/// specific to one VM: a volume, an identity or address, the initial node, the import source, or
+/// deletion protection, which would keep a group from removing its members.
 pub(super) fn unique_field(spec: &VmSpec) -> Option<String> {
     if let Some(position) = spec.disks.iter().position(|disk| disk.volume.is_some()) {
         return Some(format!("disks[{position}].volume"));
