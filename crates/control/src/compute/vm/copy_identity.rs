@@ -55,8 +55,8 @@ fn selecting_objects(state: &Snapshot, project: &ProjectRef, labels: &Labels) ->
         }
     }
 
-    // Tiering policies belong to the cluster, not to the project. One that lists no projects
-    // applies to all of them.
+    // Tiering policies belong to the cluster, so the project's warning mentions them once and
+    // without names. A policy that lists no projects applies to all of them.
     let is_tiered = object::list::<TieringPolicy>(state, None).iter().any(|policy| {
         let projects = &policy.spec.projects;
         let is_listed = projects.iter().any(|name| name == project.name.as_str());
@@ -84,8 +84,8 @@ pub(super) fn check_smbios_uuid(state: &Snapshot, spec: &VmSpec) -> Result<()> {
 /// `original` showed to its guest. Returns the index row that keeps a concurrent restore from
 /// taking the UUID too, and adds a precondition to `txn` that no VM has that row yet.
 ///
-/// Fails if an existing VM has that UUID. `spec.smbios_uuid` is set even then, so a caller that
-/// carries on must clear it.
+/// Fails if an existing VM has that UUID, or if the driver or cluster version cannot set one.
+/// `spec.smbios_uuid` is set even then, so a caller that carries on must clear it.
 pub(super) fn keep(
     state: &Snapshot,
     txn: &mut Txn,

@@ -20,7 +20,8 @@ pub(super) fn create(request: &mut Request<'_>, mut draft: Draft<Vm>) -> Result<
     create_with_secrets(request, draft, None)
 }
 
-/// Admits a new VM: builds one transaction with the VM, its volumes and ports, and its task.
+/// Admits a new VM: builds one transaction with the VM, its volumes, the network ports of its NICs,
+/// and its task. The scheduler places the VM after the commit.
 ///
 /// `template` is the spec of the template that the draft comes from, if any. A draft must give its
 /// secrets in plain text, except that it may repeat the encrypted ones of that template.
@@ -88,7 +89,8 @@ pub(crate) fn create_with_secrets(
             "{} may fail over to another node; its forwarded ports then move to that node",
             display_ref(&reference)
         );
-        // Despite what its kind says, this event warns that the ports move.
+        // The event kind is a public name, so it is kept although the text says that the ports
+        // move.
         request.record_event(&mut txn, "vm.ports_stay", &reference, text)?;
     }
 
@@ -109,8 +111,9 @@ fn complete_spec(
     let driver = spec.driver;
     driver::check_available(request.state, driver)?;
 
-    // An owned volume is deleted with the VM, and a client cannot ask that for an existing volume.
-    // This precedes `check_spec`, which recognizes an attached volume by its not being owned.
+    // An owned volume is deleted with the VM, so the flag is cleared on disks that name an existing
+    // volume. This comes first, because `check_spec` requires the capability to attach volumes only
+    // for disks without the flag.
     for disk in &mut spec.disks {
         if disk.volume.is_some() {
             disk.owned = false;
@@ -121,6 +124,7 @@ fn complete_spec(
     spec.check_timeouts()?;
     super::copy_identity::check_smbios_uuid(request.state, spec)?;
 
+    // `container::check` also normalizes the container settings and encrypts the registry password.
     let password = template.and_then(VmSpec::password);
     container::check(request, spec, password)?;
 
@@ -140,8 +144,8 @@ fn complete_spec(
         spec.cloud_init.get_or_insert_default();
     }
     if let Some(cloud_init) = &mut spec.cloud_init {
-        // Only the template's password counts as stored already, so all other settings are
-        // validated.
+        // `check::cloud_init` normalizes the settings and encrypts the password. It accepts values
+        // from `stored` without validation, so `stored` has only the template's password.
         let stored = CloudInit { password: password.cloned(), ..CloudInit::default() };
         check::cloud_init(request, cloud_init, Some(&stored))?;
     }

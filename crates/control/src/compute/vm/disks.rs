@@ -30,8 +30,9 @@ pub(super) struct Disks {
     pub existing: Vec<String>,
 }
 
-/// Brings the disks of the new VM named `vm` into the stored form, in which each names its volume.
-/// Returns the volumes to create and the existing ones to attach; the caller does both.
+/// Makes each disk of the new VM named `vm` refer to a volume, after adding a root disk if `image`
+/// needs one. Returns the volumes to create and the existing ones to attach, and adds their
+/// preconditions to `txn`. The caller creates and attaches them.
 pub(super) fn resolve_disks(
     request: &mut Request<'_>,
     txn: &mut Txn,
@@ -88,6 +89,8 @@ fn add_root(spec: &mut VmSpec, image: Option<&Object<Image>>) -> Result<()> {
         return Ok(());
     }
 
+    // The image already has a disk to fill if the first disk gets a new volume, which
+    // `resolve_disks` creates from the image, or if a disk names the image itself.
     let begins_with_new_volume = spec.disks.first().is_some_and(|disk| disk.volume.is_none());
     if begins_with_new_volume || spec.disks.iter().any(|disk| disk.image == spec.image) {
         return Ok(());

@@ -32,8 +32,9 @@ pub(super) fn plan(
     vm: &Object<Vm>,
     now: Time,
 ) -> Result<Option<Txn>> {
-    // `status.left` lists the VM's former nodes that have yet to clean up after it. The deletion
-    // waits for them, except for removed nodes and fenced ones that have no files to delete.
+    // `status.left` lists the VM's former nodes that have yet to clean up after it, and must be
+    // empty before the deletion continues. This step drops the nodes that need not be awaited:
+    // removed ones, and fenced ones that have no files to delete.
     if let Some(txn) = migration::drop_lost_cleanup(state, vm_key, vm) {
         return Ok(Some(txn));
     }
@@ -172,7 +173,8 @@ fn remove_vm(
     }
 
     for snapshot in object::indexed::<Snapshot>(state, index::VM, &vm.meta.uid.to_string()) {
-        // A snapshot's saved memory is in a volume of its own.
+        // Saved memory is in a separate volume, which has to be deleted too. For the snapshot of
+        // the disks, this step removes only the record.
         memory::delete_volume(state, &mut txn, project, &snapshot, now)?;
         object::remove(&mut txn, state, Some(project.uid), &snapshot);
     }

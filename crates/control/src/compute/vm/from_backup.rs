@@ -67,6 +67,8 @@ pub(crate) fn create_from_backup(
         if *name != backup.spec.vm {
             cloud_init.hostname = None;
         }
+
+        // This also normalizes the settings and encrypts a plain-text password.
         let no_stored_settings = None;
         check::cloud_init(request, cloud_init, no_stored_settings)?;
     }
@@ -85,9 +87,9 @@ pub(crate) fn create_from_backup(
     rows.extend(hardware::resolve_references(state, txn, &project, &mut spec, no_stored_vm)?);
 
     let (disks, volumes_by_disk) = create_volumes(request, txn, source, name, &mut spec)?;
-    // If the VM could not fail over here, for example because of its pool, it is restored without
-    // HA. `check_spec` calls `ha::check` again, so an error that remains with HA off still refuses
-    // the request.
+    // A VM that cannot fail over here, for example from a local pool, is restored without HA.
+    // `ha::check` also validates other settings. Their errors are not lost, because `check_spec`
+    // below runs it again.
     if spec.ha != Ha::None
         && let Err(error) = ha::check(state, &project, &spec, &disks.created)
     {
@@ -134,12 +136,15 @@ fn read_definition(state: &Snapshot, backup_key: &str, backup_name: &str) -> Res
     Ok(definition)
 }
 
-/// Sets the SMBIOS UUID and MAC addresses in a restored VM's `spec` to the original's, or clears
-/// them so that the VM gets new ones. For a kept UUID, returns the index row that claims it, and
-/// makes `txn` require that no other VM has that row. For a new UUID, returns no rows.
+/// Chooses the SMBIOS UUID and MAC addresses in a restored VM's `spec`. With `keep_identity`, they
+/// are the original's. Otherwise the VM gets a new UUID, and keeps explicitly set MAC addresses
+/// only if all are available.
 ///
-/// If the request asks to keep them and they are in use, a user's restore fails. A disaster
-/// recovery failover must bring the VM up in any case, so it takes new ones and says so in `log`.
+/// For a kept UUID, returns the index row that claims it, and makes `txn` require that no other VM
+/// has that row. For a new UUID, returns no rows.
+///
+/// If an identity that should be kept is in use, a user's restore fails. A disaster recovery
+/// failover must bring the VM up in any case, so it takes a new one and says so in `log`.
 fn choose_identity(
     state: &Snapshot,
     txn: &mut Txn,

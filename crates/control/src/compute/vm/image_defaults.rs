@@ -72,11 +72,13 @@ fn merge(into: &mut Value, from: &Value) {
 /// `machine` is the exported VM's definition, and `drafted` is the request's `spec.disks` as JSON.
 /// A requested disk overrides the settings of the image's disk of the same name.
 fn disks(machine: &ImageMachine, drafted: Value) -> Vec<Value> {
+    // A request without a list of disks gets only those of the image.
     let Value::Array(mut others) = drafted else {
         return machine.disks.iter().map(|disk| merge_disk(disk, None)).collect();
     };
 
-    // A client that does not know the image's disks asks for encryption on the one named `root`.
+    // The CLI does not know the names of the image's disks. It sends the user's choice of
+    // encryption on a disk named `root`, even if the image has no such disk.
     let root = others.iter().find(|disk| disk["name"] == "root");
     let encrypted = root.map(|root| root["encrypted"].clone()).filter(Value::is_boolean);
 

@@ -55,9 +55,9 @@ pub fn migrate(
     // `no_conflict` makes the commit fail if a conflicting activity begins meanwhile.
     let subject = Subject::vm(request.state, vm)?;
     let mut no_conflict = subject.admit(migration_operation(vm))?;
-    // A SAN volume must stay on its node while that node copies it for a clone or template. Local
-    // disks have the same restriction, so their conflict rule, `MigrateDisks`, is applied here
-    // although no SAN data moves.
+    // Only the node that has a SAN volume can copy it for a clone or template, so the VM must not
+    // leave during such a copy. The conflict rule `MigrateDisks` refuses that. For local disks,
+    // `start_migration` applies the same rule.
     if crate::storage::san::volume_of_vm(request.state, vm)?.is_some() {
         no_conflict.merge(subject.admit(Operation::MigrateDisks)?);
     }
@@ -92,6 +92,8 @@ pub fn migrate(
         chosen => chosen?,
     };
 
+    // A migration may have to copy a guest's memory, volumes in node-local pools (`local`), and
+    // replicas that the target lacks.
     let target_has_replicas = constraints.copies_missing_on(to.node.name()).next().is_none();
     let has_nothing_to_copy = !live && constraints.local.is_empty() && target_has_replicas;
     let mut admitted = if has_nothing_to_copy {
@@ -386,8 +388,8 @@ fn start_migration(
     if live {
         check_keeps_numa_topology(vm, &placement, assignment)?;
     } else {
-        // An offline migration relies on there being no guest, but the node may be about to restart
-        // one.
+        // An offline migration relies on there being no guest. The commit must fail if the node
+        // reports meanwhile that it has restarted one.
         require_unchanged_record(&mut txn, state, &key::section(&vm_key, "runtime"));
     }
 
@@ -403,10 +405,13 @@ fn start_migration(
     super::replicas::release_reservation(&mut txn, state, &vm_key, vm);
     txn.counters.extend(capacity::allocate(to, allocation));
 
+    // This also makes `txn` require that the volumes to copy are unchanged.
     let disks = storage_migration::disks_to_move(state, &mut txn, project, vm, constraints, live)?;
-    // A node may have reported on an earlier migration after it ended. That report must not be
-    // taken for the progress of this one.
+
+    // Late reports on an earlier migration are deleted, so that they are not taken for the progress
+    // of this one.
     migration::clear(&mut txn, state, &vm_key);
+
     // The epoch counts the VM's placements, so the task waits for the next one, on the target.
     let epoch_on_target = placement.epoch + 1;
     let task = task::start(request, &mut txn, Action::Migrate, &new, epoch_on_target)?;

@@ -55,6 +55,7 @@ pub(super) fn update(
     if old.spec != new.spec {
         txn = conflict::admit_vm(request.state, conflict::Operation::UpdateVm, old)?;
         check_immutable(old, &new)?;
+        // This also rounds the new memory size up to whole MiB.
         check_settings(&mut new.spec, &old.spec)?;
         // The source of an import must not start while its imported copy runs.
         crate::compute::import::exclusive::check_update(request.state, old, &new)?;
@@ -64,6 +65,7 @@ pub(super) fn update(
         }
     }
 
+    // A change of the run state resets the stop options, such as the timeout, to those of the spec.
     if old.spec.run != new.spec.run {
         super::update::handle_run_change(request, &mut txn, &request.project_ref()?, old, &new)?;
     }

@@ -83,8 +83,9 @@ pub(super) fn acquire(
         return Ok(());
     }
 
-    // This precondition is needed even if there is nothing to reserve now: the planner may be
-    // releasing the reservation, or placing the VM without one.
+    // The planner may concurrently release the reservation, or place the VM without one. This
+    // commit must then fail, or the VM could start with nothing reserved. The precondition
+    // therefore precedes the early return.
     let vm_key = key::object::<Vm>(Some(project.uid), vm.name());
     require_unchanged_record(txn, state, &key::section(&vm_key, PLACEMENT));
     if !is_released(vm) {
@@ -159,7 +160,8 @@ pub(super) fn resize_from(
     require_unchanged(txn, None, &node);
     let vm_key = key::object::<Vm>(Some(project.uid), old.name());
     require_unchanged_record(txn, state, &key::section(&vm_key, PLACEMENT));
-    // A guest that starts concurrently may use more.
+    // The allocation depends on the guest's reported state and size, so the commit must fail if the
+    // node reports meanwhile, for example that a guest has started with the old, larger spec.
     require_unchanged_record(txn, state, &key::section(&vm_key, "runtime"));
 
     txn.counters.extend(capacity::resize(&node, placement, &allocation));

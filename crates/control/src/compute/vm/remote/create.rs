@@ -40,12 +40,14 @@ pub fn create(request: &mut Request<'_>, draft: Draft<Vm>) -> Result<Admitted> {
         nics: Some(Vec::new()),
         ..VmSpec::default()
     };
-    // A remote VM has its NICs in `remote.networks`, so this list must be omitted or empty.
+    // An omitted NIC list becomes an empty one, to match `defaults`. `check_settings` refuses any
+    // other list, because a remote VM has its NICs in `remote.networks`.
     spec.nics.get_or_insert_default();
 
-    // The capability check is told that the firmware is BIOS, so that it does not refuse UEFI:
-    // every remote driver can create a VM with UEFI, but cannot change the firmware later.
+    // Remote drivers can create a UEFI VM, but do not declare the `Uefi` capability, which
+    // `check_spec` would require. It therefore checks a copy of the spec with BIOS firmware.
     super::super::driver::check_spec(&VmSpec { firmware: Firmware::Bios, ..spec.clone() })?;
+    // This also rounds the memory up to whole MiB.
     check_settings(&mut spec, &defaults)?;
 
     let hypervisor = usable_hypervisor(request, &spec, remote.hypervisor.as_ref())?;
@@ -56,8 +58,9 @@ pub fn create(request: &mut Request<'_>, draft: Draft<Vm>) -> Result<Admitted> {
         None => fill_devices(&hypervisor, &mut remote)?,
     }
 
-    // The template's own host is preferred, because the template's disks may be on storage that
-    // only this host can read. If that host is too small or not ready, any other is tried.
+    // The template's host is preferred, because it can read the template's disks even if they are
+    // on local storage. If it is too small or not ready, another host is chosen without checking
+    // its access to them. If the hypervisor then refuses the clone, the VM's task fails.
     let holds_template = |node: &Object<Node>| {
         let host = node.status.remote.as_ref().map(|remote| &remote.host.id);
         template.as_ref().is_none_or(|template| host == Some(&template.host))

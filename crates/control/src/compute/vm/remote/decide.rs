@@ -204,12 +204,13 @@ impl<'a> ManagedVm<'a> {
             return Ok(Some(Step::Run(operation)));
         }
         if orders.restart > done.restart {
-            // Once the stop is recorded, a later step powers the VM on, because the spec says that
-            // it runs.
+            // The VM has stopped, so the restart is marked as done. A later step sees a stopped VM
+            // whose spec says that it runs, and powers it on.
             return self.report_stopped_for_restart(info).map(Some);
         }
 
-        // A refused live resize is tried again only once the VM has stopped or changed.
+        // A live resize that the hypervisor has refused is tried again only once the VM has stopped
+        // or its spec has a new generation.
         let generation = self.vm.meta.generation;
         let is_refused =
             live && self.runtime.refused.iter().any(|change| change.generation == generation);

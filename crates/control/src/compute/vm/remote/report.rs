@@ -347,7 +347,8 @@ impl ManagedVm<'_> {
             if runtime.observed_generation == old.meta.generation {
                 runtime.observed_generation = new.meta.generation;
             }
-            // The resources are in use already, so they count even beyond the quota.
+            // A new size here is one that the VM already has on the hypervisor. It cannot be
+            // refused, so it is counted even if it exceeds the quota.
             quota::count_without_limits(state, &mut txn);
         }
 
@@ -383,7 +384,8 @@ impl ManagedVm<'_> {
             events::note(&mut txn, self.now, event)?;
         }
 
-        // A request or a report that commits first makes this update stale.
+        // The commit must fail rather than overwrite a spec or runtime status that has changed
+        // since this update read it.
         require_unchanged(&mut txn, Some(self.project), old);
         require_unchanged_record(&mut txn, state, &key::section(self.key, RUNTIME));
         Ok(txn)
