@@ -76,11 +76,12 @@ pub(crate) fn plan(
         }
         Next::Undo(error) => undo(state, vm_key, &project, migration, error)?,
         next @ (Next::StartPostCopy | Next::Switch) => {
-            // A post-copy halts the source guest for good, so it starts only if a switch is
-            // possible.
+            // A post-copy halts the source guest for good, so the switch is built and tested before
+            // a post-copy too, although it is committed only later.
             let switch = switch_txn(state, vm_key, &project, &observed)?;
-            // This dry-runs the switch on the snapshot that it was built from, so a failure is not
-            // a race: it is a conflict in a placement group, or a lack of capacity on the target.
+            // `after` dry-runs the switch on the snapshot that it was built from, so no record has
+            // changed. A failed precondition is therefore the rule of an anti-affinity group. A
+            // lack of capacity on the target is among the other errors.
             match state.after(&switch) {
                 Ok(_) if next == Next::StartPostCopy => {
                     enter_post_copy(state, vm_key, &project, migration)?
@@ -317,8 +318,9 @@ fn finish_migration(
     require_unchanged_record(&mut txn, snapshot, &key::section(vm_key, MIGRATION));
     clear(&mut txn, snapshot, vm_key);
 
-    // A migration that was rolled back still has its reservation, and may have left files on the
-    // target. A target that reports its rollback (`Back`) without an error has removed them itself.
+    // A migration that ends before the switch, which assigns the VM to the target, was rolled back.
+    // It still has its reservation, and may have left files on the target. A target that reports
+    // its rollback (`Back`) without an error has removed them itself.
     if before_switch(migration) {
         txn.counters.extend(release_reservation(migration));
         let is_target_clean = observed

@@ -113,8 +113,8 @@ pub(crate) fn assign(
     cache.refresh(state);
     let mut constraints = placement_constraints(state, project, vm)?;
     cache.add_group_members(&mut constraints);
-    // A VM that has a node already is leaving one that is lost or has been removed. It could not
-    // restart on a node whose data directory is full.
+    // A VM that already has a node is failing over from a lost or removed one. A failover avoids
+    // nodes whose data directory is full, because the guest would never start there.
     if crate::compute::vm::node(vm).is_some() {
         constraints.excluded_nodes.extend(nodes_with_full_disks(state)?);
     }

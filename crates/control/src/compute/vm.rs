@@ -175,8 +175,8 @@ pub(crate) fn plan(
         return Ok(Plan::commit(txn));
     }
 
-    // A snapshot restore that the node has finished is ended, and may return the VM to its old spec
-    // if it has failed.
+    // Once the node has finished a snapshot restore, the spec that was saved before it is
+    // discarded, or put back if the restore has failed and the old guest still runs.
     if let Some(txn) = restore::plan(state, &vm, now)? {
         return Ok(Plan::commit(txn));
     }
@@ -184,6 +184,8 @@ pub(crate) fn plan(
     if let Some(txn) = sync_spec::plan(state, &vm, now)? {
         return Ok(Plan::commit(txn));
     }
+    // Volumes, devices and capacity that were removed from the spec are released only once the
+    // guest no longer uses them.
     if let Some(txn) = attach::release_detached(state, &vm, now)? {
         return Ok(Plan::commit(txn));
     }

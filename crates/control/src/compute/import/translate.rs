@@ -106,7 +106,7 @@ fn disk_spec(disk: &ImportDisk, bus: source::Bus, request: &ImportRequest) -> Di
 }
 
 /// Copies the source's SMBIOS UUID and the PCI slots of its NICs to `spec`, if the cluster version
-/// allows that. What is not kept is noted in `changes`.
+/// allows that. `request.new_uuid` leaves the UUID out. What is not kept is noted in `changes`.
 fn keep_identity(
     state: &Snapshot,
     request: &ImportRequest,

@@ -58,9 +58,10 @@ fn plan_transfer(
     can_compress: bool,
     now: Time,
 ) -> Migration {
-    // QEMU supports multifd together with post-copy only since 10.1.
+    // A post-copy never uses multifd channels, because QEMU before 10.1 cannot combine the two.
     let channels = if post_copy { 0 } else { migration.method.channels };
     let method = MigrationMethod { post_copy, channels, compressed: false };
+    // Disk files that contain snapshots are copied first, before the target starts its QEMU.
     let step =
         if migration.has_snapshots() { MigrationStep::Snapshots } else { MigrationStep::Copy };
     let mut planned = Migration { step, method, ..migration.clone() };

@@ -135,8 +135,9 @@ pub(super) fn next(observed: &MigrationState<'_>) -> Next {
         // The task waits briefly for the source's cleanup, so that the VM can migrate back at once.
         MigrationStep::Resume if has_arrived(observed.vm) => await_cleanup(observed),
 
-        // The source may resume only when the target's process is confirmed gone or can never run.
-        // Running it needs the switch transaction, which this step invalidated.
+        // The guest must never run on both nodes, so the source resumes only after the target has
+        // stopped its process. A lost target need not be awaited or fenced: it may run the guest
+        // only after the switch, which cannot commit once the step is `Undo`.
         MigrationStep::Undo
             if observed.target_lost || has_state(observed.target, SideState::Back) =>
         {

@@ -62,6 +62,7 @@ pub(super) fn record_versions(state: &Snapshot) -> Vec<(&str, RecordVersion)> {
 
 /// The version stamps of all objects of a cluster-scoped kind, sorted by name. A stamp changes
 /// whenever a record of its object is written or deleted, and is computed without decoding any.
+/// Nodes that stand for hosts of a remote hypervisor are left out.
 fn record_stamps<K: Kind>(state: &Snapshot) -> Vec<(&str, ObjectStamp)> {
     let mut stamps: Vec<(&str, ObjectStamp)> = Vec::new();
     let prefix = key::prefix::<K>(None);

@@ -79,7 +79,8 @@ pub(crate) struct LocalVolume {
 }
 
 /// The constraints of a migrating VM. Its local volumes are copied to `destination_pool`,
-/// or else to pools of the same names.
+/// or else to pools of the same names. If that pool does not exist, the volume pins the VM to its
+/// current node.
 pub(crate) fn migration_constraints(
     state: &Snapshot,
     project: &ProjectRef,
@@ -92,7 +93,8 @@ pub(crate) fn migration_constraints(
         local.destination_pool = object::get::<Pool>(state, None, pool.as_str())?;
     }
 
-    // The free space that a pool reports includes what other migrations have yet to write.
+    // Space that other migrations have yet to fill is still reported as free. Their disks are
+    // collected so that the scheduler can count them against that space.
     let mut pools: Vec<&str> = constraints
         .local
         .iter()
@@ -268,8 +270,8 @@ fn constrain_by_volume(
     };
 
     let replicated = ReplicatedVolume::read(state, &volume)?.filter(|replicated| {
-        // A volume that is moving into a replicated pool still depends on its old pool. Unless that
-        // one is shared, the volume is treated as a local one.
+        // While a volume moves into a replicated pool, `spec.pool` is still its old pool. If that
+        // pool is local, the replicas are ignored, because only one node can open the volume.
         let needs_local_pool =
             shared_pool.is_none() && replicated.placement.pool != volume.spec.pool;
         let has_left_replicated_pool = replicated.placement.nodes.is_empty();
@@ -277,6 +279,7 @@ fn constrain_by_volume(
     });
 
     if let Some(replicated) = replicated {
+        // A volume that is moving between a shared and a replicated pool needs a node with both.
         let replicated_pool = replicated.pool(state)?;
         constraints.pools.extend(shared_pool);
         constraints.pools.push(replicated_pool);

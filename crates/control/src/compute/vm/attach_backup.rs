@@ -48,7 +48,7 @@ pub(crate) fn attach_backup(
         pool: None,
         image: None,
         owned: true,
-        // A SATA disk cannot be read-only.
+        // The VM's default bus may be SATA, which does not support read-only disks.
         bus: Some(DiskBus::Virtio),
         encrypted: None,
     });

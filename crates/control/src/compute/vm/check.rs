@@ -164,6 +164,7 @@ pub(super) fn cloud_init(
         new.ssh_keys = parse_ssh_keys(&new.ssh_keys)?;
     }
 
+    // `check_document` also replaces a changed document with its normalized text.
     let previous = old.and_then(|old| old.user_data.as_deref());
     check_document(
         "user_data",
@@ -178,7 +179,8 @@ pub(super) fn cloud_init(
     if let Some(meta_data) = new.meta_data.as_deref()
         && Some(meta_data) != previous
     {
-        // This refuses an instance ID or host name that YAML reads as a floating-point number.
+        // An unquoted instance ID or host name such as `1e3` is refused, because it would be parsed
+        // as a number and reach the guest as `1000.0`.
         check_names(meta_data)?;
     }
 

@@ -43,8 +43,8 @@ pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) ->
     let draft = DraftMeta { name: body.name.to_string(), labels, annotations };
     let meta = request.new_meta::<Vm>(&mut txn, draft).map_err(|error| error.at("name"))?;
 
-    // A guest may be writing to the disks, so they are copied from a snapshot. One is taken unless
-    // the request names one.
+    // Disks that a guest may be writing to are copied from a snapshot, which is taken here unless
+    // the request names one. A stopped VM needs none, because its next start waits for the copies.
     let temporary = match &body.snapshot {
         None if !is_stopped(vm) && !vm.spec.disks.is_empty() => {
             Some(volume_copy::take_temporary_snapshot(request, &mut txn, vm, &meta)?)

@@ -142,7 +142,8 @@ fn check_strings(field: &str, strings: &[String]) -> Result<()> {
 
 /// Requires that each disk has one valid mount point, and is not created from an image.
 ///
-/// The host's kernel mounts the disks, so their content must never come from a user.
+/// The host's kernel mounts the disks, so a user must not supply their file systems. Existing
+/// volumes, the other way to supply one, are refused by `driver::check_spec`.
 fn check_disks(spec: &VmSpec) -> Result<()> {
     let mounts = spec.container.as_ref().map_or(&[][..], |container| &container.mounts);
 

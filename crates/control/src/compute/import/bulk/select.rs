@@ -35,7 +35,8 @@ pub fn wanted_sources(state: &Snapshot, spec: &BulkImportSpec, folders: &Folders
 
 /// Resolves the plan's names, patterns and folders to VMs, in the order of their cutovers. A VM
 /// that is selected twice keeps its first name and order. A selector that finds nothing adds an
-/// error to the result.
+/// error to the result. Selecting more than `VMS_MAX` VMs is an error too, and returns none of
+/// them. Patterns and folders skip templates.
 pub(super) fn select(state: &Snapshot, spec: &BulkImportSpec, folders: &Folders) -> Selection {
     let hypervisor = spec.hypervisor.as_str();
     let mut inventory = stored_vms(state, hypervisor);

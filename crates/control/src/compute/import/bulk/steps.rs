@@ -46,7 +46,8 @@ pub(crate) fn plan(state: &Snapshot, plan_key: &str, now: Time) -> Result<Plan> 
     let project = ProjectRef::of(state, &plan)?;
     let mut controller = Controller::new(state, &plan, now)?;
 
-    // A VM with work in progress may be down, so it comes before those that only wait.
+    // VMs with work in progress sort first, because a delay during a cutover or a rollback adds to
+    // the guest's downtime.
     let mut entries: Vec<&ImportedVm> = plan.status.vms.iter().collect();
     entries.sort_by_key(|entry| matches!(entry.step, Step::Create | Step::Idle));
     for before in entries {
@@ -148,6 +149,7 @@ impl VmReconciler<'_, '_> {
     /// that nobody can start it. Its spec is taken out of `entry.draft`, so there is only one
     /// attempt: if the creation is refused, this VM's import is abandoned.
     fn create_copy(&mut self) -> Result<()> {
+        // Every new entry is stored with a draft, so a missing one is not expected.
         let Some(spec) = self.entry.draft.take() else { return self.abandon(CANCELLED) };
         if self.is_deleting() {
             return self.abandon(CANCELLED);
@@ -195,15 +197,16 @@ impl VmReconciler<'_, '_> {
             && let Some(lock) = &copy.status.import
         {
             // A copy that a cutover has started keeps running. Any other is stopped first, because
-            // without the lock a test boot would become a real start.
+            // only the lock confines a test boot to throwaway overlays and disconnected NICs.
             if lock.boot == ImportBoot::Normal || self.stop_copy(Seconds(0))? {
                 self.set_lock(copy.name(), None)?;
             }
             return Ok(());
         }
 
-        // A restored report may not know of a snapshot, so the job that removes it runs for every
-        // VM that has had a copy. A deleted plan does not wait for an unreachable hypervisor.
+        // The restored state may not know of a snapshot, so every VM that has had a copy runs the
+        // removal job and waits for its `result`. A deleted plan does not wait for an unreachable
+        // hypervisor.
         let gives_up = self.is_deleting() && !is_reachable(self.controller.state, self.plan);
         let was_copy_created = self.entry.vm_uid.is_some();
         if self.result().is_none() && was_copy_created && !gives_up {
@@ -235,6 +238,7 @@ impl VmReconciler<'_, '_> {
 
         if self.entry.request(Action::Rollback).is_some() {
             self.finish(Action::Cutover, Some("it was rolled back".to_owned()));
+            // The copy has never run, so this only restarts the source if the import stopped it.
             self.roll_back_unstarted();
             return Ok(());
         }
@@ -266,8 +270,9 @@ impl VmReconciler<'_, '_> {
             Err(error) => return self.abandon(&error.message),
         };
         if self.is_deleting() {
-            // The next reconciliation retries a refused deletion. Once the deletion has begun, it
-            // abandons the import above instead.
+            // A copy that was never cut over is deleted with the plan. The next reconciliation
+            // retries a refused deletion, or else finds that `copy()` fails and abandons the
+            // import.
             self.controller.delete_vm(&self.entry.name, copy.meta.uid);
             return Ok(());
         }
@@ -394,8 +399,8 @@ impl VmReconciler<'_, '_> {
             self.report.and_then(|report| report.last_pass).is_some_and(|pass| !pass.incremental);
         // A `cold` import copies the disks only at the cutover, after the source has shut down.
         let source_may_be_running = !self.entry.cold && self.entry.step != Step::FinalCopy;
-        // `synced_at` is still the end of the previous pass. A catch-up pass begins at that very
-        // instant, and any other pass begins later.
+        // `synced_at` is still the end of the previous pass. The code below sets it and starts a
+        // catch-up pass with the same timestamp, whereas any other pass starts later.
         let was_catch_up_pass =
             self.entry.synced_at.is_some_and(|time| time >= self.entry.step_started_at);
 

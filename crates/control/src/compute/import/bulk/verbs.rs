@@ -31,6 +31,7 @@ pub fn start(
     inspection: &Inspection,
     body: ImportStartRequest,
 ) -> Result<Admitted> {
+    // `entries` begins with the VMs that are new to the plan. The known ones are added below.
     let (check, mut entries) =
         evaluate(request.state, plan, inspection, body.ignore_capacity, request.now)?;
 
@@ -50,7 +51,7 @@ pub fn start(
 
     for entry in &plan.status.vms {
         if awaits_cutover(entry) && entry.request(BulkImportAction::Start).is_none() {
-            // A VM whose import has failed is retried with the plan's current copy settings.
+            // `restarted` gives a failed VM the plan's current copy settings, and changes no other.
             entries.push(restarted(&plan.spec, entry));
         }
     }
@@ -252,7 +253,7 @@ fn add_requests(
         text,
     )?;
 
-    // A VM has at most one request of each action.
+    // A VM has at most one open request of each action, so an earlier one ends with an error.
     for mut entry in entries {
         let added = new_vm_request(task);
         let replaced = Some("a later request has replaced this one".to_owned());

@@ -38,8 +38,10 @@ fn check_group<'a>(
         },
         (GroupPolicy::Affinity, location) => {
             let Some((elsewhere, _)) = constraint.others.first_key_value() else {
-                // The others can follow the first member only if it is in a zone. A VM that has a
-                // node is exempt, so that one outside all zones can still fail over.
+                // This VM is the first member, and decides the group's location. If the group is by
+                // zone and the cluster has zones (`has_zones`), it needs a node in a zone, or no
+                // other member could join it. A VM that has a node is exempt, so that one outside
+                // all zones can still fail over.
                 let needs_zone = constraint.has_zones && request.current.is_none();
                 if needs_zone && location.is_none() {
                     return Err(Rejection::NoZone(name));
