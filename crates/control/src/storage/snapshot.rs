@@ -177,8 +177,9 @@ pub(crate) fn vm_of(object_key: &str) -> Option<Key> {
     Some(Key::from(format!("{}/{project}/{vm}", Vm::KIND)))
 }
 
-/// Removes a deleted snapshot once it is gone from the disks or its VM is gone. Deletes a clone's
-/// temporary snapshot after its last copy.
+/// Removes a deleted snapshot and deletes its memory volume, once the snapshot is gone from the
+/// disks or its VM is gone. Marks a clone's temporary snapshot for deletion once no volume is being
+/// copied from it.
 pub(crate) fn plan(state: &StateSnapshot, object_key: &str, now: Time) -> Result<Plan> {
     let Some(snapshot) = object::by_key::<Snapshot>(state, object_key)? else {
         return Ok(Plan::default());
@@ -189,8 +190,8 @@ pub(crate) fn plan(state: &StateSnapshot, object_key: &str, now: Time) -> Result
         return Ok(cleanup.map(Plan::commit).unwrap_or_default());
     }
 
-    // The index row holds the UID, which tells the snapshot's VM from a later one with its name.
-    // Without a VM, the nil UID matches no row.
+    // A later VM may have the same name, so the VM's UID must match the one under which the
+    // snapshot is indexed. Without a VM, the nil UID matches no index row.
     let vm = object::get::<Vm>(state, Some(project.uid), snapshot.spec.vm.as_str())?;
     let vm_row = row(index::VM, &vm.as_ref().map(|vm| vm.meta.uid).unwrap_or_default());
     let vm_exists = state.get(object_key).is_some_and(|record| record.index.contains(&vm_row));

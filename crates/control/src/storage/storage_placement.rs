@@ -126,6 +126,7 @@ pub(crate) fn reassign<K: Kind>(
     pool: &Object<Pool>,
     location: &Location,
 ) -> Result<Option<Txn>> {
+    // Any node with access can delete the file, so a deletion need not wait for one that is down.
     let node = object::get::<Node>(state, None, location.node.as_str())?;
     let deleting = object.meta.deleting.is_some();
     let is_usable = |node: &Object<Node>| {

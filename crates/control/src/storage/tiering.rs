@@ -98,6 +98,7 @@ pub fn check_step(step: Seconds, field: &str) -> Result<()> {
 /// Validates a spec without its references, and reports the first rule that it breaks.
 fn check_spec(spec: &TieringPolicySpec) -> Result<()> {
     check_step(spec.step, "spec.step")?;
+    // The time zone is parsed only to validate it.
     spec.zone()?;
     check_labels(&spec.selector).map_err(|error| error.at("spec.selector"))?;
     for pin in &spec.pins {
@@ -165,7 +166,8 @@ pub fn queue(
         return Ok(txn);
     }
 
-    // Of two plans that were computed from the same budget, only one may be queued.
+    // Two concurrent plans would spend the same daily budget twice. Each rewrites `LAST_NUMBER`,
+    // the sequence number of the newest move, so only one of them can commit.
     let policy_key = key::object::<TieringPolicy>(None, policy.name());
     require_unchanged(&mut txn, None, policy);
     require_unchanged_record(&mut txn, state, &key::section(&policy_key, LAST_NUMBER));

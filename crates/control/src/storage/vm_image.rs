@@ -54,7 +54,8 @@ pub(crate) fn plan(state: &StateSnapshot, image_key: &str, now: Time) -> Result<
 
     let mut txn = Txn::new();
     if image.status.state != ImageState::Importing {
-        // The import is over, so the row that keeps the VM from being renamed or deleted can go.
+        // The image's `COPIES` index row keeps the source VM from being renamed or deleted. The
+        // import is over, so the row is removed.
         let mut rows = state.get(image_key).map(|record| record.index.to_vec()).unwrap_or_default();
         if rows.iter().any(|(name, _)| name == index::COPIES) {
             rows.retain(|(name, _)| name != index::COPIES);
@@ -62,7 +63,7 @@ pub(crate) fn plan(state: &StateSnapshot, image_key: &str, now: Time) -> Result<
             return Ok(Some(Plan::commit(txn.allow_when_store_full())));
         }
 
-        // With the row gone, the snapshot is deleted, unless a volume is being copied from it.
+        // Once that row is gone, the snapshot is deleted, unless a volume is being copied from it.
         let Some(snapshot) = snapshot.filter(|snapshot| snapshot.meta.deleting.is_none()) else {
             return Ok(None);
         };

@@ -376,8 +376,9 @@ pub(crate) fn can_use_pool(pool: &Object<Pool>, node: &Name) -> bool {
     }
 }
 
-/// Makes a volume usable on the node of the VM that attaches it, or explains why it cannot be. A
-/// replicated, archived or shared volume is reassigned to that node; no data moves.
+/// Makes a volume usable on the node of the VM that attaches it. A replicated, archived or shared
+/// volume is reassigned to that node in `txn`; no data moves. Fails if that node cannot reach the
+/// volume's current data, or if a volume in a pool is not yet ready to be handed over.
 pub(crate) fn assign_to_vm_node(
     txn: &mut Txn,
     state: &Snapshot,
@@ -433,6 +434,7 @@ pub(crate) fn assign_to_vm_node(
                 "wait until node \"{current}\" has finished archiving it, or remove that node"
             ));
         }
+        // In other states, the present node may still be writing the file, as during creation.
         if !matches!(volume.status.state, VolumeState::Ready | VolumeState::Archived) {
             return refuse("wait until the volume is ready".to_owned());
         }

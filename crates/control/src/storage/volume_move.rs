@@ -40,7 +40,8 @@ pub fn start(
         require_unchanged_record(&mut txn, state, &key::section(&volume_key, section));
     }
 
-    // Rewriting both objects invalidates concurrent requests that saw no move.
+    // Writing the volume and its VM back unchanged raises their revisions. A concurrent request on
+    // either, which was admitted without seeing this move, then fails its precondition.
     rewrite(&mut txn, state, Some(project.uid), volume, volume, None)?;
     if let Some(vm) = volume_copy::attached_vm(state, &project, volume)? {
         rewrite(&mut txn, state, Some(project.uid), &vm, &vm, None)?;
@@ -106,13 +107,14 @@ pub(crate) fn plan(
     now: Time,
 ) -> Result<Option<Txn>> {
     let project = ProjectRef::of(state, volume)?;
+    // `moving.node` is where the move began. A shared volume may have been reassigned since.
     let node = volume.status.location.as_ref().map_or(&moving.node, |location| &location.node);
     let is_node_removed = state.get(&key::object::<Node>(None, node.as_str())).is_none();
     let is_cleaned = volume.status.moved.as_ref().is_some_and(|report| report.cleaned);
     let is_copied = volume.move_state() == Some(MoveState::Copied);
 
-    // `Copied` is the commit point. After it only the target is whole, so the spec must name that
-    // before the move ends, even if the node is gone.
+    // The node's report `Copied` is the commit point: later writes go only to the target. So the
+    // spec must name the target pool before the move ends, even if the node is gone.
     let mut txn = if is_copied && volume.spec.pool != moving.to {
         switch_pool(state, &project, volume, moving, now)?
     } else if is_cleaned || is_node_removed {
@@ -149,7 +151,8 @@ fn switch_pool(
     moved.spec.format = moving.to_format;
     moved.spec.cluster_size = moving.to_cluster_size;
 
-    // The image's row keeps it from being deleted while it backs the volume.
+    // If the target still has the image as its backing file, the volume keeps the index row that
+    // blocks the image's deletion. Otherwise it no longer depends on the image.
     let mut spec_rows = vec![project_row(project), row(index::POOL, &moving.to)];
     if moving.backed {
         let old = state.get(&volume_key).map(|record| record.index.to_vec()).unwrap_or_default();

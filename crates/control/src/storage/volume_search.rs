@@ -88,6 +88,8 @@ pub(super) fn plan(
     let project = ProjectRef::of(state, volume)?;
     let mut updated = volume.clone();
     if volume.meta.deleting.is_some() {
+        // The restored state's record of the archive may be outdated. Dropping that record keeps
+        // the deletion from touching the repository.
         archive::abandon(state, &mut txn, volume, now)?;
     } else if let Some(found) = found(volume) {
         // The restored state lacks the data's pool, repository or backup key, which a user must
@@ -111,7 +113,8 @@ pub(super) fn plan(
         // The node has not reported yet.
         return Ok(Plan::default());
     } else if status.search_error().is_some() {
-        // The node keeps searching, so the request stays. Only an unfinished move is ended.
+        // The node retries a failed search, so the request stays. A move from the restored state is
+        // never resumed, so it can end now; that deletes neither of its copies.
         let had_move = end_any_move(state, &mut txn, &project, volume, now)?;
         return Ok(if had_move { Plan::commit(txn) } else { Plan::default() });
     }
@@ -175,7 +178,8 @@ fn adopt_spec(
         volume.spec.source = None;
     }
 
-    // The image's row keeps it from being deleted while the volume depends on it.
+    // `independent` data needs no backing image. Otherwise the volume keeps the index row that
+    // blocks the deletion of its image.
     let mut rows = vec![project_row(project), row(index::POOL, &found.pool)];
     if found.independent {
         volume.spec.image = None;

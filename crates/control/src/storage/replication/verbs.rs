@@ -20,7 +20,9 @@ fn expect_replicated(state: &Snapshot, volume: &Object<Volume>) -> Result<Replic
     })
 }
 
-/// Replaces the secondary copy with a new one on another node.
+/// Replaces a volume's secondary copy with a new one on another node. The old copy stops counting
+/// as current at once, but is kept as a fallback while the primary fills the new one. Fails if the
+/// primary's copy is stale, failed or unreachable, or if the node cannot take a copy.
 pub fn move_replica(
     request: &mut Request<'_>,
     volume: &Object<Volume>,
@@ -142,7 +144,7 @@ fn require_last_copy(
     let report = replicated.volume.status.replica_report(node);
 
     // A copy that was replaced and awaits deletion is not attached to DRBD after a boot, so its
-    // node cannot report it as consistent.
+    // node cannot report it as consistent. It is accepted in the `Detached` state too.
     let is_replaced = replicated.placement.removing.contains(node);
     let is_consistent = report.is_some_and(|report| {
         report.disk == ReplicaDisk::Consistent
@@ -172,7 +174,8 @@ fn require_last_copy(
             format!("node \"{other}\" is up, and has the current copy of volume \"{name}\"");
         return Err(Error::conflict(message).hint("wait until the copies have been resynced"));
     }
-    // The commit fails if the health of that node changes meanwhile, as when it returns.
+    // A lost node that returns before the commit could resync after all. This precondition only
+    // requires an unchanged health record, so it also holds for a node that stays up.
     fence::require_still_lost(txn, state, other.as_str());
     Ok(())
 }

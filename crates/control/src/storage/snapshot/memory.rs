@@ -155,8 +155,8 @@ pub(crate) fn require_readable(
         return Err(refused(&format!("is in volume \"{}\", which is not ready", found.name())));
     }
 
-    // The memory must be in a raw file or block device, which only directory and LVM pools provide.
-    // The volume was created in such a pool, but may have been moved since.
+    // Saved memory is supported only in directory and LVM pools. The volume was created in such a
+    // pool, but may have been moved since.
     let pool = object::expect::<Pool>(state, None, found.spec.pool.as_str())?.spec;
     if !matches!(pool.kind, PoolKind::Dir | PoolKind::Lvm) {
         let hint = format!("move volume \"{}\" to another pool", found.name());

@@ -107,6 +107,7 @@ fn inherit_from_source(source: &Object<Volume>, spec: &mut VolumeSpec, path: &st
 
 /// Checks that the snapshot named in `source` is ready and includes `volume`, and returns its UID.
 /// Snapshots belong to VMs, so it is looked up as `VM.SNAPSHOT` for the VM that has the volume.
+/// Adds a precondition to `txn` that the snapshot is unchanged at commit.
 fn resolve_snapshot(
     request: &Request<'_>,
     txn: &mut Txn,
