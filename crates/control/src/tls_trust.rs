@@ -6,7 +6,9 @@ use rustls::pki_types::pem::PemObject;
 
 const CA_BYTES_MAX: usize = 64 << 10;
 
-/// Checks the CA certificates, and normalizes the fingerprint to lower-case hex digits.
+/// Validates how a spec trusts a TLS server: by the SHA-256 `fingerprint` of its certificate, or by
+/// the PEM certificates in `ca`. At most one may be given. Rewrites the fingerprint in place as
+/// lower-case hex digits without colons.
 pub(crate) fn check(fingerprint: Option<&mut String>, ca: Option<&str>) -> Result<()> {
     if ca.is_some() && fingerprint.is_some() {
         return Err(Error::invalid("spec.ca", "give either a CA or a fingerprint, not both"));

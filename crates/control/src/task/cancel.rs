@@ -47,7 +47,9 @@ pub fn cancel(request: &mut Request<'_>, task: &Object<Task>) -> Result<Admitted
     Ok(Admitted::task(txn, task.meta.uid))
 }
 
-/// Adds the changes that roll back a task's work. Fails if that is no longer possible.
+/// Adds to `txn` the changes that roll back a task's work. Some tasks need none, because their
+/// controller reacts to `spec.cancel`, which the caller sets. Fails if the task cannot be
+/// cancelled.
 fn undo(request: &mut Request<'_>, txn: &mut Txn, task: &Object<Task>) -> Result<()> {
     let action = task.spec.action;
     match (action, task.spec.target.kind.as_str()) {
@@ -62,8 +64,9 @@ fn undo(request: &mut Request<'_>, txn: &mut Txn, task: &Object<Task>) -> Result
             Ok(())
         }
 
-        // A creation is cancelled by deleting its object, which is refused if the object is in use
-        // or protected. If the object is gone already, nothing is left to undo.
+        // A creation is cancelled by deleting its object. That is refused for a volume, VM, image
+        // or backup that is in use, and for a protected VM. If the object is gone already, nothing
+        // is left to undo.
         (Action::Create, Volume::KIND) => {
             if let Some(volume) = find_target::<Volume>(request, task)? {
                 txn.merge(conflict::admit_volume(request.state, Operation::DeleteVolume, &volume)?);
@@ -109,7 +112,8 @@ fn undo(request: &mut Request<'_>, txn: &mut Txn, task: &Object<Task>) -> Result
         (Action::Drain | Action::Restore, Node::KIND) => {
             maintenance::cancel_maintenance(request, txn, task)
         }
-        // The migration planner does the rollback, once it sees that the task is cancelled.
+        // The migration planner does the rollback, once it sees that the task is cancelled. The
+        // check adds a precondition that the migration has not advanced by the time of the commit.
         (Action::Migrate, Vm::KIND) => {
             migration::check_cancellable(request, txn, find_target(request, task)?)
         }

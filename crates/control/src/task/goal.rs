@@ -93,11 +93,12 @@ fn evaluate_volume(
     task: &Object<Task>,
     volume: &Object<Volume>,
 ) -> Verdict {
-    // After the cluster's state is restored from a backup, nodes search for the volumes' data. If
-    // that search has failed, only a detachment can succeed, because it needs no data.
+    // A detachment needs no data, so none of the failures below apply to it.
     if task.spec.action == Action::Detach {
         return attachment::evaluate(state, project, task, volume);
     }
+
+    // After a restore of the cluster's state, the node may have failed to find the volume's data.
     if let Some(error) = volume.status.search_error() {
         return Verdict::Failed(error.clone());
     }

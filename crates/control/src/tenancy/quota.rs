@@ -246,7 +246,8 @@ fn charge_subject(
 
     // On a full disk, the store accepts only transactions that write no records or are marked
     // `frees`. Adding a write to an unmarked deletion would make it fail there. So unless the usage
-    // grows or the mark is set, `over_since` is stored only with the resource's next change.
+    // grows or the mark is set, `status.over` keeps its old start times, even for a resource that
+    // is now within its soft limit.
     let may_write = grows || txn.frees;
     if may_write && over_since != quota.status.over {
         object::put_section(txn, state, &object_key, OVER, &over_since, Vec::new())?;

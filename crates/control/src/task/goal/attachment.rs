@@ -18,7 +18,8 @@ pub(super) fn evaluate(
     task: &Object<Task>,
     volume: &Object<Volume>,
 ) -> Verdict {
-    // The volume may be attached to another VM by now. Only an attachment to the task's VM counts.
+    // The volume may be attached to another VM by now. Only an attachment to the task's own VM
+    // counts, which is the VM that the task watches for changes.
     let attachment = volume.status.attachment.as_ref();
     let attachment = attachment.filter(|attachment| is_watched(state, project, task, attachment));
 
@@ -108,7 +109,8 @@ fn rejection_verdict(
     };
     let RefusedChange { error, .. } = runtime.refused.iter().find(is_relevant)?;
     if task.spec.action == Action::Attach && error.code == Code::Unsupported {
-        // Like any change that cannot be applied live, it is shown as pending on the VM.
+        // A disk that cannot be hot-plugged does not fail the task. It is shown as a pending change
+        // of the VM, and the guest gets it at its next start.
         return Some(Verdict::Done);
     }
 
