@@ -29,6 +29,7 @@ struct ActionCheck<K: Kind> {
 }
 
 /// Lists the actions on a VM, each with the error that would refuse it or the work it would await.
+/// Nothing is stored: the transactions of the dry runs are discarded.
 pub fn for_vm(
     request: &mut Request<'_>,
     vm: &Object<Vm>,
@@ -64,7 +65,7 @@ pub fn for_vm(
 }
 
 /// Lists the actions on a volume, each with the error that would refuse it or the work it would
-/// await.
+/// await. Nothing is stored: the transactions of the dry runs are discarded.
 pub fn for_volume(
     request: &mut Request<'_>,
     volume: &Object<Volume>,

@@ -90,8 +90,8 @@ impl Activity {
         match self {
             Self::Import => Vm(check_no_import, Section(ImportLock::SECTION)),
             Self::VmDeletion => Vm(|_, vm| check_not_deleting(vm), Spec),
-            // An outage can also begin just after the commit, so a marker would not protect an
-            // operation from it.
+            // An outage is not a request that could be refused. It can begin at any time during an
+            // operation, so a precondition at the commit would protect nothing.
             Self::HypervisorOutage => Vm(check_state_is_known, Marker::None),
             Self::Migration => Vm(check_no_migration, Section(MIGRATION)),
             // A running guest begins with a change of `spec.run`.

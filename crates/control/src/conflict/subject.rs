@@ -100,7 +100,7 @@ impl<'a> Subject<'a> {
     /// Makes the commit fail if the marker is written for one of these objects in the meantime.
     ///
     /// A marker is the record or index row that is written when an activity, such as a backup,
-    /// begins. This does not check whether the activity is in progress already.
+    /// begins. The caller must check that the activity is not in progress already.
     fn require_no_marker<K: Kind>(
         &self,
         txn: &mut Txn,

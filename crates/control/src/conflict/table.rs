@@ -46,8 +46,8 @@ impl Operation {
     }
 
     /// Returns the operation's row of the conflict table: the activities during which it is
-    /// refused, and those during which it is accepted but may have to wait. It starts during any
-    /// other.
+    /// refused, and those during which it is accepted but may have to wait. An activity in neither
+    /// list does not hold the operation up.
     ///
     /// Each list consists of groups of activities. The less obvious names are:
     ///
@@ -67,6 +67,7 @@ impl Operation {
                 &[Search, Archive, VolumeCopy, SnapshotCreation, SnapshotRestore, KeyRotation],
             ]),
             Self::ChangePower | Self::CreateTemplate | Self::AddDisk => refused_during(&[VM_BUSY]),
+            // Some edits are allowed during an import; `lock::check_update` refuses the others.
             Self::UpdateVm => refused_during(&[&[VmDeletion, HypervisorOutage, Migration]]),
             Self::Rename => refused_during(&[VM_BUSY, SNAPSHOT_WORK, &[Backup, TemplateCopy]]),
             Self::DeleteVm => refused_during(&[COPYING, &[HypervisorOutage, Migration]]),
@@ -75,16 +76,16 @@ impl Operation {
             Self::MigrateOffline => {
                 refused_during(&[VM_BUSY, WRITING, NOT_IN_POOL, SNAPSHOT_WORK, &[Backup]])
             }
-            // Only the node that has a local or SAN volume can copy it, so the volume must stay
-            // there.
+            // This row applies in addition to the two above if the VM has local or SAN volumes.
+            // They must stay on their node while it copies them for a clone or template.
             Self::MigrateDisks => refused_during(&[COPYING]),
 
             // A migration, which is part of `VM_BUSY`, deletes the files that the clone reads.
             Self::CloneVm => {
                 refused_during(&[VM_BUSY, WRITING, NOT_IN_POOL]).waits_for(&[&[Backup]])
             }
-            // This row also applies to each disk when a stopped VM is cloned. A snapshot restore
-            // could then come between the copies of two disks.
+            // This row also applies to each disk when a stopped VM is cloned. `SnapshotRestore`
+            // refuses it, because the restore could run between the copies of two disks.
             Self::CloneVolume => refused_during(&[
                 WRITING,
                 NOT_IN_POOL,

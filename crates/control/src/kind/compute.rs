@@ -151,7 +151,8 @@ fn vm_references(state: &Snapshot, key: &str, references: &mut References) {
     let spec = &vm.spec;
     let live = vm.status.runtime.as_ref().and_then(|runtime| runtime.hardware.as_ref());
 
-    // Follow volumes to their backing images, even for a disk that is still migrating here.
+    // A volume's references include its backing image, which a migration's target needs while the
+    // volume is still on the source.
     let disks = spec.disks.iter().chain(live.into_iter().flat_map(|live| &live.disks));
     for volume in disks.filter_map(|disk| disk.volume.as_ref()) {
         references.add_with_references::<Volume>(volume.as_str());

@@ -67,8 +67,8 @@ pub fn restore(
         stop: vm.spec.stop_options(),
         ..vm.status.orders.clone()
     };
-    // From this cluster version on, the change of the spec is undone if the node refuses the
-    // restore.
+    // The spec changes now, but the restore may still fail on the node. From this cluster version
+    // on, `plan` then undoes the change if the old guest is still running.
     let supports_undo = version::active(request.state.state()) >= version::RESTORE_UNDO;
     if with_memory {
         check_node_allows_start(request, vm)?;
@@ -84,13 +84,14 @@ pub fn restore(
         }
     }
 
-    // If the node refuses the restore and the guest keeps running, `plan` returns to this spec.
+    // The current spec is saved for that undo.
     if supports_undo && is_live(vm) && new.spec != vm.spec {
         let before = SpecBeforeRestore { hardware: vm.spec.hardware(), desired_state: vm.spec.run };
         // If an earlier restore is still open, the spec from before that one is kept.
         orders.before_restore.get_or_insert(Box::new(before));
     }
 
+    // `admit` validates the new spec like an update, stores it with `orders`, and starts the task.
     let mut admitted = admit(request, vm, new, &orders)?;
     if with_memory {
         // The saved memory must be readable where the VM starts. A stopped VM may have no CPUs and
@@ -98,6 +99,8 @@ pub fn restore(
         let placed = vm_after(request, &admitted.txn, vm)?;
         memory::require_readable(request.state, &mut admitted.txn, &project, &snapshot, &placed)?;
     }
+
+    // The commit fails if the snapshot's deletion or a conflicting activity begins meanwhile.
     require_unchanged(&mut admitted.txn, Some(project.uid), &snapshot);
     admitted.txn.merge(no_conflict);
     Ok(admitted)
@@ -154,7 +157,7 @@ pub(super) fn plan(state: &StateSnapshot, vm: &Object<Vm>, now: Time) -> Result<
         }
 
         let owner = object::expect::<Project>(state, None, project.name.as_str())?;
-        // An update draws no new UIDs.
+        // A request needs a UID generator, but an update never calls it.
         let mut no_uid = Uuid::nil;
         let mut request = Request::for_controller(CONTROL, state, now, &owner, &mut no_uid);
 

@@ -99,7 +99,8 @@ pub(super) fn plan(
     let runs = vm.status.schedule.iter().flat_map(|status| &status.runs);
     let due_times = runs.clone().map(|run| run.next);
     let retry_times = runs.filter_map(|run| run.retry_at);
-    // A time that has passed is ignored, because it would make the planner run without pause.
+    // Only future times count. `update_runs` has just found nothing to do for those that have
+    // passed, so waking for one would be a busy loop.
     let wake = due_times.chain(retry_times).filter(|time| *time > now).min();
     Ok(wake.map(Plan::wake).unwrap_or_default())
 }
@@ -118,8 +119,8 @@ impl ScheduleContext<'_> {
         for cadence in Cadence::ALL.into_iter().filter(|cadence| self.schedule.keep(*cadence) > 0) {
             let old = before.runs.iter().find(|run| run.cadence == cadence).cloned();
             if action_txn.is_some() {
-                // An earlier cadence has the one action. This run is kept as it is, if it exists,
-                // and is advanced in the planner's next pass.
+                // The transaction already takes or removes a snapshot, which `self.state` does not
+                // show yet. This run is left unchanged until the planner's next pass.
                 runs.extend(old);
                 continue;
             }
@@ -376,11 +377,11 @@ impl ScheduleContext<'_> {
             let Some(expired) = self.oldest_expired(cadence, keep) else { continue };
 
             let mut txn = self.remove_snapshot(expired)?;
-            // The commit must fail if a clone of the snapshot begins meanwhile, or the schedule
-            // changes.
+            // `oldest_expired` has skipped the snapshots that are in use now. These preconditions
+            // fail the commit if a clone begins meanwhile, or the VM's schedule changes.
             volume_copy::require_not_being_copied(self.state, &mut txn, expired)?;
             require_unchanged(&mut txn, Some(self.project.uid), self.vm);
-            // A concurrent restore request must keep the snapshot.
+            // A restore request writes `ORDERS`, so one that needs this snapshot fails it too.
             let orders_key = key::section(self.vm_key, super::ORDERS);
             require_unchanged_record(&mut txn, self.state, &orders_key);
 

@@ -126,8 +126,8 @@ pub(super) fn disks_to_move(
     let is_mirrored = live && !constraints.local.is_empty();
     let copies_snapshots = is_mirrored && have_snapshots(state, project, vm, constraints);
     if is_mirrored && !copies_snapshots {
-        // A snapshot that is created before the commit would not be copied. `index::VM` lists the
-        // VM's snapshots, so it must stay empty.
+        // The VM has no snapshots now, and one that is created before the commit would not be
+        // copied. So `index::VM`, which lists them, must stay empty.
         let (name, value) = row(index::VM, &vm.meta.uid);
         txn.preconditions.push(Precondition::NoIndex(name, value));
     }
@@ -135,7 +135,7 @@ pub(super) fn disks_to_move(
     let mut disks = Vec::with_capacity(constraints.local.len());
     for volume in constraints.local.iter().map(|local| &local.volume) {
         require_unchanged(txn, Some(project.uid), volume);
-        // The snapshots of an LVM volume cannot be copied at all.
+        // A node-local block pool is an LVM pool, whose snapshots no migration can copy.
         if storage_placement::is_block(state, &volume.spec.pool)? {
             require_no_snapshots(state, txn, vm, volume.name())?;
         }

@@ -62,7 +62,9 @@ pub(super) fn update_spec(
     super::machine_type::check_node(request.state, old, &new.spec)?;
     new.spec.check_timeouts()?;
 
-    // The credentials for one registry must never be sent to another.
+    // A container's registry credentials must never be sent to another registry, so the stored ones
+    // are kept only if the registry is the same. `container::check` also normalizes the image
+    // reference and encrypts a new password.
     new.spec.drop_credentials_of_old_registry(&old.spec);
     let stored_password = old.spec.password_kept_by(&new.spec);
     super::container::check(request, &mut new.spec, stored_password)?;
@@ -85,6 +87,7 @@ pub(super) fn update_spec(
         super::container::check_new_image(request, &mut txn, old, &new.spec)?;
     }
     if let Some(cloud_init) = &mut new.spec.cloud_init {
+        // This also normalizes the settings and encrypts a new password.
         check::cloud_init(request, cloud_init, old.spec.cloud_init.as_ref())?;
     }
 
@@ -93,6 +96,8 @@ pub(super) fn update_spec(
         super::max_size::for_update(request.state, &old.spec, &mut new.spec)?;
     }
 
+    // This validates what the new spec refers to, and gives NICs without a network the default one.
+    // `None` keeps the stored index rows.
     let rows = hardware::changed_rows(request, &mut txn, &project, old, &mut new)?;
     if old.spec.nics != new.spec.nics {
         // A `Port` object is a NIC's attachment to a network. Both the new spec's NICs and the
@@ -130,8 +135,9 @@ fn update_reservation(
     let starts = old.spec.run == Run::Stopped && spec.run != Run::Stopped;
     let begins_reserving = spec.reserve_when_stopped && !old.spec.reserve_when_stopped;
     let needs_reservation = starts || begins_reserving;
-    // If the VM has released its reservation, `acquire` takes it again at the new size. If the VM
-    // still holds it, `acquire` only guards against a concurrent release, and cannot resize it.
+    // `acquire` takes a released reservation again, at the new size. It cannot resize one that is
+    // still held, so that case is left to `resize_from`. Both make the commit fail if the
+    // reservation is released concurrently.
     let resizes_held_reservation = !reservation::is_released(old) && is_resized;
     if needs_reservation && !resizes_held_reservation {
         let new = Object { spec: spec.clone(), ..old.clone() };
