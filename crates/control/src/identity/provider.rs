@@ -143,8 +143,9 @@ fn admit(
         check_line("spec.groups_claim", claim)?;
     }
 
-    // The spec refers to organizations, projects and roles by name. The rows block their deletion,
-    // so that the provider never grants access to another tenant's object that has reused a name.
+    // The spec refers to organizations, projects and roles by name. If one were deleted and another
+    // tenant reused its name, the provider would grant access to that tenant's object. The rows
+    // block such a deletion, and preconditions in `txn` catch one before the commit.
     let mut rows = organization::rows(request.state, txn, spec.organization.as_ref())?;
     for (number, role) in spec.roles.iter().enumerate() {
         let field = format!("spec.roles[{number}]");

@@ -85,8 +85,9 @@ pub(crate) fn open(
 
     let mut rows = Vec::new();
     if let Some(user) = user {
-        // The user must not be disabled or deleted meanwhile. Writing the sign-in section makes a
-        // concurrent `end_all` retry, so that it cannot miss this session.
+        // The user must not be disabled or deleted meanwhile. `end_all`, which revokes a user's
+        // sessions, requires that `SIGN_IN` is unchanged. This write therefore makes a concurrent
+        // revocation retry, so that it cannot miss this session.
         let user_key = key::object::<User>(None, user.name());
         require_unchanged_record(txn, request.state, &user_key);
         let last = LastSignIn { at: request.now, address };
@@ -168,13 +169,14 @@ pub fn renew(request: &mut Request<'_>, name: &str, number: u64) -> Result<(Admi
         return Ok((Admitted::done(Txn::new()), Renewal::Next(newest.number)));
     }
 
-    // Of two concurrent renewals only one commits. The other is retried, and then has the previous
-    // token.
+    // Of two concurrent renewals only one commits. The other is retried, and then falls under the
+    // grace period above.
     let mut txn = Txn::new();
     let token_key = key::object::<Token>(None, name);
     require_unchanged_record(&mut txn, request.state, &key::section(&token_key, RENEWED));
 
-    // Any other reuse means that two parties have the token. The session ends, even on a full disk.
+    // Any other reuse means that two parties have the token, so the session ends. `frees` lets the
+    // store use its disk reserve, so that a full disk cannot prevent this.
     if number < newest.number {
         object::remove(&mut txn, request.state, None, &session);
         txn.frees = true;
@@ -182,7 +184,8 @@ pub fn renew(request: &mut Request<'_>, name: &str, number: u64) -> Result<(Admi
         return Ok((Admitted::done(txn), Renewal::Stolen));
     }
 
-    // A higher number is valid too: this snapshot may be stale or restored from a backup.
+    // A `number` above the stored one is valid too. The token is authentic, and `request.state` may
+    // be stale or restored from a backup.
     let next = Renewed { number: number + 1, at: request.now };
     require_unchanged(&mut txn, None, &session);
     object::put_section(&mut txn, request.state, &token_key, RENEWED, &next, Vec::new())?;

@@ -105,6 +105,9 @@ pub(crate) fn add(
         *user = user::resolve_user(request.state, txn, user)?;
         rows.push(row(index::USER, &user.uid));
     }
+
+    // A token may be restricted to a role and a project, which must exist. The returned row indexes
+    // it by that project, with which it is deleted.
     rows.extend(check_restrictions(request.state, txn, &draft.spec)?);
 
     let meta = request.new_meta::<Token>(txn, draft.meta)?;

@@ -126,8 +126,8 @@ pub fn deny_sign_in(
     let mut user = find_user(request.state, provider, profile);
     if let Some(user) = &mut user {
         if provider.spec.ldap.is_some() {
-            // The user keeps their API tokens, because a directory also returns no groups when its
-            // search account has lost access.
+            // The user's API tokens are invalid while the user is blocked, but are not deleted: a
+            // directory also returns no groups when the provider's bind user has lost access.
             super::sync::block_without_role(request, &mut txn, provider, user)?;
         } else {
             // This leaves the user without a role from the provider, which also deletes their API
@@ -256,8 +256,8 @@ fn create_user(
     };
     let spec = if user::check(&full).is_ok() { full } else { minimal };
 
-    // A login can be chosen freely, so it never selects an existing user. A name that is taken gets
-    // a suffix.
+    // A person may choose their login name at the provider, and must not take over an existing user
+    // by choosing that user's name. So a name that is taken gets a suffix.
     let draft = DraftMeta {
         name: free_name(request.state, provider, &profile.login),
         ..DraftMeta::default()

@@ -61,9 +61,9 @@ pub fn plan_user(
     events::note(&mut txn, now, identity_event(actor, user, &new))?;
 
     if new.blocked_reason.is_some() {
-        // Sessions always end, but only a disabled account loses its API tokens. An account that is
-        // missing, filtered out or without groups may only mean that the directory's search account
-        // has lost access.
+        // Sessions always end. API tokens are invalid while the user is blocked, but are deleted
+        // only for a disabled account. An account that is missing, filtered out or without groups
+        // may only mean that the provider's bind user has lost access to the directory.
         let is_disabled = matches!(account, DirectoryAccount::Disabled { .. });
         session::end_all(&mut txn, state, user, |token| {
             is_disabled || token.spec.purpose != TokenPurpose::Api

@@ -92,7 +92,8 @@ impl Account {
 /// Records a failed sign-in. `account` is `None` for an unknown user; the typed name is then not
 /// logged, because it may have been a password.
 ///
-/// `Ok` carries the transaction that records the failure; the caller still denies the sign-in.
+/// `Ok` carries the transaction that records the failure; the caller still denies the sign-in. If
+/// the account is locked already, this fails and the attempt is not counted.
 pub fn refuse(
     request: &mut Request<'_>,
     account: Option<&Account>,
@@ -107,8 +108,8 @@ pub fn refuse(
     };
 
     // The user is read again, because concurrent failures may have locked the account while the
-    // password was verified. A correct password then gets this same error, so the answer reveals
-    // nothing about the guess, and the attempt is not counted.
+    // password was verified. A locked account answers a correct password with `too_early` too, so
+    // the error does not reveal whether the guess was right.
     let name = account.user.name();
     let user = object::expect::<User>(request.state, None, name)?;
     let old_lock = user.status.lock.as_ref();
