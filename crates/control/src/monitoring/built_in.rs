@@ -146,7 +146,8 @@ fn missing_name(state: &Snapshot, scope: Option<Uuid>, rule: &BuiltIn) -> Option
 /// operators may have changed them.
 pub fn install(state: &Snapshot, now: Time, fresh_uid: &mut dyn FnMut() -> Uuid) -> Result<Txn> {
     let mut txn = Txn::new();
-    // The cluster's version may be too old for alert rules. That is no error.
+    // This runs periodically, so a cluster whose version is too old for alert rules gets them after
+    // its upgrade.
     if require(state, version::ALERTS, "an alert rule").is_err() {
         return Ok(txn);
     }

@@ -110,6 +110,9 @@ pub fn apply(
     fresh_uid: &mut dyn FnMut() -> Uuid,
 ) -> Result<Txn> {
     let mut txn = Txn::new();
+
+    // `wanted` has the alerts whose condition holds now. If several series of the query map to the
+    // same alert, that is reported as the rule's error.
     let mut wanted = wanted_alerts(rule, &outcome.findings);
     let mut error = outcome.error.clone().or_else(|| merged_series_error(rule, outcome, &wanted));
 
@@ -140,7 +143,8 @@ pub fn apply(
         *counts.in_scope(alert.spec.scope) += 1;
     }
 
-    // What is left in `wanted` has no alert yet.
+    // What is left in `wanted` has no alert yet. For a rule of project scope, new alerts also count
+    // against the limit of the whole project, of which `project_slots` are left.
     let project_uid = Some(ProjectRef::of(state, rule)?.uid);
     let mut project_slots = free_project_slots(state, rule, project_uid);
     let silences = if wanted.is_empty() { Vec::new() } else { object::list(state, None) };
@@ -211,7 +215,8 @@ fn free_project_slots(state: &Snapshot, rule: &Object<AlertRule>, project: Optio
     PROJECT_ALERTS_MAX.saturating_sub(specs.count())
 }
 
-/// The alerts that the findings call for. Of findings with equal labels, the first one counts.
+/// Returns the alerts that should exist for `findings`, the conditions that a rule's evaluation has
+/// found to hold. Of findings with equal labels, the first one counts.
 fn wanted_alerts(
     rule: &Object<AlertRule>,
     findings: &[Finding],
@@ -233,7 +238,8 @@ fn wanted_alerts(
 
         add(rule_project, rule.spec.scope, &finding.summary);
 
-        // A tenant gets a separate alert, so that its silence hides nothing from the operators.
+        // A finding that concerns a project also gets an alert there. It is a separate one, so that
+        // a tenant who silences it hides nothing from the operators.
         if let Some(project) = &finding.project {
             let summary = finding.tenant_summary.as_ref().unwrap_or(&finding.summary);
             add(project, AlertScope::Project, summary);
@@ -424,7 +430,8 @@ pub fn maintain(state: &Snapshot, now: Time) -> Result<Txn> {
         if let Some(resolved) = old.resolved {
             let count = resolved_per_rule.entry(alert.spec.rule_uid).or_default();
             *count += 1;
-            // A rule may have `ALERTS_MAX` cluster alerts, and as many project alerts.
+            // A rule keeps as many resolved alerts as it may have unresolved ones: `ALERTS_MAX` for
+            // each of the two scopes, cluster and project.
             if *count > 2 * ALERTS_MAX || now >= resolved.plus(RETENTION) {
                 delete_alert(&mut txn, state, alert)?;
             }

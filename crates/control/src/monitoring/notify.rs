@@ -76,6 +76,8 @@ pub fn due(state: &Snapshot, route: &Object<AlertRoute>, now: Time) -> Result<Ve
     let mut notifications = Vec::new();
     for (group, mut alerts) in group_alerts(route, alerts) {
         let sent = ledger.get(&fingerprint(&group));
+
+        // Firing alerts are in every notification of their group, but a resolved one at most once.
         alerts.retain(|alert| is_reportable(route, alert, sent));
         if is_due(route, &alerts, sent, now) {
             notifications.push(Notification { group, alerts, test: None });
@@ -205,7 +207,8 @@ fn test_notification(route: &Object<AlertRoute>, now: Time) -> Notification {
     Notification { group: labels, alerts, test: route.status.test }
 }
 
-/// Records an attempt to send a notification; `error` is `None` if the receiver accepted it.
+/// Records an attempt to send a notification; `error` is `None` if the receiver accepted it. The
+/// caller makes one attempt at a time for each route, so its writes of the ledger do not race.
 pub fn record(
     state: &Snapshot,
     route: &Object<AlertRoute>,

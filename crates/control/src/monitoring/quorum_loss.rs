@@ -60,7 +60,8 @@ pub fn notifications(
     let mut group = spec.labels.clone();
     group.retain(|name, _| name == NAME_LABEL || name == "node");
 
-    // The alert is never stored, so it borrows the rule's metadata.
+    // Nothing can be stored without a quorum, so the alert exists only in the notification and uses
+    // the rule's metadata.
     let alerts = vec![Object::<Alert> { meta: rule.meta, spec, status }];
     let notification = Notification { group, alerts, test: None };
     routes.into_iter().map(|route| (route, notification.clone())).collect()

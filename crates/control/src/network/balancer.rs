@@ -155,6 +155,7 @@ fn admit(
     check_new_references(state, txn, &project, spec, old.map(|old| &old.spec))?;
 
     if let Some(old) = old {
+        // The old floating IP is released unless the new spec names it too.
         let ip_to_keep = balancer.spec.floating_ip.as_ref();
         release_address(txn, state, project.uid, old, ip_to_keep)?;
     }

@@ -114,7 +114,8 @@ fn choose_node(state: &Snapshot, balancer: &Object<LoadBalancer>) -> NodeChoice 
         return choose_new_node(state, spec);
     };
 
-    // A proxy on a node's own address stays there, because it may still be serving its clients.
+    // Clients can follow the proxy only through a floating IP. Without one, the proxy stays even on
+    // a lost node, where it may still be serving them.
     let can_move = spec.floating_ip.is_some() && !is_pinned;
     let is_lost = matches!(node.status.state, NodeState::Lost | NodeState::Fenced);
     let should_move = is_lost || node.status.state == NodeState::Maintenance;
@@ -222,9 +223,9 @@ fn revert(
     rows.dedup();
     rewrite(&mut changes, state, Some(project), balancer, &reverted, Some(rows))?;
 
-    // The ports are claimed in the state after the changes, where the load balancer holds them
-    // already. A claim then fails for another user of the port, but not for a port policy that has
-    // changed since. The rows were written above, so those of the claim are discarded.
+    // Only a conflict should prevent the revert, not a host port policy that has changed since.
+    // `claim_port` skips that policy for ports that their owner holds already, so it is given the
+    // state after `changes`. Its index rows are discarded, because `rewrite` has stored them.
     let after = state.after(&changes).map_err(|error| commit_error(&error))?;
     let owner = &context.project;
     for port in &claimed {
