@@ -128,7 +128,8 @@ pub fn hold(
     let floating: Object<FloatingIp> =
         reference::find(state, txn, Some(project), name, "spec.floating_ip")?;
 
-    // A holder has the address to itself.
+    // A holder has the address to itself. `find` has made `txn` require an unchanged spec, so no VM
+    // can be attached between these checks and the commit.
     let current = floating.status.holder.as_ref();
     if let Some(other) = current.filter(|other| other.object.uid != holder.object.uid) {
         return Err(held_error(&floating, other));
@@ -225,7 +226,8 @@ fn claim_address(
         });
     };
 
-    // Before this commits, the pool may shrink, or another request may take the address.
+    // Before this commits, the pool may shrink, or another request may take the address. If this
+    // commits first, the recorded allocation fails a concurrent change of the pool's ranges.
     require_unchanged(txn, None, pool);
     txn.preconditions.push(Precondition::NoIndex(ADDRESS.to_owned(), address.to_string()));
     address_pool::record_allocation(txn, state, pool, address)?;
@@ -315,6 +317,7 @@ fn bind(
 
         let field = if floating.spec.vm.as_ref() == Some(vm) { "spec.vm" } else { "spec.forwards" };
         reject_node_address(state, floating.spec.address)?;
+        // The VM must exist, and must be unchanged when `txn` commits.
         reference::find::<Vm>(state, txn, Some(project), vm.as_str(), field)?;
 
         let message = match &binding {

@@ -145,8 +145,9 @@ struct PortWriter<'a> {
 }
 
 impl PortWriter<'_> {
-    /// Creates or updates a NIC's port and its binding, which names the nodes that must set the
-    /// port up: the VM's node, and the target of a live migration.
+    /// Creates or updates a NIC's port, and claims an IPv4 address for it if it needs a new one.
+    /// Also writes the port's binding, which names the nodes that must set the port up: the VM's
+    /// node, and the target of a live migration.
     fn write(&mut self, attachment: &Attachment<'_>, old: Option<&Object<Port>>) -> Result<()> {
         let scope = Some(self.project.uid);
         let ipv4 = self.assign_address(attachment, old)?;

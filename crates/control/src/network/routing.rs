@@ -143,8 +143,10 @@ fn underlay_node(state: &Snapshot, member: &Object<Member>) -> Option<UnderlayNo
     Some(UnderlayNode { node, number: member.spec.number, address, is_excluded, wireguard_key })
 }
 
-/// Chooses the node through which a network's traffic leaves. Workers, the nodes without a replica
-/// of the store, are avoided, because they see the network only while they have one of its ports.
+/// Chooses the node through which a network's traffic leaves; `None` if no node can serve.
+///
+/// A witness, which only votes in Raft, is never chosen. Workers, the nodes without a replica of
+/// the store, are avoided, because they see the network only while they have one of its ports.
 fn choose_gateway(
     state: &Snapshot,
     network: &Object<Network>,

@@ -165,7 +165,8 @@ pub(super) fn admit_network(state: &Snapshot, txn: &mut Txn, spec: &NetworkSpec)
 
 /// Lets the nodes that have rolled the current spec back try it again.
 ///
-/// The rollout resumes at such a node, which is refused while any node is changing an uplink.
+/// One of them gets the next turn in the rollout. Fails if that turn cannot start, because a node
+/// is changing this or another uplink.
 pub fn retry(request: &mut Request<'_>, uplink: &Object<Uplink>) -> Result<Admitted> {
     let uplink_key = key::object::<Uplink>(None, uplink.name());
     let mut txn = Txn::new();
@@ -253,7 +254,8 @@ fn plan(state: &Snapshot, uplink_key: &str) -> Result<Plan> {
         return Ok(Plan::default());
     }
 
-    // All uplinks share one turn, so that a bad change cuts off at most one node.
+    // All uplinks share one turn, so that a bad change cuts off at most one node. The call returns
+    // whether the turn is free, and makes `txn` require that it is still free at commit.
     if !require_no_rollout(&mut txn, state) {
         return Ok(Plan::default());
     }

@@ -171,7 +171,8 @@ fn write_membership(
         return Ok(());
     }
 
-    // A concurrent stop must not be missed while the VM is put into service.
+    // A stop waits for the proxy only if the VM is `serving` already. So a concurrent stop must
+    // fail this commit, or a guest that is shutting down could be put into service.
     require_unchanged(txn, Some(context.project.uid), &vm);
 
     if let Some(wanted) = wanted {

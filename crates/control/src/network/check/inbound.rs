@@ -31,9 +31,9 @@ impl Finder<'_> {
             return Some(path);
         }
 
-        // Anything may reach a port on a bridge directly. Only nodes may do so on a managed
-        // network: they connect from `NODE_BLOCK` to the `host_address`, which only such a port
-        // has.
+        // Any client reaches a port on a bridge network directly. A port on a managed network, the
+        // only kind with a `host_address`, is reached directly only by nodes, whose source
+        // addresses are in `NODE_BLOCK`.
         let is_managed = target.host_address.is_some();
         if !is_managed || addressing::NODE_BLOCK.contains(from) {
             let reason = format!("it is on network \"{}\"", target.network);

@@ -90,7 +90,7 @@ impl Finder<'_> {
             }
 
             // `crossings` lists the ports whose security groups must allow the traffic. The paths
-            // differ only in the last one, which is the target's.
+            // differ only in the last one, which is the target's. A blocked path stays blocked.
             combined.crossings.extend(next.crossings.pop());
             combined
         });
