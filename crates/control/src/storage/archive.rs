@@ -84,6 +84,8 @@ impl<'a> ArchivedVolume<'a> {
         version::require(self.state, TIERING, "archiving a volume")?;
         let mut txn = conflict::admit_volume(self.state, Operation::Archive, self.volume)?;
 
+        // Replicated (DRBD) pools support neither archives nor the instant restore that recalls a
+        // qcow2 volume.
         if self.volume.status.replica_placement.is_some() {
             let message = format!("volume \"{}\" is replicated", self.volume.name());
             return Err(
@@ -260,13 +262,15 @@ pub fn start(
         vm::put_spec(&mut txn, request.state, &owner, owner.clone(), None)?;
     }
 
-    // A volume that is marked as unused may be re-created on another node, which must not happen
-    // once it has an archive.
+    // The marker says that no VM has used the volume, so that its first VM's node may create it
+    // again, empty or from its image. An archived volume must come back by a recall instead.
     let marker = key::section(&subject.key, unused_volume::UNUSED);
     if request.state.get(&marker).is_some() {
         txn.deletes.push(Key::from(marker));
     }
 
+    // With `vm_uid` and `generation`, the planner detects that the volume was attached to another
+    // VM or changed during the upload, and then discards the archive.
     let archive = VolumeArchive {
         id: task::start(request, &mut txn, Action::Archive, volume, task::NO_ORDER)?,
         repository: wanted.repository.clone(),
@@ -302,7 +306,7 @@ pub fn recall(
         archive.ok_or_else(|| Error::conflict(format!("volume \"{name}\" is not archived")))?;
 
     let task = task::start(request, &mut txn, Action::Recall, volume, task::NO_ORDER)?;
-    // A recall that is given its task skips damaged data instead of failing on it.
+    // If this is `Some`, the restore skips damaged data, under the task's UID as request ID.
     let salvage_task = if body.skip_damaged { Some(task) } else { None };
     // The phase is what the control plane has decided, and the step what the node has done.
     let step = volume.status.archive_report().map(|progress| progress.step);
@@ -439,9 +443,9 @@ pub(crate) fn plan(state: &Snapshot, volume: &Object<Volume>, now: Time) -> Resu
         // A VM that needs the volume interrupts the upload. Otherwise this waits for the node,
         // which reports a step only when the upload has ended, with or without success.
         (ArchivePhase::Uploading, _) if is_needed_by_vm || step.is_some() => {
-            // Marking the volume as archived lets the node delete the pool's copy, so
-            // `mark_archived` fails if the volume has changed or is in use. After any such error,
-            // or a failed upload, the pool keeps the data and the archive is discarded.
+            // Marking the volume as archived lets the node delete the pool's copy. `mark_archived`
+            // therefore checks again that the volume is unchanged and not in use. If it fails, or
+            // the upload is incomplete, the pool keeps the data and the archive is discarded.
             if step == Some(ArchiveStep::Stored)
                 && !is_needed_by_vm
                 && let Ok(marked) = subject.mark_archived(archive)
@@ -457,9 +461,9 @@ pub(crate) fn plan(state: &Snapshot, volume: &Object<Volume>, now: Time) -> Resu
         }
         // The `restoring` section is removed when the recall is complete.
         (ArchivePhase::Recalling, _) if volume.status.restoring.is_none() => {
-            // If the recall has skipped damaged data, `forget` only removes the archive from the
-            // volume's status. It stays in its repository, where it may still be repaired from a
-            // replica, so its encryption key is still needed.
+            // If the recall has skipped damaged data, the archive and its encryption key are kept,
+            // because the archive may still be repaired from a replica of the repository. `forget`
+            // only removes it from the volume's status.
             if has_lost_data(state, &subject.key, volume) {
                 mark_key_still_needed(
                     state,
@@ -474,8 +478,8 @@ pub(crate) fn plan(state: &Snapshot, volume: &Object<Volume>, now: Time) -> Resu
             }
         }
         (ArchivePhase::Discarding, Some(ArchiveStep::Discarded)) => subject.forget(&mut txn),
-        // The volume was attached or detached. Writing the same phase updates the index row by
-        // which it waits for its VM; a stale row would keep that VM from being renamed.
+        // The volume was attached or detached. Writing the same phase adds or removes the index row
+        // that wakes this planner when the VM changes. A stale row would block the VM's rename.
         (ArchivePhase::Archived, _)
             if subject.watches_a_vm() != volume.status.attachment.is_some() =>
         {

@@ -34,7 +34,8 @@ pub(super) fn resolve(
 ) -> Result<()> {
     let field = format!("{path}.encrypted");
 
-    // A cluster that cannot encrypt yet does not store the field.
+    // A cluster whose version is too old for encryption does not store the field. Dropping `false`
+    // is safe there, because no pool or project can have made encryption its default.
     if spec.encrypted == Some(false) && version::require(state, ENCRYPTED_VOLUMES, "").is_err() {
         spec.encrypted = None;
     }

@@ -58,8 +58,10 @@ impl Resource for Image {
     }
 }
 
-/// Adds an image and its import task, and returns the image and the task's UID. A failed import of
-/// the same name is restarted, so objects that wait for it can proceed.
+/// Adds an image and its import task to `txn`, and returns the image and the task's UID.
+///
+/// Fails if the name is taken, unless that image's import has failed. That import is then
+/// restarted, so that objects that wait for it can proceed.
 pub(crate) fn import(
     request: &mut Request<'_>,
     txn: &mut Txn,
@@ -121,8 +123,8 @@ fn index_rows(state: &Snapshot, project: &ProjectRef, spec: &ImageSpec) -> Resul
     Ok(rows)
 }
 
-/// Restarts a failed import under the same uid, which its users refer to. The failed import left no
-/// file behind.
+/// Restarts a failed import with the spec, labels and annotations of `draft`. The image keeps its
+/// UID, which its users refer to. A failed import leaves no file, so no node has to clean up first.
 fn restart_import(
     request: &Request<'_>,
     txn: &mut Txn,
@@ -178,6 +180,8 @@ pub(crate) fn plan(state: &Snapshot, image_key: &str) -> Result<Plan> {
             return Ok(Plan::default());
         }
 
+        // This removes the record once the image's own node has deleted the file. If that node is
+        // gone, another one takes over in a shared pool; in a local pool the file is left behind.
         let txn =
             storage_placement::finalise(state, &image, image_key, &image.spec.pool, location)?;
         return Ok(txn.map(Plan::commit).unwrap_or_default());

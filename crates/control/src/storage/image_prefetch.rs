@@ -47,8 +47,9 @@ pub(crate) fn request<'a>(
     let task_key = key::object::<Task>(request.scope::<Task>(), &task.to_string());
     for ((image_key, node), prefetch) in wanted.into_iter().take(REQUESTS_MAX) {
         txn.preconditions.push(Precondition::Present(Key::new(&image_key)));
-        // The first row also makes the image visible to a worker. The second wakes the image's
-        // planner when the task ends, so that it removes the request.
+        // A worker node has no replica of the store, and the `COPY` row adds the image to the
+        // records that it receives. The `WAITS_ON` row wakes the image's planner when the task
+        // ends, so that it removes the request.
         let rows = vec![row(index::COPY, node), row(index::WAITS_ON, &task_key)];
         let section = format!("{PREFETCH}/{node}");
         object::put_section(txn, state, &image_key, &section, &prefetch, rows)?;
@@ -67,7 +68,8 @@ fn images_of(state: &Snapshot, vm: &ObjectRef) -> Result<Vec<(String, Object<Ima
     names.extend(
         spec.cdroms.iter().filter_map(|cdrom| Some(cdrom.image.as_ref()?.as_str().to_owned())),
     );
-    // Only a qcow2 volume can have its image as a backing file.
+    // Only a qcow2 volume can have its image as a backing file. A volume in a shared pool is never
+    // backed by a local image: it starts as a full copy instead.
     for name in spec.disks.iter().filter_map(|disk| disk.volume.as_ref()) {
         if let Some(volume) = object::get::<Volume>(state, scope, name.as_str())?
             && volume.spec.format == DiskFormat::Qcow2

@@ -37,8 +37,8 @@ pub(crate) fn of_vm(
     project: &ProjectRef,
     vm: &Object<Vm>,
 ) -> Result<SourceState> {
-    // The disks must first be adapted to their imported images. The VM's planner commits that
-    // transaction, so it is dropped here.
+    // A disk may still need a change that depends on its imported image, such as its size. This
+    // only asks whether one is due; the VM's planner makes the same call and commits the change.
     if resolve_pending(state, vm)?.is_some() {
         return Ok(SourceState::Waiting("waiting for its disks".to_owned()));
     }

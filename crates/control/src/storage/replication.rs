@@ -201,6 +201,7 @@ pub(super) fn plan(
         return Ok(Plan::commit(txn));
     }
     // The volume needs no copies: it is being deleted, or has moved to a pool of another kind.
+    // During a move, `required_pool` counts both pools, so the copies stay until the move ends.
     if replicated_pool.is_none() && is_pool_known {
         return remove_all(state, replicated).map(Plan::commit);
     }
@@ -231,8 +232,8 @@ pub(super) fn plan(
 /// Forgets one copy that its node has deleted, or whose node was removed from the cluster. Returns
 /// `None` if there is no such copy; later passes handle any others.
 ///
-/// `placement` lists the nodes that have a copy, and `set` those whose copy is current, which means
-/// that it has every acknowledged write.
+/// `placement.nodes` lists the nodes that are to have a copy, and `placement.removing` those that
+/// are to delete theirs. `set` lists the current copies, which have every acknowledged write.
 fn forget_deleted_copies(
     state: &Snapshot,
     replicated: &ReplicatedVolume,
@@ -270,6 +271,7 @@ fn forget_deleted_copies(
     }
     next.set.stale.retain(|stale| stale.node != *node);
 
+    // Deleting a volume needs this step, so it must work even when the store is full.
     let report = key::section(key, &format!("{REPORTS}/{node}"));
     let mut txn = next.to_txn(state)?.allow_when_store_full();
     require_unchanged_record(&mut txn, state, &report);
@@ -319,9 +321,11 @@ fn confirm_set(state: &Snapshot, replicated: &ReplicatedVolume, now: Time) -> Re
     // Before the other copy was dropped, DRBD may have begun to resync the member from it. The
     // member's data is then incomplete.
     let is_incomplete = report.disk == ReplicaDisk::Inconsistent && set.is_unconfirmed;
-    // The other copy may have caught up without joining the set, and then taken writes alone after
-    // the member's disk failed. A confirmed set is still kept if the other copy never existed, or
-    // if the member is the primary, in which case DRBD itself detects that it is behind.
+
+    // A member whose disk has failed may lack writes: the other copy may have caught up before the
+    // set recorded that, and then taken writes alone. The member is still trusted only if the set
+    // is confirmed, and either the other copy was never created or the member is the primary, for
+    // which DRBD itself detects missed writes.
     let peer_report = placement.peer_of(member).and_then(|peer| volume.status.replica_report(peer));
     let may_be_behind =
         report.has_failed() && set.becomes_unknown_if_member_fails(report.is_primary, peer_report);
@@ -391,7 +395,8 @@ fn update_placement(
     let migration = vm.and_then(|vm| vm.status.migration.as_ref()).filter(is_live);
     next.placement.migration_target = migration.map(|migration| migration.to.clone());
     if migration.is_some() && next.placement.migration_target != placement.migration_target {
-        // The target is to become a primary, so its earlier reports no longer count.
+        // The target opens the volume only after it has reported being a primary in the latest
+        // generation. A new one rules out a report of an earlier role that it is still giving up.
         next.set.generation += 1;
     }
 
@@ -409,7 +414,8 @@ fn update_placement(
 }
 
 /// Makes the secondary copy the primary, if the primary's copy is stale or its node is removed,
-/// lost or in maintenance. Returns `None` if that is not needed, or the secondary cannot take over.
+/// lost or in maintenance. Returns `None` if that is not needed, if a VM or a volume move ties the
+/// primary to its node, or if the secondary cannot take over.
 ///
 /// A lost primary may still be running. To write alone, it must first remove its peer from the set
 /// of current copies. `relocate` removes the lost primary from that set instead, and only one of

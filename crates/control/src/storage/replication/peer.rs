@@ -72,6 +72,8 @@ pub(crate) fn why_cannot_get_copies(
         let has_other_sectors =
             |primary: &Name| pool.status.sector_sizes_differ(primary.as_str(), node.as_str());
 
+        // A new copy displaces the secondary, so the primary must be known to have all the data.
+        // Unknown free space is `None`, which compares as too little.
         let reason = if !can_fill_copy(state, replicated) {
             format!("the primary copy of volume \"{name}\" is stale, failed or out of reach")
         } else if replicated.set.is_unconfirmed {
@@ -117,7 +119,8 @@ pub(super) fn replace(
     for replicated in volumes.iter().filter(|volume| !volume.placement.nodes.contains(node)) {
         let mut next = replicated.clone();
         if let Some(old) = replicated.secondary() {
-            // The old copy no longer counts as current, and its node is asked to delete it.
+            // The old copy no longer counts as current. `removing` asks its node to delete it once
+            // it is no longer needed as a fallback.
             drop_copy(&mut next, old, now);
             next.placement.removing.push(old.clone());
 
@@ -218,9 +221,11 @@ pub(super) fn plan(
     if let Some(node) = choose_node(state, &volumes, replicated, vm)? {
         return replace(state, &volumes, &node, now).map(Plan::commit);
     }
-    // No node qualifies, perhaps only because one still has a replaced copy. A node keeps such a
-    // copy as a fallback until all copies in the placement are current. Dropping the unusable
-    // secondary ends that wait, so the node deletes its copy and can qualify in a later pass.
+
+    // No node qualifies, perhaps only because one keeps a replaced copy as a fallback until the
+    // secondary is current. Dropping the unusable secondary lets that node delete its copy and
+    // qualify in a later pass. `give_up_secondary` does so only if the primary's copy is current
+    // and confirmed to work.
     Ok(match give_up_secondary(state, replicated, now)? {
         Some(txn) => Plan::commit(txn),
         None => Plan::wake(retry_at),
