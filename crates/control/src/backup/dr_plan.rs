@@ -149,8 +149,8 @@ fn resolve_spec(request: &Request<'_>, txn: &mut Txn, spec: &DrPlanSpec) -> Resu
     Ok(vec![row(index::REPOSITORY, &spec.repository)])
 }
 
-/// Starts a test or a failover of a DR plan. This only stores the run and its task; the plan's
-/// controller then restores the VMs in ascending `order`.
+/// Starts a test or a failover of a DR plan, and fails if one is already running. This only stores
+/// the run and its task; the plan's controller then restores the VMs in ascending `order`.
 pub fn start(
     request: &mut Request<'_>,
     plan: &Object<DrPlan>,
@@ -163,8 +163,8 @@ pub fn start(
     require_idle(request, &mut txn, plan)?;
     require_unchanged(&mut txn, scope, plan);
 
-    // A test restores under other names, so only a failover can meet an existing VM. `kept_entry`
-    // accepts a VM that the plan's last failover has restored, and refuses any other.
+    // A failover never replaces a VM. If the name is taken, `kept_entry` keeps a VM that the plan's
+    // last failover has restored, and refuses any other. A test restores under temporary names.
     let mut vms = Vec::new();
     for vm in &plan.spec.vms {
         let existing = object::get::<Vm>(state, scope, vm.name.as_str())?;

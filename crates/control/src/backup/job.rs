@@ -26,7 +26,8 @@ const KEEP_FINISHED: Seconds = Seconds(24 * 3600);
 const NAMED_MAX: usize = 20;
 
 impl Resource for BackupJob {
-    /// Admits a job, and assigns it to the node that maintains its repository.
+    /// Admits a job, fills in the encryption keys whose backups it works on (`spec.keys`), and
+    /// assigns it to the node that maintains its repository.
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
         let state = request.state;
         let project = request.project_ref()?;

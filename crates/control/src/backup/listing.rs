@@ -50,7 +50,8 @@ pub(super) fn apply(
     let mut changes = 0;
     let is_foreign = foreign_backups(state, project, &job.spec.repository);
     for (id, backup) in &absent {
-        // A backup that is pinned, or that a volume reads from, stays in the project.
+        // A foreign backup is one that another cluster manages. Even that stays in the project if
+        // it is pinned or a volume reads from it. `txn` checks for readers again at commit.
         let may_remove = is_foreign(backup)
             && !pin::is_pinned(backup)
             && listed_keys.contains(&backup.spec.key)

@@ -37,7 +37,9 @@ pub fn set(request: &mut Request<'_>, backup: &Object<Backup>, pinned: bool) -> 
         request.put_changed(&mut txn, &copy, &new, None)?;
 
         let copy_key = key::object::<Backup>(scope, copy.name());
-        // The task must not end with the error of an earlier attempt.
+
+        // The task fails on any stored pin error, so that of an earlier attempt is cleared. The
+        // node writes this record too, and the precondition protects a newer report.
         if let Some(mut pin) = copy.status.pin.filter(|pin| pin.error.is_some()) {
             pin.error = None;
             let section = key::section(&copy_key, PIN);
@@ -47,8 +49,7 @@ pub fn set(request: &mut Request<'_>, backup: &Object<Backup>, pinned: bool) -> 
         watched.push(copy_key);
     }
 
-    // The task records the backup's generation from before this change, but does not use it. It
-    // waits only until no copy's pin is pending.
+    // The task watches every copy, and succeeds when each repository agrees with `spec.pinned`.
     let spec = task::spec(Action::Pin, backup, task::NO_ORDER);
     let task = task::create(request, &mut txn, spec, watched.into_iter())?;
     Ok(Admitted::task(txn, task))

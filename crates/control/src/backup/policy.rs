@@ -289,7 +289,8 @@ pub(crate) fn plan(state: &Snapshot, policy_key: &str, now: Time) -> Result<Plan
     pass.collect_background_steps(run.as_mut().unwrap_or(&mut last_run))?;
     match &mut run {
         Some(run) => pass.advance(run)?,
-        // Without `finished`, `last_run` is only the default from above, and is not stored.
+        // This stores the errors that were just added to the last run. Without `finished`, no run
+        // has ended yet, and `last_run` is only a placeholder.
         None if last_run.finished.is_some() => {
             pass.controller.store("last_run", Some(&last_run), Vec::new())?;
         }

@@ -244,16 +244,17 @@ impl RestoreSource<'_> {
         disk: &BackupDisk,
         name: String,
     ) -> Result<(Object<Volume>, Vec<Row>)> {
+        // `resolve_spec` validates the spec and fills in defaults, including encryption.
         let mut spec = self.volume_spec(request.state, disk)?;
         let rows = volume::resolve_spec(request, txn, &request.project_ref()?, &mut spec, "spec")
             .map_err(|error| error.at("pool"))?;
 
-        // `volume_spec` sets `Some(false)` only to get a raw volume past a default of encryption.
-        // Clones would inherit that value as if the user had opted out, so it is not stored.
+        // `Some(false)` only served to exempt a raw volume from encryption by default. It is not
+        // stored, because clones would inherit it as if the user had opted out.
         spec.encrypted = spec.encrypted.filter(|is_encrypted| *is_encrypted);
 
-        // Except in a full copy, the volume is a qcow2 file that is backed by the backup, and a
-        // block pool cannot hold one.
+        // For an instant restore or a read-only view, the volume is a qcow2 overlay on the backup,
+        // which a block pool cannot hold.
         if self.mode != RestoreMode::Copy
             && crate::storage::storage_placement::is_block(request.state, &spec.pool)?
         {
@@ -278,16 +279,16 @@ impl RestoreSource<'_> {
             None => Name::new(pool::DEFAULT)?,
         };
 
-        // Except in a full copy, the volume is backed by the backup, which only qcow2 allows. A
+        // An instant restore or a read-only view is an overlay on the backup, so it needs qcow2. A
         // format that the pool requires still wins; `new_volume` refuses an unsuitable pool.
         let format = if self.mode == RestoreMode::Copy { disk.format } else { DiskFormat::Qcow2 };
         let found = object::get::<Pool>(state, None, pool.as_str())?;
         let format = found.and_then(|pool| pool.spec.kind.required_format()).unwrap_or(format);
         let supports_cluster_size = cluster_size::is_supported(state, format);
 
-        // `None` follows the default of the pool or project. An encrypted disk stays encrypted. A
-        // raw volume cannot be encrypted, so it opts out, or that default would prevent the
-        // restore.
+        // `None` follows the pool's or project's default. A raw volume cannot be encrypted, so an
+        // unencrypted disk opts out of that default. An encrypted disk always asks for encryption,
+        // so `new_volume` refuses to restore it as raw.
         let follows_default = !disk.encrypted && format != DiskFormat::Raw;
         let encrypted = if follows_default { None } else { Some(disk.encrypted) };
 
@@ -316,7 +317,9 @@ impl RestoreSource<'_> {
         let Some((_, first_volume)) = targets.first() else { return Ok(()) };
         let backup = self.backup;
         let project = request.project_ref()?.uid;
-        // `ReadOnly` only attaches a view of the backup, and an archive holds a single volume.
+
+        // The machine state (UEFI variables and TPM state) is restored only with a whole VM: not
+        // with one disk, a read-only view of the backup, or an archive, which holds one volume.
         let is_whole_vm =
             self.body.disk.is_none() && self.mode != RestoreMode::ReadOnly && !self.data.is_archive;
 
@@ -333,7 +336,6 @@ impl RestoreSource<'_> {
                 // The first volume's restore also does the work that is needed only once: it
                 // verifies the backup before an in-place restore, and writes the machine state.
                 first_volume: first_volume.clone(),
-                // The machine state is the VM's UEFI variables and TPM state.
                 machine_state: is_whole_vm,
                 bandwidth: self.body.bandwidth,
                 skip_damaged: self.body.skip_damaged,

@@ -42,6 +42,7 @@ pub(super) fn import_found(
     let mut txn = guarded_txn(state, job_key).delete(Key::new(&section));
     require_unchanged_record(&mut txn, state, &section);
 
+    // The import must not commit if the repository is changed or deleted meanwhile.
     let repository = &job.spec.repository;
     let repository_key = key::object::<Repository>(None, repository.as_str());
     require_unchanged_record(&mut txn, state, &repository_key);
@@ -56,7 +57,8 @@ pub(super) fn import_found(
         // reported. Only a malformed entry has none.
         let Some(id) = backup.id() else { continue };
 
-        // Backups arrive in the order of their ids, so those up to `last` have been handled.
+        // A scan that restarts reports all backups again. They arrive in the order of their ids, so
+        // those up to `last` have been handled.
         let is_repeated = progress.last.is_some_and(|last| last >= id);
         progress.last = progress.last.max(Some(id));
 
@@ -148,8 +150,9 @@ fn update_known(
     }
 
     let backup_key = key::object::<Backup>(scope, known.name());
-    // If the pin has changed since the job was created, the scan may have seen a pin that a user
-    // has removed since.
+
+    // The scan must not undo an unpin. It may have seen an outdated pin if the pin record is newer
+    // than the job. A pin that is stored but no longer in the spec is still being removed.
     let pin = state.get(&key::section(&backup_key, PIN));
     let is_scan_current = pin.is_none_or(|record| record.revision < job.meta.revision);
     let is_pin_known = known.spec.pinned || known.status.is_pin_stored();
@@ -209,6 +212,8 @@ fn import(
     request.put_new(txn, &backup, rows)?;
 
     let backup_key = key::object::<Backup>(Some(project), backup.name());
+
+    // The scan has read the pin from the repository, so no node needs to write it there.
     if backup.spec.pinned {
         object::put_section(txn, state, &backup_key, PIN, &STORED_PIN, Vec::new())?;
     }

@@ -12,8 +12,8 @@ use crate::cluster::worker::References;
 use crate::storage::storage_placement::LOCATION;
 
 /// The names of the repository and the backup keys that a node needs for its work on an object.
-/// Returns `None`, which gives the node access to none of them, if the object uses no repository,
-/// is missing or cannot be decoded.
+/// Callers add the repository that a job copies from. Returns `None`, which gives the node access
+/// to none of them, if the object uses no repository, is missing or cannot be decoded.
 fn requirements(state: &Snapshot, object_key: &str) -> Option<(Name, Vec<Name>)> {
     fn read<K: Kind>(state: &Snapshot, object_key: &str) -> Option<Object<K>> {
         object::by_key(state, object_key).ok()?

@@ -111,6 +111,7 @@ pub(super) fn record(
         let backup_key = key::object::<Backup>(scope, backup.name());
         let Some(found) = findings.backup_verification(&backup_key, &backup) else { continue };
 
+        // The result must not be stored for a backup that is deleted or replaced meanwhile.
         require_unchanged(&mut txn, scope, &backup);
         object::put_section(&mut txn, state, &backup_key, VERIFICATION, &found, Vec::new())?;
         if found.intact && backup.status.missing_at.is_some() {

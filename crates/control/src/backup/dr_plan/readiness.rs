@@ -13,7 +13,7 @@ use uuid::Uuid;
 use crate::backup::usable::{newest_usable, taken_at_if_usable};
 use crate::controller::Controller;
 
-/// Each VM's newest usable backup in the plan's repository, by the VM's name.
+/// Each VM's newest usable (complete and undamaged) backup in the plan's repository, by VM name.
 ///
 /// With `before`, later backups are ignored. Archives hold a volume and no VM, so they never count.
 pub(super) fn newest_backups(
@@ -30,8 +30,9 @@ pub(super) fn newest_backups(
         }
     }
 
-    // A name means the VM that was last backed up under it: later entries replace earlier ones in
-    // `uid_by_name`. Times in the future cannot be right, so they sort first.
+    // Several VMs may have had the same name. It resolves to the one that was last backed up under
+    // it, because later entries replace earlier ones in `uid_by_name`. Times in the future cannot
+    // be right, so they sort first.
     let now = controller.now;
     let mut usable = Vec::new();
     for (uid, backups) in &by_uid {
@@ -59,7 +60,7 @@ pub(super) fn newest_backups(
 }
 
 /// Computes the plan's recovery points, starts a scan of its repository if one is due, and records
-/// a warning when the plan comes to be at risk.
+/// a warning when the plan becomes at risk: a failover could be incomplete or miss the RPO target.
 ///
 /// A VM's recovery point is its newest usable backup, and the plan's is the oldest of those. The
 /// caller stores the result.
@@ -93,8 +94,8 @@ pub(super) fn update(
         _ => false,
     };
 
-    // Before the first scan, missing backups mean nothing. After a failover, the other cluster is
-    // not expected to send any.
+    // There is no warning before the first scan, when the backups are not known yet, or after a
+    // failover, when the VMs' original cluster is not expected to send any more.
     let was_at_risk = old.scanned.is_some() && old.problem().is_some();
     if !was_at_risk
         && new.scanned.is_some()

@@ -42,7 +42,8 @@ pub(super) fn advance(
     controller.store(RUN, Some(&run), rows)
 }
 
-/// Starts the next VM whose turn has come, or marks the run as finished if none is left.
+/// Advances a test or failover: records in `run` which VMs have booted or failed, then starts
+/// restoring at most one more, or marks the run as finished if all are done.
 fn recover_vms(
     controller: &mut Controller<'_>,
     plan: &Object<DrPlan>,
@@ -142,8 +143,8 @@ fn start_vm(
 
     let mut body = failover_request(controller, plan, &backup)?;
     if mode == DrMode::Test {
-        // The test VM has no NICs, so a dry run finds the networks that a failover would lack. It
-        // uses a temporary name, because the original VM may exist. Its transaction is discarded.
+        // The test VM has no NICs, so it cannot reveal a missing network. A dry run of the
+        // failover's restore does. It uses a temporary name, because the original VM may exist.
         controller.dry_run(|request| {
             body.name = Some(boot_test::test_vm_name(&entry.name, (request.fresh_uid)())?);
             Ok((restore::restore(request, &backup, &body)?.txn, ()))

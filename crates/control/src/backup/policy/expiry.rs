@@ -106,7 +106,8 @@ impl PolicyPass<'_> {
             groups.entry((&backup.spec.repository, vm_uid)).or_default().push(backup);
         }
 
-        // Only a backup that this cluster has created has a `source`, unlike one that a scan found.
+        // `exemption` needs the VMs that this cluster has backed up, so that another cluster's
+        // replicas do not expire. Only a backup that was created here has a `source`.
         let sources = self.backups.iter().filter_map(|backup| backup.status.source.as_ref());
         let own_vms: BTreeSet<Uuid> = sources.map(|source| source.vm_uid).collect();
 
@@ -168,8 +169,8 @@ impl PolicyPass<'_> {
                 return Some("not replicated yet");
             }
 
-            // A scan restores the labels that a backup was created with, which a user may have
-            // changed since. They therefore do not prove that the policy may delete it.
+            // Labels tie a backup to its policy. A backup that a repository scan has imported has
+            // its original labels, which a user may have changed since, so the policy keeps it.
             let is_from_scan = backup.status.source.is_none();
             return if is_from_scan { Some("found by a scan") } else { None };
         }
@@ -178,7 +179,9 @@ impl PolicyPass<'_> {
         if Some(repository) != spec.replicate_to.as_ref() {
             return Some("in another repository");
         }
-        // Another cluster with a policy of the same name may use the same repository.
+
+        // The backup is in the replica repository. If its VM was not backed up here, it may belong
+        // to another cluster's policy of the same name.
         if !own_vms.contains(&data.vm_uid) {
             return Some("found by a scan");
         }

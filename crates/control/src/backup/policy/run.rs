@@ -182,6 +182,7 @@ impl PolicyPass<'_> {
         let is_scrub_due = |last| spec.scrub && has_elapsed(last, spec.scrub_interval, run.started);
         // Each `?` skips a step that needs a quota or a replica, if the policy has none.
         let (operation, repository) = match run.step {
+            // New backups would be refused, so a prune first tries to free space.
             PolicyStep::CheckQuota if maintenance.usage >= spec.quota? => {
                 (BackupOperation::Prune, primary)
             }

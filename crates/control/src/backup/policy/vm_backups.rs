@@ -22,7 +22,7 @@ impl PolicyPass<'_> {
             }
         }
 
-        // A VM that the policy no longer selects leaves the run, unless it is running or finished.
+        // A VM that the policy no longer selects leaves the run if its backup is still pending.
         let now = self.controller.now;
         let covered = &self.coverage.vms;
         run.vms.retain(|vm| {

@@ -29,8 +29,8 @@ pub(super) fn restore_in_place(
     let name = target.name();
     target.spec.driver.require(Capability::Backups)?;
 
-    // Enrolling Secure Boot certificates makes BitLocker ask for its recovery key unless it is
-    // suspended, and the backup may be from before it was suspended.
+    // Turn off the enrollment of new Secure Boot certificates at each start. It makes BitLocker ask
+    // for its recovery key unless BitLocker is suspended, which it may not be in the backup.
     let mut restored = target.clone();
     restored.spec.enroll_certificates = false;
     // The spec is written even if it is unchanged, so that concurrent requests that were admitted
@@ -111,6 +111,8 @@ fn overwritten_volume(
             .hint("restore single disks with --disk, or restore the VM as a copy")
     })?;
     let volume = object::expect::<Volume>(state, Some(project.uid), name.as_str())?;
+
+    // This refuses a running guest, and conflicting work such as a backup, snapshot or move.
     txn.merge(conflict::admit_volume(state, Operation::RestoreBackup, &volume)?);
 
     // The size that the node reports counts, because a resize in the spec may still be pending.
