@@ -72,12 +72,15 @@ impl Resource for Bmc {
         mut new: Object<Self>,
     ) -> Result<Admitted> {
         let state = request.state;
+
+        // `check_spec` encrypts the password in place, so a new one must be detected first.
         let has_new_password = matches!(new.spec.password, Some(Secret::Plain(_)));
         let address = check_spec(request, &mut new.spec, Some(&old.spec))?;
 
         let mut txn = Txn::new();
         let has_new_address = address != BmcAddress::parse(&old.spec.url)?;
         if has_new_address {
+            // No other node may have this BMC, or fencing one would power off the other.
             claim_address(&mut txn, state, old.name(), &address)?;
         }
 
@@ -187,8 +190,8 @@ pub(crate) fn remove_with_node(txn: &mut Txn, state: &Snapshot, node: &str) -> R
     Ok(())
 }
 
-/// Validates the spec, encrypts its password in place, and returns the BMC's parsed address. `old`
-/// is the stored spec, if this is an update.
+/// Validates the spec, and returns the BMC's parsed address. Also normalizes the certificate
+/// fingerprint and encrypts the password in place. `old` is the stored spec, if this is an update.
 fn check_spec(
     request: &Request<'_>,
     spec: &mut BmcSpec,

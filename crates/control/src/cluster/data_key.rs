@@ -113,7 +113,8 @@ pub fn reseal(
             return Ok((Admitted::done(txn), Some(record.key.clone())));
         }
 
-        // A value that no key decrypts is not a secret, and is left as it is.
+        // A secret that only an old key decrypts (`open`) is encrypted with the current one
+        // (`seal`). A value that no key decrypts is left as it is.
         let mut changed = false;
         for (value, secret) in secrets(&mut document) {
             if current_key.open(&secret).is_err()

@@ -45,8 +45,8 @@ pub fn status(state: &Snapshot) -> Result<HaStatus> {
         suspensions.extend(state.read::<HaSuspension>(record.key.as_str())?);
     }
 
-    // `absence` is the time by which a node has extended its lease. Every extension is listed,
-    // however short it is.
+    // `absence` holds the length of a node's lease extension. An extension of any length counts,
+    // unless the node has been declared lost.
     let extended = object::iter::<Node>(state, None)
         .filter(|node| node.status.absence.is_some_and(|absence| absence.seconds > Seconds(0)))
         .filter(|node| !node.status.is_lost());
@@ -215,6 +215,8 @@ impl Countdown {
     /// the others, from which a new leader continues. `now` is the monotonic time that counts them
     /// down; `time` is the wall clock, for timestamps.
     pub fn checkpoint(&mut self, state: &Snapshot, now: Duration, time: Time) -> Result<Txn> {
+        // A new or rewritten record starts its countdown here, so `seen_at` is also about the time
+        // of its last checkpoint.
         self.observe(state, now);
 
         // `allow_when_store_full` lets a suspension end even if the store's disk is full.

@@ -336,12 +336,14 @@ impl LeaseTable {
             require_unchanged_record(&mut txn, state, &key::section(&node_key, section));
         }
 
+        // Fencing and the controllers find the lost nodes through this index row.
         let rows =
             if health.state == NodeState::Lost { vec![row(index::LOST, OPEN)] } else { Vec::new() };
         object::put_section(&mut txn, state, &node_key, HEALTH, health, rows)?;
 
         let name = node.name();
         let (level, kind, text) = match health.state {
+            // `health_change` never changes a node to `Fenced` or `Maintenance`.
             NodeState::Ready | NodeState::Fenced | NodeState::Maintenance => {
                 (Level::Info, "node.ready", format!("node \"{name}\" is responding again"))
             }

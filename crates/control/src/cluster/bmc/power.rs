@@ -60,6 +60,8 @@ pub fn power_cycle(
 }
 
 /// Stores a user's power operation for the leader to carry out, with a task that waits for it.
+/// Fails if the node's name may now belong to another machine, if an operation is pending, or if
+/// guests would lose power, unless `force` is set or the node is lost.
 fn admit(
     request: &mut Request<'_>,
     bmc: &Object<Bmc>,
@@ -199,11 +201,15 @@ impl PendingOperation {
         if is_back || has_restarted {
             return Err(Error::conflict("the node has come back meanwhile, and was left on"));
         }
+
+        // A leader starts an operation promptly, so an old one is taken to have waited for a
+        // leader. It must not cut the power long after it was requested.
         if now > operation.requested_at.plus(EXPIRY) {
             return Err(Error::conflict("the request expired while the cluster had no leader"));
         }
 
-        // Fencing needs no quorum check, because its node is lost already.
+        // A user must not power off a voter that the quorum needs. Fencing skips that check,
+        // because its node is lost already.
         if operation.action != PowerAction::Fence {
             return check_quorum(state, voters, bmc.name(), now);
         }
@@ -225,7 +231,8 @@ impl PendingOperation {
         let node = object::expect::<Node>(state, None, bmc.name())?;
 
         let mut txn = if matches!(self.operation.action, PowerAction::On | PowerAction::Cycle) {
-            // The marker keeps a new leader, and fencing, from cutting the power during the boot.
+            // The caller powers the machine on next. The marker records that, so that neither
+            // fencing nor a new leader that resumes this operation cuts the power during the boot.
             let mut txn = require_pending(state, &bmc);
             let operation = self.operation.number;
             let marker = PowerOn { operation, daemon_started_at: daemon_started_at(&node) };
