@@ -15,7 +15,8 @@ pub fn read(state: &Snapshot) -> ClusterSettings {
     state.read(KEY).ok().flatten().unwrap_or(ClusterSettings::UPGRADED_CLUSTER)
 }
 
-/// Applies a patch, and returns the new settings.
+/// Validates a patch of the cluster's settings. Returns the transaction that stores them, which is
+/// empty if nothing changes, and the new settings.
 pub fn update(
     request: &Request<'_>,
     patch: ClusterSettingsPatch,
@@ -40,6 +41,7 @@ pub fn update(
 
     let mut txn = Txn::new();
     require_unchanged_record(&mut txn, request.state, KEY);
+    // The stored form omits the fields that the active cluster version does not have.
     txn.puts.push(Put::json(Key::new(KEY), &stored_form(request.state, new))?);
     Ok((Admitted::done(txn), new))
 }

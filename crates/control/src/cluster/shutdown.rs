@@ -84,7 +84,7 @@ fn stop_guests_until_next_boot(
     let nodes = host_operation::hosts(state);
     let waiting = waiting_guests(&guests_on(state, &nodes));
     for node in &nodes {
-        // A hold names the host's current boot, which is unknown if the node has never reported.
+        // A node that has never reported gets no hold, because a hold needs the host's boot ID.
         let Some(report) = &node.status.report else { continue };
 
         let mut deferred = Vec::new();
@@ -98,6 +98,7 @@ fn stop_guests_until_next_boot(
         }
 
         let hold = Hold {
+            // The node recognizes a new request by its higher number.
             number: node.status.hold.as_ref().map_or(0, |hold| hold.number) + 1,
             boot_id: report.boot_id.clone(),
             since: now,
@@ -148,7 +149,8 @@ pub(super) fn plan(state: &Snapshot, operation: HostOperation, now: Time) -> Res
     let waiting =
         if now < before.order_ends_at { waiting_guests(&guests) } else { BTreeSet::new() };
 
-    // A node stops a guest as soon as its hold no longer defers it.
+    // Removing a guest from `deferred_vms` makes its node stop it. If the power is back, the holds
+    // are released, so that the guests start again.
     let mut txn = Txn::new();
     for node in &nodes {
         let Some(old) = node.status.active_hold() else { continue };

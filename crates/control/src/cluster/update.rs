@@ -127,6 +127,8 @@ pub fn start(
     body: &ClusterUpdateRequest,
 ) -> Result<Admitted> {
     let mut txn = Txn::new();
+    // This checks the cluster version and adds the task to `txn`, with a precondition that lets
+    // only one of two concurrent starts commit. A refusal below discards `txn`.
     let task = host_operation::start(request, &mut txn, Action::Update)?;
     let plan = dry_run(request.state, view, body, request.now)?;
     if let Some(problem) = plan.problems.first() {

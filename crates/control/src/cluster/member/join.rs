@@ -66,7 +66,7 @@ pub fn join(request: &mut Request<'_>, token_hash: &str, joining: &Joining) -> R
 
 /// Readmits a worker (a member without a replica of the store) whose certificate is lost or
 /// unusable. It keeps its member ID, `number`, and its VMs. Fails with [`Code::Unavailable`] while
-/// that node still renews its lease.
+/// that node still renews its lease, so that a token cannot be used to replace a working node.
 pub fn rejoin(
     request: &mut Request<'_>,
     token_hash: &str,

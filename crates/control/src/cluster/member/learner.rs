@@ -48,7 +48,7 @@ fn next_learner<'a>(state: &Snapshot, members: &'a [Object<Member>]) -> Option<&
 
     let mut member_nodes = Vec::new();
     for member in eligible.clone() {
-        // A node that is missing or unreadable counts as silent and as having no zone.
+        // A missing or unreadable node counts as silent (not renewing its lease) and has no zone.
         let node = object::get::<Node>(state, None, member.name()).ok().flatten();
         member_nodes.push((member, node));
     }

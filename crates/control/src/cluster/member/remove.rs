@@ -31,6 +31,9 @@ pub(super) fn remove(
 
     // A removal frees more space than it uses, so it may commit when the store's disk is full.
     let mut txn = Txn::new().allow_when_store_full();
+
+    // Both checks can add preconditions to `txn`: that a fenced node has not returned by the
+    // commit, or that an empty one is still empty.
     if options.force {
         check_no_shared_writes(state, &mut txn, member)?;
     } else {
@@ -69,7 +72,8 @@ fn check_no_shared_writes(state: &Snapshot, txn: &mut Txn, member: &Object<Membe
     );
 
     // An awaited member has not returned since a cluster recovery. The changes that the recovery
-    // has discarded may have started any VM there, so the list of its VMs proves nothing.
+    // has discarded may have started any VM there, so the list of its VMs proves nothing. A guest
+    // on a SAN pool needs no node lease, so only fencing proves that it has stopped.
     if member.status.awaited.is_some() && san::has_pool(state) {
         let message = format!("node \"{name}\" may still be writing to a SAN pool");
         return Err(Error::conflict(message).hint(hint));

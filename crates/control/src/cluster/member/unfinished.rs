@@ -53,12 +53,13 @@ fn stop(txn: &mut Txn, state: &Snapshot, activity: Activity, now: Time) -> Resul
         Activity::SnapshotRestore => {
             object::iter::<Vm>(state, None).try_for_each(|vm| cancel_rollback(txn, state, &vm, now))
         }
-        // The volume is deleted, but its archive stays in the repository: a user may since have
-        // repeated the deletion with `force` to keep it.
+        // The deletion goes on, but leaves an archived volume's data in the backup repository: a
+        // user may since have repeated the deletion with `force` to keep that data.
         Activity::VolumeDeletion => object::iter::<Volume>(state, None)
             .filter(|volume| volume.meta.deleting.is_some())
             .try_for_each(|volume| archive::abandon(state, txn, &volume, now)),
-        // Volumes may have moved since, so the nodes are asked to search for them.
+        // A search is started instead of stopped: volumes may have moved since, so the nodes must
+        // report where their data is now.
         Activity::Search => volume_search::request_all(txn, state, now),
 
         // A node does nothing else with a volume until its search has found it, and the result of

@@ -61,10 +61,10 @@ impl ViewBuilder for NodeViewBuilder {
             workload.extend(state.indexed(name, node, ""));
         }
 
-        // `guests` holds the UIDs of the VMs that may be running on the worker. If one is now
-        // assigned to another node, the worker must see that, so that it kills the guest. The
-        // search may scan all VMs, so it is done once: it empties `guests`, and later builds reuse
-        // `foreign_vms`.
+        // `guests` holds the UIDs of the VMs that the worker was running when it subscribed to this
+        // view. If one is now assigned to another node, the worker must see that, so that it kills
+        // the guest. The search may scan all VMs, so only the first build does it: it empties
+        // `guests`, and later builds reuse `foreign_vms`.
         if !self.guests.is_empty() {
             self.foreign_vms = find_foreign_vms(state, &workload, std::mem::take(&mut self.guests));
         }
@@ -97,9 +97,10 @@ impl NodeViewBuilder {
     }
 
     /// Adds to the worker's view the objects that those in `pending` refer to, by key or through an
-    /// index. Their own references are added in turn only if they are listed in `followed`, or are
-    /// found through an index and their kind sets `follow_from_index`. Each object's references are
-    /// cached between builds until the object changes.
+    /// index. Access is not transitive by default: an added object's own references are added only
+    /// if the referring object marks it as `followed`, or if it was found through an index and its
+    /// kind sets `follow_from_index`. Each object's references are cached between builds until the
+    /// object changes.
     fn add_references(&mut self, state: &Snapshot, view: &mut NodeView, mut pending: Vec<Key>) {
         let mut visited = BTreeMap::new();
         // Most VMs of a node refer to the same project, network and image.

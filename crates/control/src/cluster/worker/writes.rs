@@ -35,8 +35,9 @@ use crate::index::{self, row};
 use crate::storage::encryption;
 use crate::storage::san;
 
-/// Authorizes a worker's transaction. Returns the preconditions that the node's permission depends
-/// on, or the reason for denial.
+/// Authorizes the transaction of a worker (a node without a replica of the store), or returns the
+/// reason for denial. The caller must add the returned preconditions to the transaction, so that it
+/// fails if the node loses its permission before the commit.
 pub(super) fn check(state: &Snapshot, node: &str, txn: &Txn) -> Result<Vec<Precondition>, String> {
     let mut guards = Txn::new();
 
@@ -194,7 +195,8 @@ impl Writer<'_> {
 
     /// Applies a rule to a status section that is not part of a per-node list. Returns `None` to
     /// deny the change, also if something that the rule reads is missing or cannot be decoded.
-    /// `put` is `None` for a deletion.
+    /// `put` is `None` for a deletion. `WhileUnchanged` names the record that grants the
+    /// permission, which must not change before the commit.
     fn section_permission(
         &self,
         rule: Write,
