@@ -44,7 +44,8 @@ pub fn propose(state: &Snapshot, body: &BalanceRequest, now: Time) -> Result<Bal
 }
 
 /// Proposes migrations that even out the nodes' loads. Greedily picks the best move until the
-/// imbalance has fallen by the requested gain, the limit of moves is reached, or no move helps.
+/// imbalance has fallen by the requested gain, the limit of moves is reached, or no move helps. The
+/// imbalance is the mean absolute deviation of the nodes' utilizations, in thousandths.
 ///
 /// The caller passes in `usage` the kind of load that `body.load` asks for, or `None` to balance
 /// the VMs' allocations. Here, `body.load` only labels the result.
@@ -77,6 +78,7 @@ pub fn propose_for(
         moves.push(next);
     }
 
+    // If useful moves ran out before the requested gain was reached, the summary says so.
     let is_as_requested = body.gain.is_none() || gains_enough(predicted) || moves.len() == limit;
     let summary = summary(moves.len(), before, predicted, is_as_requested);
     // In the result, an absent `load` stands for allocations.

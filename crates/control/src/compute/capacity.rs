@@ -204,7 +204,8 @@ pub(crate) fn fits_page_size(
 /// Returns a corrected allocation for a placed VM, with the counter updates. A correction is needed
 /// if the VM now needs less, if the node's settings have changed what it is charged, if the node
 /// has since reported NUMA cells, or if the VM gains or loses huge pages. `live` means that a guest
-/// is running on the current allocation.
+/// is running on the current allocation. The caller has checked that such a guest already has the
+/// size in `request`, so shrinking frees nothing that it uses.
 ///
 /// Returns `None`, and the VM keeps what it has, if nothing changes, if the VM is stopped and has
 /// released its allocation, or if the new allocation does not fit.

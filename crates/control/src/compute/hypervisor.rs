@@ -71,8 +71,9 @@ impl Resource for Hypervisor {
         Ok(Admitted::done(txn))
     }
 
-    /// Removes a remote hypervisor with its nodes and discovered VMs, unless it still runs managed
-    /// VMs. Nothing on the hypervisor changes.
+    /// Removes a remote hypervisor with the objects that mirror its inventory: the nodes for its
+    /// hosts, and its discovered VMs. Fails while it runs VMs that this cluster manages. Nothing on
+    /// the hypervisor changes.
     fn delete(
         request: &mut Request<'_>,
         old: &Object<Self>,
@@ -93,8 +94,8 @@ impl Resource for Hypervisor {
 
         let unused = Precondition::NoIndex(VMS_INDEX.to_owned(), name.to_owned());
         let mut txn = Txn::new().require(unused);
-        // The gateway node writes this section with every change of the inventory, so a host or VM
-        // that it adds meanwhile fails this commit and is not left behind.
+        // The node that mirrors the inventory writes this section with every change, so a host or
+        // VM that it adds meanwhile fails this commit and is not left behind.
         require_unchanged_record(&mut txn, state, &section_key(name, CONNECTION));
 
         let prefix = discovered_prefix(name);
@@ -117,8 +118,9 @@ impl Resource for DiscoveredVm {
     }
 }
 
-/// Validates the spec and encrypts its password in place. In an update, `old` is the stored spec,
-/// whose password can be kept only for the same server.
+/// Validates the spec, and normalizes its TLS fingerprint and encrypts its password in place. In an
+/// update, `old` is the stored spec. Its password is kept only for the same URL and TLS trust, so
+/// that an editor of the spec cannot have it sent to another server.
 fn resolve_spec(
     request: &Request<'_>,
     spec: &mut HypervisorSpec,
@@ -271,7 +273,9 @@ pub(crate) fn plan(state: &Snapshot, hypervisor_key: &str, now: Time) -> Result<
         events::note(&mut txn, now, event)?;
     }
 
-    // The epoch counts takeovers, so that a node that is chosen again opens a new session.
+    // Every transaction of a gateway requires that this section is unchanged, so the old one can no
+    // longer write. The epoch counts takeovers, so that a node that is chosen again opens a new
+    // session.
     let gateway = HypervisorGateway { node, epoch: old.map_or(1, |old| old.epoch + 1) };
     object::put_section(&mut txn, state, hypervisor_key, GATEWAY, &gateway, Vec::new())?;
     Ok(Plan::commit(txn))

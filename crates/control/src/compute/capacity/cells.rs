@@ -147,13 +147,15 @@ pub(crate) fn read_allocation(
     node: &str,
     capacities: &mut [CellCapacity],
 ) -> bool {
-    // Each pinned CPU has a counter whose name ends with the CPU's number.
+    // Each pinned CPU has a counter whose name ends with the CPU's number. The store drops counters
+    // that reach zero, so every listed CPU is in use.
     let prefix = format!("{}/", counter(PINNED, node));
     let pinned =
         state.counters(&prefix).filter_map(|(name, _)| name[prefix.len()..].parse::<u32>().ok());
     let pinned: CpuSet = pinned.collect();
 
-    // With a single cell, only VMs with pinned CPUs have cell allocations.
+    // On a node with a single cell, only VMs with pinned CPUs are charged to the cell. Without any,
+    // its counters are zero and need not be read.
     let has_cell_counters = capacities.len() > 1 || !pinned.is_empty();
     let read_counter = |resource: &str, cell: u32| {
         u64::try_from(state.counter(&cell_counter(resource, node, cell))).unwrap_or(0)

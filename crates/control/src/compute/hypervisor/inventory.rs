@@ -93,6 +93,7 @@ impl Mirror<'_> {
             self.update_host(&mut txn, node, remote, inventory.hosts.get(&remote.host.id))?;
         }
 
+        // `add_host` collects the names that it chooses, so that no two new hosts get the same one.
         let mut new_node_names = BTreeSet::new();
         for host in inventory.hosts.values() {
             if known.iter().all(|(_, remote)| remote.host.id != host.id) {
@@ -100,6 +101,7 @@ impl Mirror<'_> {
             }
         }
 
+        // Members with an older binary do not know the field `datastore_error`.
         let may_store_error = version::active(self.state.state()) >= version::DATASTORE_CHECK;
         let connection = HypervisorConnection {
             datastore_error: if may_store_error { inventory.datastore_error.clone() } else { None },

@@ -99,6 +99,7 @@ pub(super) fn evaluate(
         report.vms.push(checker.check_vm(selected, known.as_ref(), source));
     }
 
+    // A VM that is no longer selected stays in the plan, and is reported with a warning.
     let is_deselected = |entry: &&ImportedVm| {
         awaits_cutover(entry)
             && selection.vms.iter().all(|selected| selected.vm.uuid != entry.source_uuid)
@@ -201,6 +202,8 @@ impl Checker<'_> {
                 return checked;
             }
         };
+
+        // This fills in the copy method, and the source's own errors and warnings.
         self.check_source(source, known, &mut checked);
 
         let error = match known {
@@ -261,7 +264,8 @@ impl Checker<'_> {
             }
         }
 
-        // Changed-block tracking that this import has not turned on itself may be incomplete.
+        // A warm copy relies on changed-block tracking, which may miss writes unless this import
+        // has turned it on itself. `verify` covers that risk by comparing the disks in full.
         let is_trusted = report.is_some_and(|report| report.tracking_trusted);
         let has_inherited_tracking = source.tracks_changes && !is_trusted;
         if has_inherited_tracking && is_warm && !spec.verify {
@@ -280,6 +284,7 @@ impl Checker<'_> {
         checked: &mut CheckedVm,
     ) -> Result<()> {
         let project = ProjectRef::of(self.state, self.plan)?;
+        // `find_copy` skips a VM that cannot be decoded, which would then seem to be deleted.
         check_no_unreadable_copy(self.state, &project, entry)?;
 
         // Until the copy has been created and placed, use the spec (`draft`) and the node that were
@@ -346,6 +351,8 @@ impl Checker<'_> {
                 .hint("give this one another name"));
         }
 
+        // The copy's node capacity and pool space are reserved in the dry run's simulated state, so
+        // that later VMs are checked against what is left.
         let node = self.place(&name, &draft)?;
         checked.errors.extend(self.take_space(source, &draft, &node));
         if spec.convert {
@@ -523,8 +530,8 @@ fn import_request(spec: &BulkImportSpec, selected: &Selected, source: &SourceVm)
     }
 }
 
-/// Gives each disk of the copy its size and its pool. Returns which disk of the source each is
-/// copied from.
+/// Sets the size and the pool of each disk in `translated`, the planned local VM. Returns which
+/// disk of the source each is copied from. Fails if a source disk has no counterpart there.
 fn map_disks(
     spec: &BulkImportSpec,
     source: &SourceVm,

@@ -184,7 +184,9 @@ impl VmReconciler<'_, '_> {
         let Ok(copy) = self.copy() else {
             return self.complete(Some("its copy was deleted while it started".to_owned()));
         };
-        // The guest may be running already, so the rollback begins from a completed cutover.
+        // A user has requested a rollback, but the guest may have written to the copy already.
+        // Completing the cutover first keeps the import from overwriting those disks. The request
+        // stays pending, and is carried out from the `Completed` step.
         if self.entry.request(Action::Rollback).is_some() {
             return self.complete(Some("it was rolled back".to_owned()));
         }
@@ -337,7 +339,8 @@ impl VmReconciler<'_, '_> {
     fn end_rollback(&mut self, failure: Option<String>) -> Result<()> {
         // A cutover that was cancelled has stored no error.
         let cause = self.entry.error.clone().unwrap_or_else(|| CANCELLED.to_owned());
-        // The node leaves this flag set if the source was asked to shut down and may yet do so.
+        // The rollback's job cannot start a source that is still shutting down. It then leaves
+        // `stopped_source` set, so that a user can request another rollback to start it.
         let source_may_stop = self.report.is_some_and(|report| report.stopped_source);
         let outcome = match &failure {
             Some(failure) => failure,
