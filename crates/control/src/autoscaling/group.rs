@@ -150,6 +150,9 @@ fn resolve(request: &Request<'_>, txn: &mut Txn, spec: &ScalingGroupSpec) -> Res
     if let Some(found) = balancer::find(state, project, spec)? {
         rows.push(row(index::WAITS_ON, &found.key));
     }
+
+    // A concurrent update of the template must not prune the pinned version.
+    rows.extend(spec.template_version.map(|pinned| template::pin_row(&found, pinned)));
     Ok(rows)
 }
 

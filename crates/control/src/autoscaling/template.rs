@@ -381,11 +381,16 @@ fn delete_copies(
     Ok(())
 }
 
+/// The index row of a scaling group that pins this version of the template.
+pub(super) fn pin_row(template: &Object<Template>, version: u64) -> Row {
+    ("template-pin".to_owned(), format!("{}.{version}", template.meta.uid))
+}
+
 /// Removes the versions before the latest [`VERSIONS_KEPT`], and returns their numbers.
 ///
 /// A version stays if a scaling group pins it, has a member of it, or has it as `stable`: the last
-/// version that served the whole group, to which a failed rollout falls back. The groups are read
-/// from the request's snapshot, and are not checked again at the commit.
+/// version that served the whole group, to which a failed rollout falls back. The commit fails if
+/// a group has pinned one of the removed versions in the meantime.
 fn prune_versions(
     request: &Request<'_>,
     txn: &mut Txn,
@@ -417,6 +422,9 @@ fn prune_versions(
             let keys = sections(summary.version).map(|name| key::section(&template_key, &name));
             txn.deletes.extend(keys.map(Key::from));
             pruned.push(summary.version);
+
+            let (name, value) = pin_row(old, summary.version);
+            txn.preconditions.push(Precondition::NoIndex(name, value));
         }
     }
     Ok(pruned)

@@ -1,5 +1,6 @@
 //! Templates: what they copy from a VM, and their versions.
 
+use novacron_control::Resource;
 use novacron_control::rename::rename;
 use novacron_model::{
     Group, Image, KindId, Name, Network, ScalingGroup, Secret, Snapshot, Template, Vm,
@@ -202,4 +203,24 @@ fn a_pinned_version_of_another_template_does_not_prevent_pruning() {
     let versions = world.get::<Template>("app").status.versions;
     let oldest: Vec<u64> = versions.iter().take(2).map(|summary| summary.version).collect();
     assert_eq!(oldest, [1, 3]);
+}
+
+#[test]
+fn a_version_that_is_pinned_concurrently_is_not_pruned() {
+    let mut world = World::new(&[("n1", 64, 512)]);
+    world.create::<Template>("app", json!({"vm": member_vm(1)})).unwrap();
+    for cpus in 2..=20 {
+        world.set::<Template>("app", &json!({"vm": member_vm(cpus)})).unwrap();
+    }
+    let old = world.get::<Template>("app");
+    let mut new = old.clone();
+    new.spec.vm.cpus = 1;
+    let pruning = world.admit(|request| Template::update(request, &old, new.clone())).unwrap();
+
+    let group = json!({"template": "app", "template_version": 1, "policy": {"min": 0, "max": 1}});
+    world.create::<ScalingGroup>("web", group).unwrap();
+    assert!(world.commit(&pruning.txn).is_err());
+
+    world.submit(|request| Template::update(request, &old, new)).unwrap();
+    assert_eq!(world.get::<Template>("app").status.versions[0].version, 1);
 }
