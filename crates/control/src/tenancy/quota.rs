@@ -211,13 +211,16 @@ fn charge_subject(
     }
 
     // Usage is counted without a quota too, because one can be created later.
-    let Some(quota) = quota else {
+    let Some(mut quota) = quota else {
         for (resource, delta) in amounts {
             let name = counter_name(subject, *resource);
             txn.counters.push(CounterAdd { name, delta: *delta, min: None, max: None });
         }
         return Ok(());
     };
+
+    let stored_over_since = quota.status.over.clone();
+    remove_ended_bursts(state, subject, &mut quota);
 
     let mut over_since = quota.status.over.clone();
     for (resource, delta) in amounts {
@@ -249,10 +252,20 @@ fn charge_subject(
     // grows or the mark is set, `status.over` keeps its old start times, even for a resource that
     // is now within its soft limit.
     let may_write = grows || txn.frees;
-    if may_write && over_since != quota.status.over {
+    if may_write && over_since != stored_over_since {
         object::put_section(txn, state, &object_key, OVER, &over_since, Vec::new())?;
     }
     Ok(())
+}
+
+/// Removes the resources that are within their soft limit from `status.over`. The stored section
+/// can still list them after usage has shrunk or the limit was raised.
+fn remove_ended_bursts(state: &Snapshot, subject: &QuotaSubject, quota: &mut Object<Quota>) {
+    let soft_limits = &quota.spec.soft;
+    quota.status.over.retain(|resource, _| {
+        let usage = state.counter(&counter_name(subject, *resource));
+        limit(soft_limits, *resource).is_some_and(|soft| usage > soft)
+    });
 }
 
 /// The effective limit: the hard limit, or the soft limit once its burst period has expired.
@@ -429,6 +442,7 @@ impl Resource for Quota {
     fn complete(state: &Snapshot, quota: &mut Object<Self>) {
         if let Ok(subject) = quota.name().parse() {
             quota.status.used = used(state, &subject);
+            remove_ended_bursts(state, &subject, quota);
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Quota accounting and enforcement.
 
 use expect_test::expect;
-use novacron_control::audit;
+use novacron_control::{Resource, audit};
 use novacron_model::tenancy::quota::{QuotaResource, QuotaSubject};
 use novacron_model::{Group, Project, Quota, Seconds, User, Vm, Volume};
 use novacron_store::{CounterAdd, Precondition, Put, Txn};
@@ -168,4 +168,20 @@ fn users_count_for_the_organization_that_they_name() {
     world.create::<User>("bob", json!({})).unwrap();
     let refused = error_text(world.create::<User>("eve", json!({"organization": "default"})));
     assert!(refused.contains("no more than 1 user"), "{refused}");
+}
+
+#[test]
+fn shrinking_to_the_soft_limit_ends_the_burst_period() {
+    let mut world = World::single();
+    world.create::<Quota>("system", json!({"soft": {"cpus": 2}, "burst": 3600})).unwrap();
+    world.create::<Vm>("web", json!({"cpus": 3, "nics": []})).unwrap();
+    world.set::<Vm>("web", &json!({"cpus": 2})).unwrap();
+
+    let mut shown = world.get::<Quota>("system");
+    <Quota as Resource>::complete(&world.snapshot(), &mut shown);
+    assert!(shown.status.over.is_empty());
+
+    world.advance_clock(3600);
+    world.set::<Vm>("web", &json!({"cpus": 3})).unwrap();
+    assert_eq!(world.get::<Quota>("system").status.over[&QuotaResource::Cpus], world.now);
 }
