@@ -64,9 +64,9 @@ fn undo(request: &mut Request<'_>, txn: &mut Txn, task: &Object<Task>) -> Result
             Ok(())
         }
 
-        // A creation is cancelled by deleting its object. That is refused for a volume, VM, image
-        // or backup that is in use, and for a protected VM. If the object is gone already, nothing
-        // is left to undo.
+        // A creation is cancelled by deleting its object. That is refused for a volume, VM, image,
+        // snapshot or backup that is in use, and for a protected VM. If the object is gone already,
+        // nothing is left to undo.
         (Action::Create, Volume::KIND) => {
             if let Some(volume) = find_target::<Volume>(request, task)? {
                 txn.merge(conflict::admit_volume(request.state, Operation::DeleteVolume, &volume)?);
@@ -90,7 +90,12 @@ fn undo(request: &mut Request<'_>, txn: &mut Txn, task: &Object<Task>) -> Result
             }
             delete_target::<Image>(request, txn, task)
         }
-        (Action::Snapshot, Snapshot::KIND) => delete_target::<Snapshot>(request, txn, task),
+        (Action::Snapshot, Snapshot::KIND) => {
+            if let Some(snapshot) = find_target::<Snapshot>(request, task)? {
+                volume_copy::require_not_being_copied(request.state, txn, &snapshot)?;
+            }
+            delete_target::<Snapshot>(request, txn, task)
+        }
         (Action::Backup, Backup::KIND) => {
             if let Some(backup) = find_target::<Backup>(request, task)? {
                 volume_copy::require_not_being_copied(request.state, txn, &backup)?;

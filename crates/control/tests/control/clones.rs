@@ -502,3 +502,20 @@ fn clone_fails_if_the_snapshot_lacks_a_disk() {
     let outcome = world.outcome(task);
     assert!(outcome.contains("does not include volume \"web-root\""), "{outcome}");
 }
+
+#[test]
+fn a_snapshot_that_is_being_copied_cannot_be_cancelled() {
+    let mut world = world();
+    let task = world.create::<Snapshot>("web.before", json!({"vm": "web"})).unwrap();
+
+    // The node reports the snapshot as ready before the planner ends its task.
+    let mut finished = world.fork();
+    finished.run();
+    let data = finished.get::<Snapshot>("web.before").status.data.unwrap();
+    world.report(&world.key::<Snapshot>("web.before"), "data", &data);
+    clone(&mut world, "web2", Some("before")).unwrap();
+
+    let open = world.task(task);
+    let error = error_text(world.submit(|request| novacron_control::task::cancel(request, &open)));
+    assert!(error.contains("is being copied into"), "{error}");
+}
