@@ -1,5 +1,7 @@
 //! Backup policies: timing, steps, retention, quota, failures and overdue VMs.
 
+mod expiry;
+
 use novacron_control::backup::{policy, series};
 use novacron_model::backup::job::BackupOperation;
 use novacron_model::backup::policy::BackupPolicyState;
