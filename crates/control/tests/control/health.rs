@@ -242,3 +242,90 @@ fn no_node_is_lost_during_a_suspension_unless_it_is_fenced() {
         assert_eq!(world.get::<Node>("b").status.is_off(), is_fenced);
     }
 }
+
+#[test]
+fn a_tenure_lasts_until_another_leader_starts_one() {
+    let mut world = three_nodes();
+    let leases = elect(&mut world, "a", secs(0));
+    assert!(!leases.is_outdated(&world.snapshot(), secs(0)));
+    assert!(!leases.is_outdated(&world.snapshot(), secs(1000)));
+
+    elect(&mut world, "b", secs(1000));
+    assert!(leases.is_outdated(&world.snapshot(), secs(1000)));
+}
+
+#[test]
+fn a_tenure_that_inherits_longer_leases_lasts_until_they_have_run_out() {
+    let mut world = three_nodes();
+    world.activate_version(version::FROZEN_GUESTS);
+    set_timeout(&mut world, 60).unwrap();
+    elect(&mut world, "a", secs(0));
+
+    set_timeout(&mut world, 10).unwrap();
+    let leases = elect(&mut world, "a", secs(100));
+
+    // With the margin for clock drift, 60 s are 61.8 s.
+    for (second, has_run_out) in [(161, false), (162, true)] {
+        assert_eq!(leases.has_waited(secs(second)), has_run_out);
+        assert_eq!(leases.is_outdated(&world.snapshot(), secs(second)), has_run_out);
+    }
+}
+
+#[test]
+fn under_a_new_leader_a_lost_node_stays_lost_until_it_renews() {
+    let mut world = three_nodes();
+    let mut first = elect(&mut world, "a", secs(0));
+    update_health(&mut world, &mut first, secs(6)).unwrap();
+
+    let mut next = elect(&mut world, "a", secs(100));
+    assert_eq!(renew(&world, &mut next, "b", secs(103)), None);
+    update_health(&mut world, &mut next, secs(103)).unwrap();
+
+    assert_eq!(states(&world), [Ready, Ready, Lost]);
+    assert_eq!(renew(&world, &mut next, "b", secs(103)), Some(1));
+}
+
+#[test]
+fn a_node_is_indexed_for_fencing_only_while_it_is_lost() {
+    let indexed = |world: &World| -> Vec<String> {
+        let nodes = object::indexed::<Node>(&world.snapshot(), "lost", "open");
+        nodes.into_iter().map(|node| node.meta.name).collect()
+    };
+    let mut world = three_nodes();
+    let mut leases = elect(&mut world, "a", secs(0));
+
+    update_health(&mut world, &mut leases, secs(3)).unwrap();
+    assert!(indexed(&world).is_empty());
+
+    update_health(&mut world, &mut leases, secs(6)).unwrap();
+    assert_eq!(indexed(&world), ["b", "c"]);
+
+    renew(&world, &mut leases, "b", secs(7));
+    update_health(&mut world, &mut leases, secs(7)).unwrap();
+    assert_eq!(indexed(&world), ["c"]);
+}
+
+#[test]
+fn a_second_absence_counts_from_its_own_announcement() {
+    let mut world = three_nodes();
+    let mut leases = elect(&mut world, "a", secs(0));
+    let absence = PlannedRestart { seconds: Seconds(60), is_suspension: false };
+
+    for second in [0, 50] {
+        world.report(&world.key::<Node>("b"), "absence", &absence);
+        update_health(&mut world, &mut leases, secs(second)).unwrap();
+    }
+
+    assert_eq!(second_of_loss(&mut world, &mut leases, 51), 112);
+}
+
+#[test]
+fn a_renewal_from_before_a_loss_of_quorum_does_not_count_as_a_return() {
+    let mut world = three_nodes();
+    let mut leases = elect(&mut world, "a", secs(0));
+    renew(&world, &mut leases, "b", secs(50));
+
+    leases.quorum_returned_at(Some(secs(100)));
+
+    assert_eq!(second_of_loss(&mut world, &mut leases, 101), 111);
+}
