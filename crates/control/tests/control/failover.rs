@@ -1,5 +1,7 @@
 //! Failover from lost and fenced nodes.
 
+mod eligibility;
+
 use expect_test::{Expect, expect};
 use novacron_control::compute::scheduler::dry_run_node_failure;
 use novacron_model::cluster::node::{Health, NodeState};

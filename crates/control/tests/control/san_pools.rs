@@ -6,11 +6,12 @@ use novacron_control::cluster::member;
 use novacron_control::cluster::worker::WorkerPolicy;
 use novacron_model::cluster::member::MemberRole;
 use novacron_model::cluster::node::NodeState::{Lost, Ready};
+use novacron_model::compute::vm::VmState;
 use novacron_model::compute::vm::migration::MigrationMode;
 use novacron_model::request::MigrateRequest;
 use novacron_model::storage::pool::SanLock;
 use novacron_model::storage::volume::DiskFormat;
-use novacron_model::{Bytes, Name, Pool, Vm, Volume};
+use novacron_model::{Bytes, Name, Node, Pool, Vm, Volume};
 use novacron_store::view::ViewPolicy;
 use novacron_store::{Key, Put, Txn};
 use serde_json::{Value, json};
@@ -215,4 +216,18 @@ fn an_unreadable_volume_does_not_block_the_failover_of_other_vms() {
 
     assert_eq!(node_and_epoch(&world, "web"), ("a".into(), 1));
     assert_eq!(node_and_epoch(&world, "late"), ("b".into(), 2));
+}
+
+#[test]
+fn a_vm_without_a_live_guest_fails_over_without_a_fence() {
+    let mut world = site();
+    let mut runtime = world.get::<Vm>("web").status.runtime.unwrap();
+    runtime.state = VmState::Stopped;
+    runtime.held = true;
+    world.report(&world.key::<Vm>("web"), "runtime", &runtime);
+
+    set_health(&mut world, "a", Lost);
+    world.plan(&Key::from(world.key::<Node>("a")));
+
+    assert_eq!(node_and_epoch(&world, "web"), ("b".into(), 2));
 }
