@@ -1,5 +1,7 @@
 //! BMCs, power operations and power fencing.
 
+mod outages;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
