@@ -1,5 +1,8 @@
 //! Chooses what happens to an HA guest when its node's lease expires, which depends on its disks.
 
+#[cfg(test)]
+mod tests;
+
 use std::time::Duration;
 
 use novacron_driver::Handle;

@@ -1,9 +1,12 @@
 //! Tests of guests that need their node's lease, and of state left by a previous node.
 
+use novacron_model::cluster::lease::Lease;
 use novacron_model::compute::vm::Ha;
 
 use super::*;
+use crate::cluster::lease::LeaseState;
 use crate::compute::vm::initial_runtime;
+use crate::compute::vm::lease::for_guest;
 
 fn leased(needed: bool, held: Option<u64>, guarded: bool) -> GuestLease {
     GuestLease { needed, held, guarded }
@@ -75,4 +78,14 @@ fn failover_resets_failures_and_keeps_completed_commands() {
     let Decision { runtime, then } = fixture.decide();
     assert_eq!(then, Step::Do(Effect::Start { paused: false }), "at once, and nothing restored");
     assert_eq!((runtime.exit, runtime.restarts, runtime.done.hold), (None, 0, 0));
+}
+
+#[test]
+fn guest_needs_a_lease_only_if_another_node_may_restart_it() {
+    let valid = LeaseState::Leased(Lease { number: 4, until: Duration::from_secs(5) });
+    assert_eq!(for_guest(valid, true, true), leased(true, Some(4), true));
+    assert_eq!(for_guest(LeaseState::Missing, true, false), leased(true, None, false));
+
+    assert!(!for_guest(LeaseState::Alone, true, false).needed, "there is no other node");
+    assert!(!for_guest(valid, false, false).needed, "the VM does not fail over");
 }
