@@ -719,3 +719,6 @@ fn verify(view: &View<'_>, resource: &Resource) -> Option<Step> {
     }
     None
 }
+
+#[cfg(test)]
+mod tests;
