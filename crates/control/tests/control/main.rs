@@ -47,6 +47,7 @@ mod providers;
 mod quotas;
 mod references;
 mod rename;
+mod replication;
 mod reservations;
 mod san_pools;
 mod scaling_groups;
