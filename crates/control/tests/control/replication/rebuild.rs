@@ -2,14 +2,14 @@
 
 use novacron_model::cluster::node::NodeState;
 use novacron_model::storage::replication::ReplicaDisk;
-use novacron_model::{Bytes, Node};
+use novacron_model::{Bytes, Node, Volume};
 use serde_json::json;
 
 use super::{
-    copies, move_secondary, plan_volume, report_disk, report_disk_with, report_pool, set_current,
-    start_maintenance, with_volume,
+    VOLUME, copies, finish_initial_sync, move_secondary, name, placement, plan_volume, report_disk,
+    report_disk_with, report_pool, set_current, start_maintenance, with_pool, with_volume,
 };
-use crate::failover::set_health;
+use crate::failover::{launch, set_health};
 use crate::fixture::World;
 
 const REBUILD_DELAY_SECONDS: i64 = 3600;
@@ -109,4 +109,30 @@ fn a_lost_replacement_is_given_up_if_the_primary_works_and_the_previous_node_is_
 
     plan_volume(&mut world);
     assert_eq!(copies(&world), "on a, current a, removing b c, unconfirmed");
+}
+
+#[test]
+fn only_the_first_secondary_of_a_new_volume_skips_the_full_resync() {
+    let mut world = with_pool();
+    world.create::<Volume>(VOLUME, json!({"size": Bytes::gib(1), "pool": "mirror"})).unwrap();
+    world.run();
+    assert!(placement(&world).skips_initial_sync);
+
+    finish_initial_sync(&mut world);
+    assert!(!placement(&world).skips_initial_sync);
+}
+
+#[test]
+fn the_volumes_of_a_vm_are_rebuilt_on_the_same_node() {
+    let mut world = with_pool();
+    let disk = |name| json!({"name": name, "size": Bytes::gib(1), "pool": "mirror"});
+    launch(&mut world, "web", &json!({"disks": [disk("root"), disk("data")]}));
+    set_health(&mut world, "b", NodeState::Lost);
+    world.advance_clock(REBUILD_DELAY_SECONDS + 1);
+
+    plan_volume(&mut world);
+    for volume in [VOLUME, "web-data"] {
+        let nodes = world.get::<Volume>(volume).status.replica_placement.unwrap().nodes;
+        assert_eq!(nodes, [name("a"), name("c")], "{volume}");
+    }
 }
