@@ -156,6 +156,7 @@ test('a DR plan shows its RPO, measures its RTO in a test, and fails over', asyn
   await field('VMs of step 1').selectOption('db')
   await click('Add a step', dialog())
   await field('VMs of step 2').selectOption('web')
+  await saveScreenshot(page, 'dr-plan-form')
   await submit('Create')
   await row('shop').getByText('ready').waitFor()
   await row('shop').getByRole('link').click()
