@@ -13,9 +13,11 @@ import { StopGuests } from './StopGuests'
 export function NodeActions({ node }: { node: Node }) {
   const [openDialog, setOpenDialog] = useState<'drain' | 'fence' | 'stop'>()
   const close = () => setOpenDialog(undefined)
+  // A node whose health is unknown comes from a restored state.
+  const mayBeFenced = node.status.state === 'lost' || node.status.health?.state === 'unknown'
   return (
     <>
-      {node.status.state === 'lost' && (
+      {mayBeFenced && (
         <Button requires="node:fence" onClick={() => setOpenDialog('fence')}>
           <PowerOff size={14} aria-hidden="true" /> Fence …
         </Button>

@@ -12,7 +12,7 @@
 //! applies to one loss only: if the node returns and is lost again, its power state is unknown.
 
 use novacron_model::cluster::node::{Fence, NodeState};
-use novacron_model::{Error, Level, Name, Node, Object, Result, Time, key};
+use novacron_model::{Error, Level, Member, Name, Node, Object, Result, Time, key};
 use novacron_store::{Key, Precondition, Snapshot, Txn, object};
 
 use crate::admission::{Admitted, Request, require_unchanged_record};
@@ -23,23 +23,30 @@ use crate::events::{self, EventDraft};
 /// Status section that records the confirmation.
 const FENCE: &str = "fence";
 
-/// Records the operator's confirmation that the machine of a lost node is off.
+/// Records the operator's confirmation that the machine of a lost node is off. That may also be a
+/// node that is known only from a restored state.
 pub fn fence(request: &mut Request<'_>, node: &Object<Node>) -> Result<Admitted> {
-    if node.status.is_off() || node.status.is_fenced_in_advance() {
+    // A fence from before a state restore does not count: the machine may have returned since.
+    let has_member = object::get::<Member>(request.state, None, node.name())?.is_some();
+    if node.status.is_off() || (node.status.is_fenced_in_advance() && has_member) {
         return Ok(Admitted::done(Txn::new()));
     }
 
     // The cluster may wait for hours for such a node, so the confirmation is for its coming loss.
     let is_awaited = node.status.absence.is_some() || ha_suspension::is_suspended(request.state);
+    let mut txn = Txn::new();
     let loss = match &node.status.health {
         Some(health) if health.state == NodeState::Lost => health.losses,
         Some(health) if health.state == NodeState::Suspect && is_awaited => health.losses + 1,
+        Some(health) if health.state == NodeState::Unknown => {
+            member::add_placeholder(request, &mut txn, node.name())?;
+            health.losses + 1
+        }
         _ => return Err(not_lost_error(node)),
     };
 
     let actor = request.actor;
     let confirmation = Confirmation { actor, source: actor, loss };
-    let mut txn = Txn::new();
     record(&mut txn, request.state, node, &confirmation, request.now)?;
     Ok(Admitted::done(txn))
 }
@@ -95,10 +102,6 @@ fn not_lost_error(node: &Object<Node>) -> Error {
         NodeState::Suspect => {
             let message = format!("node \"{name}\" is not responding, but is not lost yet");
             Error::conflict(message).hint("try again in a few seconds")
-        }
-        NodeState::Unknown => {
-            let message = format!("node \"{name}\" is not a member of this cluster");
-            Error::conflict(message)
         }
         _ => Error::conflict(format!("node \"{name}\" is responding, so its machine is not off"))
             .hint(format!("to move VMs off a running node, use `novacron node drain {name}`")),

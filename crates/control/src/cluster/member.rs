@@ -27,7 +27,7 @@ pub use voters::{Candidate, voters};
 pub(crate) use recover::stop_awaiting;
 
 use novacron_model::cluster::member::{MemberRole, MemberSpec, MemberStatus, check_address};
-use novacron_model::request::{DeletePreview, Draft};
+use novacron_model::request::{DeletePreview, Draft, DraftMeta};
 use novacron_model::{Error, Level, Member, Name, Node, Object, Result, Time};
 use novacron_store::version::{KNOWN, VOLUME_SEARCH, WORKER_PROMOTION};
 use novacron_store::{Snapshot, Txn, object};
@@ -86,8 +86,8 @@ pub fn register(
 }
 
 /// Makes this node the only member of a state restored from a backup. The other members are
-/// removed; their nodes and the objects on them stay listed. VM epochs start a new era, because the
-/// VMs may have moved since the backup.
+/// removed; their nodes and the objects on them stay listed until an operator fences and removes
+/// them. VM epochs start a new era, because the VMs may have moved since the backup.
 pub fn start_over(state: &Snapshot, now: Time, uid: Uuid, name: &Name, number: u64) -> Result<Txn> {
     let mut txn = become_only_member(state, now, uid, name, number)?;
     recover::raise_vm_epochs(&mut txn, state, now)?;
@@ -134,6 +134,21 @@ fn become_only_member(
         object::remove(&mut txn, state, None, member);
     }
     Ok(txn)
+}
+
+/// Adds a member for a node that lost its own in a state restore, once its machine is confirmed to
+/// be off. The node is then declared lost, and can be removed like any other. No machine has a
+/// certificate for the new number, so the old one cannot return.
+pub(crate) fn add_placeholder(request: &mut Request<'_>, txn: &mut Txn, node: &str) -> Result<()> {
+    let number = numbers::next(request.state)?;
+    numbers::mark_assigned(txn, request.state, number)?;
+
+    let draft = DraftMeta { name: node.to_owned(), ..DraftMeta::default() };
+    let meta = request.new_meta::<Member>(txn, draft)?;
+    let spec =
+        MemberSpec { number, address: String::new(), role: MemberRole::Worker, replica: false };
+    let member = Object::<Member> { meta, spec, status: MemberStatus::default() };
+    object::create(txn, None, &member, Vec::new())
 }
 
 /// Creates the member that forms a cluster, from a state without members or from a restored one.

@@ -252,13 +252,12 @@ fn fencing_fails_over_all_vms_without_local_state() {
 fn only_a_lost_node_can_be_fenced_and_only_for_that_loss() {
     let mut world = World::new(&[("a", 8, 64)]);
     let mut refused = Vec::new();
-    for state in [NodeState::Suspect, NodeState::Unknown, NodeState::Ready] {
+    for state in [NodeState::Suspect, NodeState::Ready] {
         set_health(&mut world, "a", state);
         refused.push(error_text(fence(&mut world, "a")) + "\n");
     }
     expect![[r#"
         conflict node "a" is not responding, but is not lost yet; try again in a few seconds
-        conflict node "a" is not a member of this cluster
         conflict node "a" is responding, so its machine is not off; to move VMs off a running node, use `novacron node drain a`
     "#]].assert_eq(&refused.concat());
     launch(&mut world, "web", &json!({}));

@@ -152,6 +152,7 @@ fn the_cluster_survives_removal_of_its_first_node() {
 fn a_backup_of_any_member_restores_as_a_single_node_cluster() {
     let (dir, [_a, b, _c]) = three_voters();
     b.run(&["project", "create", "kept"]);
+    b.run(&["create", "web", "--node", "c", "--cpus", "1", "--memory", "64MiB"]);
     let file = dir.path().join("state.backup");
     b.run(&["state", "backup", file.to_str().unwrap()]);
     let data = dir.path().join("b2");
@@ -171,6 +172,20 @@ fn a_backup_of_any_member_restores_as_a_single_node_cluster() {
     let status = alone.json(&["cluster", "status"]);
     assert!(status["members"][1]["number"].as_u64().unwrap() > 1000, "numbers are not reused");
     assert_eq!(b.json(&["cluster", "status"])["voters"], 3, "the old cluster is unaffected");
+
+    // The other nodes of the backup can be retired, which frees their names.
+    alone.until(&["node", "show", "c"], "unknown", |node| node["status"]["state"] == "unknown");
+    alone.run(&["node", "fence", "c", "--yes"]);
+    alone.until(&["node", "show", "c"], "the loss", |node| {
+        node["status"]["health"]["state"] == "lost" && node["status"]["state"] == "fenced"
+    });
+    alone.run(&["cluster", "remove", "c", "--force", "--yes"]);
+    alone.run(&["delete", "web", "--yes"]);
+
+    let token = self::token(&alone, &[]);
+    let mut new_c = server(&dir.path().join("new"), "c", &["--join", &token]);
+    new_c.up();
+    alone.until(&["node", "show", "c"], "the new c", |node| node["status"]["state"] == "ready");
 }
 
 #[test]
