@@ -56,7 +56,9 @@ pub fn dry_run(
 
         plan.problems.extend(checks::before_update(node, body));
         let mut forecast = checks::DrainForecast::default();
-        if body.reboot != RebootPolicy::Never {
+        if body.reboot == RebootPolicy::Never {
+            plan.warnings.extend(checks::restart_warning(view, node.name()));
+        } else {
             forecast = checks::drain_forecast(state, node, now)?;
             plan.problems.extend(checks::before_reboot(state, view, node, body));
             plan.problems.extend(checks::drain_problem(node, &forecast.blocked_vms, body));

@@ -200,6 +200,21 @@ fn no_voter_is_rebooted_while_another_is_unreachable() {
 }
 
 #[test]
+fn the_plan_warns_of_a_daemon_that_the_quorum_cannot_spare() {
+    let mut site = Site::new(4);
+    let warnings = |site: &Site| {
+        let body = ClusterUpdateRequest::default();
+        update::dry_run(&site.world.snapshot(), &site.view, &body, site.world.now).unwrap().warnings
+    };
+    assert_eq!(warnings(&site), [""; 0]);
+
+    site.view.members[2].reachable = Some(false);
+    let expected = ["b", "a"]
+        .map(|node| format!("the cluster has no quorum while the daemon of node \"{node}\" restarts"));
+    assert_eq!(warnings(&site), expected);
+}
+
+#[test]
 fn an_update_ends_its_own_maintenance_and_not_an_operators() {
     let mut site = Site::new(4);
     let node = site.world.get::<Node>("c");

@@ -47,6 +47,13 @@ pub(super) fn before_reboot(
     last_copy(state, node.name())
 }
 
+/// Warns that the restart of the node's daemon, which a new NovaCron package causes, interrupts the
+/// quorum. That is no reason to refuse: a cluster of two voters has no other way to update.
+pub(super) fn restart_warning(view: &ClusterView, node: &str) -> Option<String> {
+    is_needed_for_quorum(view, node)
+        .then(|| format!("the cluster has no quorum while the daemon of node \"{node}\" restarts"))
+}
+
 /// Whether the node is a voter without which the reachable voters are no majority.
 fn is_needed_for_quorum(view: &ClusterView, node: &str) -> bool {
     // A cluster of one member has no guest that a lost quorum could harm.
