@@ -209,8 +209,9 @@ fn the_plan_warns_of_a_daemon_that_the_quorum_cannot_spare() {
     assert_eq!(warnings(&site), [""; 0]);
 
     site.view.members[2].reachable = Some(false);
-    let expected = ["b", "a"]
-        .map(|node| format!("the cluster has no quorum while the daemon of node \"{node}\" restarts"));
+    let expected = ["b", "a"].map(|node| {
+        format!("the cluster has no quorum while the daemon of node \"{node}\" restarts")
+    });
     assert_eq!(warnings(&site), expected);
 }
 

@@ -14,16 +14,17 @@ mod retry;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use novacron_model::Code;
 use novacron_model::compute::import::{ImportDisk, ImportNetwork, ImportPlan, ImportRequest};
 use novacron_model::compute::vm::{Run, VmSpec};
 use novacron_model::storage::image::ImageFormat;
+use novacron_model::{Code, KindId, Object, Pool};
 
 use self::expected::Expected;
 use self::files::Definition;
 use self::remote::RemoteVm;
 use super::NOUN;
 use crate::args::{LabelArgs, WaitArgs, draft};
+use crate::client::path::collection_of;
 use crate::client::{ApiRequest, ApiResponse, segment};
 use crate::decode::decode;
 use crate::failure::{Failure, NOT_FOUND, Result};
@@ -51,7 +52,8 @@ pub struct ImportArgs {
     /// Name of the image that backs the VM's disks [default: the VM argument, or the file's name]
     #[arg(long)]
     image: Option<String>,
-    /// Storage pool for the image
+    /// Storage pool for the VM's volumes and, if it is a directory, their images; for a file written by
+    /// `export`, the pool of its image
     #[arg(long)]
     pool: Option<String>,
     /// Start the VM after the import
@@ -148,9 +150,10 @@ pub async fn import(session: &Session, args: &ImportArgs) -> Result<()> {
 
     // The planned spec is sent back with the fields that this version does not know.
     let mut spec = field!(ImportPlan, spec).partial(&response.value);
+    let pool = image_pool(session, args).await?;
     let mut images = Vec::new();
     for upload in &uploads {
-        if let Err(failure) = upload.run(session, args.pool.as_deref(), &mut images).await {
+        if let Err(failure) = upload.run(session, pool, &mut images).await {
             delete_images(session, &images).await;
             return Err(name_disk(failure, upload.disk.map(|position| &plan.disks[position])));
         }
@@ -371,6 +374,15 @@ fn uploads(
         uploads.push(Upload { source: Source::File(file), image, disk: Some(position), expected });
     }
     Ok(uploads)
+}
+
+/// The pool for the images of a definition's disks: that of its volumes, unless it holds only
+/// volumes. `None` is the default pool.
+async fn image_pool<'a>(session: &Session, args: &'a ImportArgs) -> Result<Option<&'a str>> {
+    let Some(name) = args.pool.as_deref() else { return Ok(None) };
+    let path = collection_of(KindId::Pool, &session.project) + "/" + &segment(name);
+    let pool: Object<Pool> = decode(&session.client.get(&path).await?)?;
+    Ok((!pool.spec.kind.is_block()).then_some(name))
 }
 
 async fn delete_images(session: &Session, images: &[String]) {

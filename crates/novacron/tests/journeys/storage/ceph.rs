@@ -12,6 +12,7 @@ use crate::backup::fixture::{assert_same, back_up, create_repository, volume_con
 use crate::backup::recovery::create_vm;
 use crate::cluster::membership::three_voters;
 use crate::migration::live::node_of;
+use crate::support::boot_sector::disk_that_prints;
 use crate::support::daemon::{
     Daemon, eventually, free_port, is_running, pid_of, processes, signal,
 };
@@ -39,6 +40,22 @@ async fn an_rbd_pool_keeps_the_contract() {
         PoolSpec { kind: PoolKind::Rbd, shared: true, rbd: Some(rbd), ..PoolSpec::default() };
     pool_contract::check(&spec).await;
     assert_eq!(ceph.run("rbd", &["ls", Ceph::POOL]).unwrap(), "");
+}
+
+#[test]
+fn a_vm_is_imported_into_a_block_pool() {
+    let ceph = Ceph::start(free_port()).unwrap();
+    let daemon = Daemon::start();
+    add_pool(&daemon, &ceph);
+
+    let dir = tempfile::tempdir().unwrap();
+    let definition = dir.path().join("100.conf");
+    std::fs::write(&definition, "name: db\nmemory: 64\nscsi0: local:d.raw\n").unwrap();
+    std::fs::write(dir.path().join("d.raw"), disk_that_prints("imported")).unwrap();
+    daemon.run(&["import", definition.to_str().unwrap(), "--pool", "ceph", "--start"]);
+
+    daemon.wait_for_serial("db", "imported", 1);
+    assert_eq!(daemon.json(&["volume", "list"])[0]["spec"]["pool"], "ceph");
 }
 
 #[test]
