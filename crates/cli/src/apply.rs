@@ -13,7 +13,6 @@ use novacron_model::kind::KindId;
 use novacron_model::request::NewToken;
 use novacron_model::{Meta, Scope, missing_object};
 use serde_json::{Value, json};
-use similar::TextDiff;
 
 use crate::args::WaitArgs;
 use crate::decode::object_meta;
@@ -237,9 +236,10 @@ fn unified_diff(diff: &Diff) -> Result<String> {
     let Some(after) = &diff.after else { return Ok(String::new()) };
     let after = output::yaml(after)?;
     let before = diff.before.as_ref().map(output::yaml).transpose()?.unwrap_or_default();
-    let lines = TextDiff::from_lines(before.as_str(), after.as_str());
-    let unified = lines.unified_diff().to_string();
-    Ok(unified)
+
+    // The first two lines would name the files.
+    let patch = diffy::create_patch(&before, &after).to_string();
+    Ok(patch.split_inclusive('\n').skip(2).collect())
 }
 
 /// Adds the file and the object to a failure.
