@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::future::Future;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use novacron_driver::Hypervisor;
 use novacron_model::storage::pool::{RbdPool, SanSettings};
 use novacron_model::{
@@ -164,7 +165,7 @@ impl Node {
         work: impl Future<Output = Result<T>> + Send + 'static,
     ) -> impl Future<Output = Result<T>> + Send {
         // Some requests are large, and would be copied into each caller's future.
-        let work = Box::pin(work);
+        let work: BoxFuture<'static, Result<T>> = Box::pin(work);
         async move {
             let Some(runtime) = &self.config.work_runtime else { return work.await };
             let task = AbortOnDropHandle::new(runtime.spawn(work.in_current_span()));
@@ -174,6 +175,11 @@ impl Node {
 
     /// Like [`Self::spawn`], for the work that guests depend on. It must never block.
     pub fn spawn_on_this_runtime(&self, work: impl Future<Output = ()> + Send + 'static) {
+        self.spawn_boxed(Box::pin(work));
+    }
+
+    /// Not generic, so that the task's code is compiled once.
+    fn spawn_boxed(&self, work: BoxFuture<'static, ()>) {
         let killed = self.killed.clone();
         let work = async move {
             killed.run_until_cancelled(work).await;

@@ -1,5 +1,6 @@
 //! The parts of auto-scaling that admission cannot do: checking PromQL, and simulating a policy.
 
+use novacron_base::task::spawn_blocking;
 use novacron_control::autoscaling::replay;
 use novacron_ml::Sample;
 use novacron_ml::demand::DemandPredictor;
@@ -65,7 +66,7 @@ async fn simulate(
     replay::check_request(&request)?;
 
     let permit = SIMULATIONS.acquire().await.map_err(|error| Error::internal(error.to_string()))?;
-    let simulation = tokio::task::spawn_blocking(move || {
+    let simulation = spawn_blocking(move || {
         // The thread holds the permit, because it keeps running if the client disconnects.
         let _permit = permit;
 

@@ -24,6 +24,7 @@ use base64::engine::general_purpose::STANDARD;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
 use hyper_util::rt::TokioIo;
+use novacron_base::task::spawn;
 use novacron_model::{
     Error, Image, Kind, KindId, Name, Node, Object, ObjectRef, Project, Result, Vm, Volume, key,
 };
@@ -174,7 +175,7 @@ pub async fn exchange(
         .await
         .map_err(|error| failed(&error))?;
     // The connection ends with the request, which also reports its errors.
-    tokio::spawn(connection.with_upgrades());
+    spawn(connection.with_upgrades());
 
     let upgrade = request.headers().contains_key(header::UPGRADE);
     let client = upgrade.then(|| hyper::upgrade::on(&mut request));
@@ -184,7 +185,7 @@ pub async fn exchange(
         && let Some(client) = client
     {
         let upstream = hyper::upgrade::on(&mut response);
-        tokio::spawn(relay_upgraded(api.closing.clone(), unauthorized, client, upstream));
+        spawn(relay_upgraded(api.closing.clone(), unauthorized, client, upstream));
         return Ok(response.map(Body::new));
     }
 

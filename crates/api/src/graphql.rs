@@ -24,6 +24,7 @@ use axum::extract::WebSocketUpgrade;
 use axum::extract::ws::rejection::WebSocketUpgradeRejection;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use novacron_base::task::spawn_blocking;
 use novacron_model::tenancy::project;
 use novacron_model::{Code, Error};
 use tokio::sync::OnceCell;
@@ -57,7 +58,7 @@ pub(crate) fn operations() -> Vec<Operation> {
 async fn schema() -> ApiResult<&'static Schema> {
     static SCHEMA: OnceCell<Schema> = OnceCell::const_new();
     let build = async || {
-        let built = tokio::task::spawn_blocking(build_schema).await;
+        let built = spawn_blocking(build_schema).await;
         built.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
     };
     let invalid = |error| Error::internal(format!("the GraphQL schema is invalid: {error}"));

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
+use novacron_base::task::spawn;
 use novacron_model::{Error, Result};
 
 use crate::agents::Duplex;
@@ -37,7 +38,7 @@ pub async fn get_from_node(
     let (mut sender, connection) =
         http1::handshake(stream).await.map_err(|error| failed(&error))?;
     // The connection ends with the request, which also reports its errors.
-    tokio::spawn(connection);
+    spawn(connection);
 
     let request = Request::get(path)
         .header(header::HOST, "node")

@@ -17,6 +17,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::http::{HeaderName, HeaderValue, header};
 use axum::middleware;
+use novacron_base::task::spawn;
 use novacron_model::{Error, Result};
 use novacron_store::Store;
 use tokio::net::TcpListener;
@@ -151,7 +152,7 @@ pub async fn serve(
         connections.spawn(serving.clone().tcp(listener, acceptor));
     }
 
-    let upkeep = tokio::spawn(metrics::upkeep());
+    let upkeep = spawn(metrics::upkeep());
     Ok(ServerHandle {
         addresses,
         socket: socket_path,

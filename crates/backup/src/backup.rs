@@ -12,6 +12,7 @@ use std::time::{Instant, SystemTime};
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt, stream};
+use novacron_base::task::spawn_blocking;
 
 use self::map_builder::{BuiltMap, MapBuilder};
 use self::plan::DiskPlan;
@@ -380,7 +381,7 @@ impl Chunker {
         }
 
         let cipher = self.cipher.clone();
-        let chunks = tokio::task::spawn_blocking(move || hash_chunks(&cipher, &pieces)).await?;
+        let chunks = spawn_blocking(move || hash_chunks(&cipher, &pieces)).await?;
         batch.rows = chunks.iter().map(|(row, _)| *row).collect();
         let absent = self.dedup.find_absent(batch.rows.iter().map(|(_, id)| *id).collect()).await?;
 
@@ -395,7 +396,7 @@ impl Chunker {
             }
             Ok(batch)
         };
-        tokio::task::spawn_blocking(encode).await?
+        spawn_blocking(encode).await?
     }
 }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use novacron_base::task::spawn_blocking;
 use rustix::fs::{SeekFrom, seek};
 use rustix::io::Errno;
 
@@ -123,7 +124,7 @@ pub(crate) async fn file_io<T: Send + 'static>(
 ) -> Result<T> {
     let path = path.clone();
     let run = move || work(&path).map_err(|e| Error::Disk(format!("{}: {e}", path.display())));
-    tokio::task::spawn_blocking(run).await?
+    spawn_blocking(run).await?
 }
 
 /// Appends a range that starts no earlier than the last one, and merges them if they touch.

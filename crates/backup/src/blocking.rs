@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use novacron_base::task::{spawn, spawn_blocking};
 use tokio::sync::Semaphore;
 
 use crate::{Error, Result};
@@ -13,9 +14,9 @@ pub(crate) async fn run_limited<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T> {
     // A separate task holds the permit, so a stream that is not being polled cannot block others.
-    let task = tokio::spawn(async move {
+    let task = spawn(async move {
         let _permit = threads.acquire_owned().await;
-        tokio::task::spawn_blocking(work).await
+        spawn_blocking(work).await
     });
     let joined = task.await?;
     joined.map_err(Error::from)

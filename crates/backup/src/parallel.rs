@@ -14,7 +14,7 @@ where
 {
     let spawn = |future: F| {
         let (task, output) = future.remote_handle();
-        tokio::spawn(task);
+        novacron_base::task::spawn(task);
         output
     };
     futures.map(spawn).buffered(limit).boxed()

@@ -13,6 +13,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use novacron_base::task::spawn;
 use parking_lot::Mutex;
 use tokio::sync::{OnceCell, Semaphore};
 
@@ -244,7 +245,7 @@ impl DiskReader {
             let (cell, is_new) = self.cell(block);
             if is_new {
                 let reader = self.clone();
-                tokio::spawn(async move {
+                spawn(async move {
                     // The read that needs the block tries again, and reports the error.
                     let _ = reader.load_block(block, &cell).await;
                     drop(permit);

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use novacron_base::task::spawn;
 use tokio::task::JoinHandle;
 
 use crate::error::optional;
@@ -71,7 +72,7 @@ impl Session {
             }
         }
 
-        session.heartbeat = Some(tokio::spawn(renew(namespace.clone(), name, state)));
+        session.heartbeat = Some(spawn(renew(namespace.clone(), name, state)));
         Ok(session)
     }
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use futures::stream::BoxStream;
 use futures::{StreamExt, stream};
+use novacron_base::task::spawn_blocking;
 
 use self::journal::Journal;
 use crate::chunk::{ChunkId, Decoder};
@@ -115,8 +116,7 @@ impl Namespace {
     ) -> Result<VerifyReport> {
         let mut verifier = Verifier::new(self, transfer);
         if let Some(path) = journal {
-            let (journal, intact) =
-                tokio::task::spawn_blocking(move || Journal::open(&path)).await?;
+            let (journal, intact) = spawn_blocking(move || Journal::open(&path)).await?;
             verifier.journal = journal;
             tracing::debug!(intact_packs = intact.len(), "opened the journal of a scrub");
             verifier.checked.extend(intact.into_iter().map(|name| (name, None)));
@@ -329,7 +329,7 @@ async fn read_pack(namespace: &Namespace, name: &str) -> Result<Option<Damage>> 
     let data = namespace.get_object(PACKS, name, None).await?;
     let pack = PackRef { name: name.into(), size: data.len() as u64 };
     let cipher = namespace.cipher.clone();
-    tokio::task::spawn_blocking(move || find_damage(&cipher, &pack, &data)).await?
+    spawn_blocking(move || find_damage(&cipher, &pack, &data)).await?
 }
 
 fn find_damage(cipher: &Cipher, pack: &PackRef, data: &[u8]) -> Result<Option<Damage>> {

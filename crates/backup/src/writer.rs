@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use novacron_base::task::spawn_blocking;
 
 use crate::chunk::{ChunkId, Encoder};
 use crate::dedup::Deduplicator;
@@ -58,7 +59,7 @@ impl BackupWriter {
         let dedup = self.dedup.clone();
         let ids: Vec<ChunkId> = chunks.iter().map(|(id, _)| *id).collect();
         let add = move || ids.iter().map(|id| dedup.add(id)).collect::<Result<Vec<bool>>>();
-        let are_new = tokio::task::spawn_blocking(add).await??;
+        let are_new = spawn_blocking(add).await??;
 
         for ((id, blob), is_new) in chunks.into_iter().zip(are_new) {
             if is_new {

@@ -7,6 +7,7 @@ use http_body_util::{BodyExt, Limited};
 use hyper::Method;
 use hyper::body::Incoming;
 use novacron_api::Keys;
+use novacron_base::task::spawn_blocking;
 use novacron_model::error::display_chain;
 use novacron_model::{DataKey, Error, Keyring, Member as MemberKind, Object, Result};
 use novacron_pki::Authority;
@@ -84,7 +85,7 @@ pub async fn receive_key(member: &Member, body: Incoming) -> Result<()> {
 
 async fn store_key(member: &Member, key: DataKey) -> Result<()> {
     let file = member.keys.clone();
-    let added = tokio::task::spawn_blocking(move || file.add(key)).await.map_err(internal)?;
+    let added = spawn_blocking(move || file.add(key)).await.map_err(internal)?;
     added.map_err(internal)?;
     tracing::info!("stored a new data key");
     Ok(())

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
+use novacron_base::task::spawn;
 use novacron_control::cluster::worker::WorkerPolicy;
 use novacron_leader::Leases;
 use novacron_model::cluster::member::MemberRole;
@@ -103,7 +104,7 @@ impl Member {
 
         let view_server = ViewServer::new(store.clone(), Arc::new(WorkerPolicy::default()));
         let server = view_server.clone();
-        tokio::spawn(async move { server.run().await });
+        spawn(async move { server.run().await });
 
         // Set once, by the server that opened the store.
         let _ = self.view_server.set(view_server);
@@ -156,7 +157,7 @@ impl Member {
         let handler = Arc::new(rpc::ReplicaRpcHandler { member: self.clone() });
         let (address, is_new) = self.port.open(&self.identity, handler).await?;
         if is_new {
-            tokio::spawn(worker_rpc::send_heartbeats(self.clone()));
+            spawn(worker_rpc::send_heartbeats(self.clone()));
         }
         Ok(address)
     }

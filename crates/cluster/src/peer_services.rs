@@ -8,6 +8,7 @@ use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use novacron_agent::AgentHandle;
 use novacron_api::MemberApi;
+use novacron_base::task::spawn;
 use novacron_model::{Name, Result};
 use novacron_raft::transport::{Body, Service, accept_cleartext, full, refuse};
 use tracing::debug;
@@ -131,7 +132,7 @@ fn accept_upgrade<F: Future<Output = ()> + Send>(
     request: Request<Incoming>,
     serve: impl FnOnce(TokioIo<Upgraded>) -> F + Send + 'static,
 ) -> Response<Body> {
-    tokio::spawn(async move {
+    spawn(async move {
         match hyper::upgrade::on(request).await {
             Ok(stream) => serve(TokioIo::new(stream)).await,
             Err(error) => debug!(%error, "failed to open a tunnel for another member"),

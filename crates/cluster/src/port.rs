@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use novacron_base::task::spawn;
 use novacron_model::Result;
 use novacron_pki::Identity;
 use novacron_raft::transport::{self, Handler};
@@ -54,7 +55,7 @@ impl Port {
         let bound = listener.local_addr().map_err(internal)?;
         let address = address::advertised(self.advertise.as_deref(), bound)?;
 
-        tokio::spawn(transport::serve(listener, identity.server()?, handler, self.stop.clone()));
+        spawn(transport::serve(listener, identity.server()?, handler, self.stop.clone()));
         info!(%bound, %address, "listening for other nodes");
         *open = Some(address.clone());
         Ok((address, true))

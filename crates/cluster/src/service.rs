@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use novacron_base::Backoff;
+use novacron_base::task::spawn;
 use novacron_model::{Error, Result};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
@@ -107,7 +108,7 @@ impl Supervisor {
     /// Spawns a service. It does not wait for the service to make progress.
     pub fn start(&mut self, service: Arc<dyn NodeService>) {
         let stop = CancellationToken::new();
-        let task = tokio::spawn(supervise(service, stop.clone(), self.shutdown.clone()));
+        let task = spawn(supervise(service, stop.clone(), self.shutdown.clone()));
         self.running.push((stop, task));
     }
 
@@ -166,7 +167,7 @@ async fn supervise(
 /// Runs the service in its own task, which turns a panic into an error.
 async fn run_once(service: Arc<dyn NodeService>, stop: CancellationToken) -> Result<()> {
     let name = service.name();
-    let joined = tokio::spawn(async move { service.run(stop).await }).await;
+    let joined = spawn(async move { service.run(stop).await }).await;
     joined.map_err(|error| Error::internal(format!("service \"{name}\" failed: {error}")))?
 }
 

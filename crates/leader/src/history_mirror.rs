@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use novacron_agent::Clock;
+use novacron_base::task::spawn;
 use novacron_history::{HistorySync, MirrorStatus, mirror};
 use novacron_model::{Event, Level};
 use novacron_raft::RaftStore;
@@ -58,7 +59,7 @@ impl HistoryMirror {
 
         // The mirror calls this synchronously, so the event is committed in the background.
         let store = self.store.clone();
-        tokio::spawn(async move {
+        spawn(async move {
             let mut txn = Txn::new();
             if events::append(&mut txn, &event).is_ok()
                 && let Err(error) = store.commit(txn).await

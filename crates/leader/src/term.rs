@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use novacron_base::task::spawn;
 use novacron_model::{Error, Result};
 use novacron_raft::RaftStore;
 use tokio::task::{JoinError, JoinHandle};
@@ -35,7 +36,7 @@ pub async fn lead(
 
         // The logger is created first, so that it sees the first commit of every service.
         let term = end.child_token();
-        tokio::spawn(CommitLogger::new(store.clone()).run(term.clone()));
+        spawn(CommitLogger::new(store.clone()).run(term.clone()));
         let planning =
             spawn_service(&term, control_loop::run(store.clone(), leases.clock(), term.clone()));
         let membership = spawn_service(
@@ -79,7 +80,7 @@ fn spawn_service(
     service: impl Future<Output = ()> + Send + 'static,
 ) -> JoinHandle<()> {
     let term = term.clone();
-    tokio::spawn(async move {
+    spawn(async move {
         let _guard = term.drop_guard();
         service.await;
     })

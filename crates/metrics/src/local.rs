@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
+use novacron_base::task::spawn_blocking;
 use novacron_model::monitoring::collect::Scrape;
 use novacron_model::{Code, Error, Result};
 use novacron_tsdb::promql::check_sample_count;
@@ -98,7 +99,7 @@ impl LocalStore {
 pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> novacron_tsdb::Result<T> + Send + 'static,
 ) -> Result<T> {
-    let done = tokio::task::spawn_blocking(work).await;
+    let done = spawn_blocking(work).await;
     done.map_err(|error| Error::internal(format!("a metrics task failed: {error}")))?
         .map_err(convert)
 }

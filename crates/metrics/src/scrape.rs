@@ -118,7 +118,7 @@ impl Scraper {
     async fn collect(&self, stats: &Stats) -> Scrape {
         let started = std::time::Instant::now();
         let spawn = |source: Arc<dyn novacron_model::monitoring::collect::MetricSource>| {
-            tokio::spawn(async move {
+            novacron_base::task::spawn(async move {
                 let mut part = Scrape::default();
                 timeout(SOURCE_TIMEOUT, source.collect(&mut part)).await.map(|()| part)
             })

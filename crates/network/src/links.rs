@@ -5,6 +5,7 @@ use std::io;
 
 use futures::FutureExt;
 use futures::stream::{BoxStream, Stream, StreamExt, TryStreamExt};
+use novacron_base::task::{spawn, spawn_blocking};
 use novacron_model::network::MTU_MAX;
 use novacron_model::network::uplink::is_segment_name;
 use novacron_model::{Error, Result};
@@ -102,7 +103,7 @@ impl Links {
         if let Some(parent) = self.macvtap_parent(port.bridge).await? {
             let mac = port.mac;
             let open = move || macvtap::open(&parent.name, mac, parent.mtu, queues);
-            let opened = tokio::task::spawn_blocking(open).await;
+            let opened = spawn_blocking(open).await;
             return opened.map_err(|error| Error::internal(error.to_string()))?;
         }
 
@@ -249,7 +250,7 @@ impl Links {
 
 fn spawn_until_dropped(work: impl Future<Output = ()> + Send + 'static) -> DropGuard {
     let stop = CancellationToken::new();
-    tokio::spawn(stop.clone().run_until_cancelled_owned(work));
+    spawn(stop.clone().run_until_cancelled_owned(work));
     stop.drop_guard()
 }
 

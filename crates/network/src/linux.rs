@@ -53,6 +53,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use futures::stream::BoxStream;
 use novacron_base::file::AtomicFile;
+use novacron_base::task::spawn_blocking;
 use novacron_model::network::addressing::RESERVED;
 pub use novacron_model::network::addressing::VXLAN_PORT;
 use novacron_model::{Error, Result};
@@ -199,7 +200,7 @@ impl NetworkDriver for LinuxNetworks {
     }
 
     async fn node_addresses(&self) -> Vec<Ipv4Addr> {
-        let listed = tokio::task::spawn_blocking(unreserved_addresses).await;
+        let listed = spawn_blocking(unreserved_addresses).await;
         listed.ok().and_then(Result::ok).unwrap_or_default()
     }
 
@@ -216,7 +217,7 @@ impl NetworkDriver for LinuxNetworks {
         let uids: Vec<Uuid> = desired.networks.iter().map(|network| network.uid).collect();
 
         let work = move || state.lock().apply(desired, repair);
-        tokio::task::spawn_blocking(work).await.unwrap_or_else(|error| {
+        spawn_blocking(work).await.unwrap_or_else(|error| {
             let error = Error::internal(format!("the network driver failed: {error}"));
             let networks = uids.into_iter().map(|uid| (uid, error.clone())).collect();
             Failures { host: Some(error), encryption: None, networks }
@@ -237,7 +238,7 @@ impl NetworkDriver for LinuxNetworks {
     async fn restore_ruleset(&self) -> Result<()> {
         let state = Arc::clone(&self.state);
         let work = move || state.lock().host.restore_rules();
-        let restored = tokio::task::spawn_blocking(work).await;
+        let restored = spawn_blocking(work).await;
         restored.map_err(|error| Error::internal(format!("the network driver failed: {error}")))?
     }
 
@@ -247,17 +248,17 @@ impl NetworkDriver for LinuxNetworks {
             let inspector = state.lock().outbound.inspector.clone();
             inspector.map(|inspector| inspector.inspect())
         };
-        tokio::task::spawn_blocking(work).await.ok().flatten()
+        spawn_blocking(work).await.ok().flatten()
     }
 
     async fn supports_wireguard(&self) -> bool {
-        tokio::task::spawn_blocking(check_wireguard).await.is_ok_and(|checked| checked.is_ok())
+        spawn_blocking(check_wireguard).await.is_ok_and(|checked| checked.is_ok())
     }
 
     async fn tunnels(&self) -> Tunnels {
         let state = Arc::clone(&self.state);
         let work = move || state.lock().wireguard.tunnels.clone();
-        tokio::task::spawn_blocking(work).await.unwrap_or_default()
+        spawn_blocking(work).await.unwrap_or_default()
     }
 
     fn guests_are_root(&self) -> bool {

@@ -23,6 +23,7 @@ use std::sync::Arc;
 
 use futures::stream::BoxStream;
 use novacron_base::file::AtomicFile;
+use novacron_base::task::spawn_blocking;
 use novacron_model::network::host_nic::HostNic;
 use novacron_model::network::uplink::{BondMode, UplinkLink, UplinkMode};
 use novacron_model::{Error, Result};
@@ -219,7 +220,7 @@ impl HostUplinks {
         work: impl FnOnce(&mut Records) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let Self { path, lock } = self.clone();
-        let task = tokio::task::spawn_blocking(move || {
+        let task = spawn_blocking(move || {
             let _exclusive = lock.lock();
             work(&mut Records::read(path)?)
         });

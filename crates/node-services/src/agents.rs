@@ -8,6 +8,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use novacron_agent::AgentHandle;
 use novacron_api::agents::{Agents, ByteStream, Content, Duplex};
+use novacron_base::task::spawn;
 use novacron_model::backup::files::FileListing;
 use novacron_model::compute::guest_access::{ExecItem, ExecStart, GuestListing};
 use novacron_model::monitoring::metrics::Reading;
@@ -127,7 +128,7 @@ fn merge_watches(sources: Vec<watch::Receiver<u64>>) -> watch::Receiver<u64> {
     let sender = Arc::new(sender);
     for mut source in sources {
         let sender = sender.clone();
-        tokio::spawn(async move {
+        spawn(async move {
             while source.changed().await.is_ok() {
                 sender.send_modify(|count| *count += 1);
             }

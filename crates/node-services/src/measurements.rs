@@ -11,6 +11,7 @@ use futures::StreamExt;
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper::{Method, Response, StatusCode};
+use novacron_base::task::spawn_blocking;
 use novacron_cluster::route::{self, Callers, Route};
 use novacron_cluster::{PeerCaller, PeerDirectory, clock};
 use novacron_control::cluster::member::version;
@@ -108,7 +109,7 @@ impl LocalMeasurer {
         let mut measurements = MemberMeasurements::default();
 
         if let Some(dir) = self.store_dir.clone() {
-            let joined = tokio::task::spawn_blocking(move || measure_sync(&dir)).await;
+            let joined = spawn_blocking(move || measure_sync(&dir)).await;
             let latency = joined.map_err(io::Error::other).flatten().map_err(|error| {
                 Error::internal(format!("cannot write to the disk of the store: {error}"))
             })?;

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use novacron_api::agents::ByteStream;
 use novacron_base::file::AtomicFile;
+use novacron_base::task::spawn_blocking;
 use novacron_cluster::clock;
 use novacron_model::storage::encryption::KEYS;
 use novacron_model::{Error, Event, Level, Node, Result, Volume, key};
@@ -87,7 +88,7 @@ impl BackupSource {
             let key_revision = self.last_key_change();
             let has_new_keys = key_revision > saved_key_revision;
             let write = move || source.write_if_due(&backups, has_new_keys);
-            let result = tokio::task::spawn_blocking(write).await;
+            let result = spawn_blocking(write).await;
 
             match result.map_err(io::Error::other).flatten() {
                 Ok(written) => {

@@ -19,6 +19,7 @@ use hyper::body::Incoming;
 use hyper::{Method, Response};
 use novacron_api::Cluster;
 use novacron_api::agents::ByteStream;
+use novacron_base::task::spawn_blocking;
 use novacron_base::tool::{self, Kill, Limit};
 use novacron_cluster::route::{self, Callers, Route};
 use novacron_cluster::{Member, PeerCaller, ReplicaClusterApi, clock};
@@ -149,7 +150,7 @@ fn in_node_directory(node: &str, report: Files) -> Files {
 }
 
 async fn pack_in_background(files: Files) -> Result<Vec<u8>> {
-    let packed = tokio::task::spawn_blocking(move || pack(&files)).await;
+    let packed = spawn_blocking(move || pack(&files)).await;
     let failed = |error: &dyn std::fmt::Display| Error::internal(format!("cannot pack: {error}"));
     packed.map_err(|error| failed(&error))?.map_err(|error| failed(&error))
 }

@@ -11,6 +11,7 @@ use clap::Args as ClapArgs;
 use futures::{StreamExt, TryStreamExt};
 use novacron_agent::cluster::lease::LeaseConfig;
 use novacron_agent::{Agent, AgentConfig, Timing};
+use novacron_base::task::spawn;
 use novacron_cluster::{clock, join_as_worker};
 use novacron_model::{JoinString, Name};
 use novacron_sim::{Options, SimNode, SimWatchdog};
@@ -51,7 +52,7 @@ pub async fn run(args: &Args) -> Result<()> {
     // Each stdin line starts guest status changes at that rate per second; EOF stops the fleet.
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
     while let Some(line) = lines.next_line().await? {
-        tokio::spawn(change_guest_status(machines.clone(), line.parse()?));
+        spawn(change_guest_status(machines.clone(), line.parse()?));
     }
     Ok(())
 }
@@ -66,7 +67,7 @@ async fn start_worker(args: &Args, index: usize, token: &JoinString) -> Result<S
 
     let store = RemoteStore::new(link.clone());
     let syncing = store.clone();
-    tokio::spawn(async move { syncing.run().await });
+    spawn(async move { syncing.run().await });
     store.wait_for_data().await;
 
     let timing = Timing {

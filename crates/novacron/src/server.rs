@@ -26,6 +26,7 @@ use anyhow::{Result, bail};
 use clap::Args as ClapArgs;
 use novacron_agent::AgentHandle;
 use novacron_api::{ServedCertificate, StandbyServer};
+use novacron_base::task::spawn;
 use novacron_cli::{Globals, STOP_REASON_FILE};
 use novacron_cluster::service::Supervisor;
 use novacron_cluster::{clock, register_node};
@@ -150,7 +151,7 @@ impl Node {
         process::raise_file_limit();
         // Keep new files private: other users, including the guests' users, must not read them.
         umask(Mode::RWXG | Mode::RWXO);
-        tokio::spawn(allocator::trim_periodically());
+        spawn(allocator::trim_periodically());
         let signalled = process::shutdown_on_signal()?;
 
         let data = DataDir::open(&std::path::absolute(config.data_dir(globals))?)?;

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
+use novacron_base::task::spawn_blocking;
 use novacron_cluster::{Member, Membership};
 use novacron_raft::{BackupDir, OpenError, RaftStore, upgrade};
 use tracing::info;
@@ -58,7 +59,7 @@ pub async fn open_store(
     }
 
     let backups = daily_backups(config, data.path())?;
-    let newest = tokio::task::spawn_blocking(move || backups.newest()).await?;
+    let newest = spawn_blocking(move || backups.newest()).await?;
     let Some(newest) = newest else { return Err(failure) };
 
     let newest = newest.display();
@@ -87,7 +88,7 @@ async fn back_up_before_upgrade(
     let name = format!("store-format-{format}");
 
     let copying = move || upgrade::copy(&dir, &key, &backup_dir, &name);
-    let copy = tokio::task::spawn_blocking(copying).await?;
+    let copy = spawn_blocking(copying).await?;
     let copy = copy.context("cannot back up the store before upgrading it; nothing was changed")?;
     info!(copy = %copy.display(), format, "backed up the store before upgrading it");
     Ok(Ok(()))

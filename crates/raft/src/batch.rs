@@ -17,6 +17,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::FutureExt;
+use novacron_base::task::spawn;
 use novacron_store::{CommitError, Revision};
 use openraft::ServerState;
 use openraft::raft::ClientWriteResult;
@@ -173,7 +174,7 @@ impl Pipeline {
         let Some(Ok(proposed)) = raft.client_write_ff(batch).now_or_never() else {
             return self.fail(STOPPED);
         };
-        tokio::spawn(self.clone().complete_batch(raft.clone(), proposed, replies));
+        spawn(self.clone().complete_batch(raft.clone(), proposed, replies));
     }
 
     /// Takes the next batch from the queue, with the reply channel of each transaction. If nothing

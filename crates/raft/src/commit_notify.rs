@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use novacron_base::task::spawn;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use parking_lot::{Mutex, MutexGuard};
 
@@ -88,7 +89,7 @@ impl CommitNotifier {
             std::mem::replace(&mut deferred.is_scheduled, true)
         };
         if !was_scheduled {
-            tokio::spawn(self.clone().send_deferred());
+            spawn(self.clone().send_deferred());
         }
         true
     }

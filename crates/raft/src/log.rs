@@ -28,6 +28,7 @@ use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
+use novacron_base::task::spawn_blocking;
 use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{EntryPayload, LogState, OptionalSend, RaftLogReader};
 use parking_lot::{Mutex, MutexGuard};
@@ -116,7 +117,7 @@ impl RaftLogReader<TypeConfig> for Log {
         }
 
         let disk = self.disk.clone();
-        let read = tokio::task::spawn_blocking(move || recover::read_entries(&*disk, &on_disk));
+        let read = spawn_blocking(move || recover::read_entries(&*disk, &on_disk));
         let read = read.await.map_err(|error| StorageIOError::read_logs(&error))?;
         let mut entries = read.map_err(|error| StorageIOError::read_logs(&error))?;
         entries.extend(in_memory);

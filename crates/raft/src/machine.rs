@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use novacron_base::task::spawn_blocking;
 use novacron_store::hub::AppliedTxn;
 use novacron_store::{Hub, State, version};
 use openraft::storage::RaftStateMachine;
@@ -271,8 +272,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         // not replace the leader's file afterwards.
         let _building = self.shared.building.lock().await;
         let announced = meta.clone();
-        let installed =
-            tokio::task::spawn_blocking(move || install_file(&snapshot, &announced)).await;
+        let installed = spawn_blocking(move || install_file(&snapshot, &announced)).await;
         let installed = installed.map_err(std::io::Error::other).flatten();
         let failed = |error| StorageIOError::read_snapshot(Some(meta.signature()), &error);
         let Loaded { state, bytes, .. } = installed.map_err(failed)?;
@@ -383,7 +383,7 @@ impl Builder {
                 }
             }
         };
-        let bytes = tokio::task::spawn_blocking(write).await.map_err(std::io::Error::other)??;
+        let bytes = spawn_blocking(write).await.map_err(std::io::Error::other)??;
         tracing::debug!(revision = self.state.revision(), bytes, "wrote a snapshot of the store");
 
         self.shared.snapshot_bytes.store(bytes, Ordering::Relaxed);

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use novacron_base::task::spawn;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
@@ -70,7 +71,7 @@ impl Reads {
 
         if is_first {
             // Use a separate task, because the first caller may be cancelled.
-            tokio::spawn(self.clone().run_rounds());
+            spawn(self.clone().run_rounds());
         }
         receiver.await.ok().flatten()
     }

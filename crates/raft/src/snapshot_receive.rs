@@ -3,6 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
+use novacron_base::task::spawn_blocking;
 use openraft::Snapshot;
 
 use crate::disk::{Disk, DiskFile};
@@ -40,7 +41,7 @@ impl Incoming {
         let written = {
             let disk = disk.clone();
             let current = transfer.take();
-            tokio::task::spawn_blocking(move || write_part(&*disk, current, &part, &body)).await
+            spawn_blocking(move || write_part(&*disk, current, &part, &body)).await
         };
 
         match written.map_err(io::Error::other).flatten() {
@@ -90,7 +91,7 @@ async fn install(raft: &Raft, disk: &Arc<dyn Disk>, vote: crate::types::Vote) ->
     let received = StoredSnapshot::received(disk.clone());
     let read = {
         let disk = disk.clone();
-        tokio::task::spawn_blocking(move || snapshot::read(&*disk, snapshot::RECEIVED)).await
+        spawn_blocking(move || snapshot::read(&*disk, snapshot::RECEIVED)).await
     };
     let meta = match read {
         Ok(Ok(Some(loaded))) => loaded.meta,

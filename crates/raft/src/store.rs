@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
+use novacron_base::task::{spawn, spawn_blocking};
 use novacron_store::{CommitError, Revision, Selection, Snapshot, Store, Txn, Watch};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
 use openraft::{BasicNode, Config, ServerState, SnapshotPolicy};
@@ -152,12 +153,11 @@ impl RaftStore {
         // Dropping the store aborts these tasks. `take_over_leadership` campaigns when the leader's
         // process exits, without waiting for the election timeout.
         let tasks = [
-            tokio::spawn(take_snapshots(raft.clone(), shared.due.clone())).abort_handle(),
-            tokio::spawn(publish_leader(raft.clone(), leader.clone(), durable.clone()))
-                .abort_handle(),
-            tokio::spawn(stop_on_log_failure(raft.clone(), durable.clone())).abort_handle(),
-            tokio::spawn(take_over_leadership(raft.clone(), peers.clone())).abort_handle(),
-            tokio::spawn(elections.clone().run()).abort_handle(),
+            spawn(take_snapshots(raft.clone(), shared.due.clone())).abort_handle(),
+            spawn(publish_leader(raft.clone(), leader.clone(), durable.clone())).abort_handle(),
+            spawn(stop_on_log_failure(raft.clone(), durable.clone())).abort_handle(),
+            spawn(take_over_leadership(raft.clone(), peers.clone())).abort_handle(),
+            spawn(elections.clone().run()).abort_handle(),
         ];
 
         // `shutdown` joins these threads. A store on a simulated disk has none.
@@ -193,9 +193,8 @@ impl RaftStore {
 
         // No thread may still write when the directory is unlocked for another process.
         let threads = std::mem::take(&mut *self.threads.lock());
-        let joined = tokio::task::spawn_blocking(move || {
-            threads.into_iter().try_for_each(JoinHandle::join).is_ok()
-        });
+        let joined =
+            spawn_blocking(move || threads.into_iter().try_for_each(JoinHandle::join).is_ok());
         if !joined.await.unwrap_or(false) {
             tracing::error!("a thread of the store has panicked");
         }
@@ -298,7 +297,7 @@ impl RaftStore {
         let body = body.to_vec();
 
         // Use a separate task, because the sender may disconnect during the installation.
-        let task = tokio::spawn(async move { incoming.receive(&raft, &disk, part, body).await });
+        let task = spawn(async move { incoming.receive(&raft, &disk, part, body).await });
         task.await.map_err(std::io::Error::other)
     }
 
@@ -706,6 +705,6 @@ async fn take_snapshots(raft: Raft, due: Arc<Notify>) {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, OpenError> + Send + 'static,
 ) -> Result<T, OpenError> {
-    let done = tokio::task::spawn_blocking(work).await;
+    let done = spawn_blocking(work).await;
     done.unwrap_or_else(|error| Err(OpenError::Raft(error.to_string())))
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
+use novacron_base::task::spawn;
 use novacron_driver::remote::{Extents, RemoteConnector, RemoteExport, RemoteHypervisor};
 use novacron_model::compute::hypervisor::HypervisorSpec;
 use novacron_model::compute::hypervisor::inventory::{PowerState, VmInfo};
@@ -35,7 +36,7 @@ impl Connection {
 impl Drop for Connection {
     fn drop(&mut self) {
         let driver = self.0.clone();
-        tokio::spawn(async move { driver.close().await });
+        spawn(async move { driver.close().await });
     }
 }
 
@@ -88,7 +89,7 @@ impl Connector {
         }
 
         let (sender, mut receiver) = mpsc::channel(1);
-        tokio::spawn(async move {
+        spawn(async move {
             let sent = async { send_disk(connection.export()?, &vm.id, &disk, &sender).await };
             if let Err(error) = sent.await {
                 // The reader may have left.

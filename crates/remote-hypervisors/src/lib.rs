@@ -27,6 +27,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use novacron_base::task::spawn_blocking;
 use novacron_driver::remote::{Endpoint, RemoteConnector, RemoteHypervisor};
 use novacron_model::compute::driver::Driver;
 use novacron_model::compute::hypervisor::HypervisorSpec;
@@ -72,7 +73,7 @@ impl RemoteConnector for Connector {
         let kind = spec.kind;
         let spec = spec.clone();
         // The host's CA certificates are read from disk.
-        let tls = tokio::task::spawn_blocking(move || client_config(&spec)).await;
+        let tls = spawn_blocking(move || client_config(&spec)).await;
         let tls = tls.map_err(|error| Error::internal(error.to_string()))??;
         (self.new_driver)(kind, endpoint, tls)
     }

@@ -27,6 +27,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
+use novacron_base::task::spawn_blocking;
 use novacron_model::storage::disk_source::{DiskLayers, DiskSource};
 use novacron_model::storage::encryption::VolumeKey;
 use novacron_model::storage::volume::DiskFormat;
@@ -717,5 +718,5 @@ pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
     let join_error = |error| Error::internal(format!("a pool task failed: {error}"));
-    tokio::task::spawn_blocking(work).await.map_err(join_error)?
+    spawn_blocking(work).await.map_err(join_error)?
 }

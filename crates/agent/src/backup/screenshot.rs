@@ -4,6 +4,7 @@ use std::io::{Error, Result, Write};
 
 use flate2::write::ZlibEncoder;
 use flate2::{Compression, Crc};
+use novacron_base::task::spawn_blocking;
 use novacron_model::backup::boot_test::SCREENSHOT_BYTES_MAX;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
@@ -51,7 +52,7 @@ pub(super) async fn take(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> Res
             step *= 2;
         }
     };
-    tokio::task::spawn_blocking(encode).await?
+    spawn_blocking(encode).await?
 }
 
 /// Opens an RFB session, and returns a black frame with the size of the screen.

@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use novacron_base::task::spawn;
 use novacron_driver::Handle;
 use novacron_host::watchdog::{FencingWatchdog, GuestProcess};
 use novacron_model::cluster::ha::{FROZEN, THAWED};
@@ -300,9 +301,7 @@ impl FrozenGuest {
         let watchdog = self.watchdog.clone();
         let process = self.process;
         let check = self.lock_check.get_or_insert_with(|| {
-            AbortOnDropHandle::new(tokio::spawn(
-                async move { watchdog.has_lost_locks(process).await },
-            ))
+            AbortOnDropHandle::new(spawn(async move { watchdog.has_lost_locks(process).await }))
         });
         let result = timeout(POLL_INTERVAL, check).await.ok()?;
         self.lock_check = None;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use novacron_base::task::spawn_blocking;
 use novacron_host::commands::HostCommands;
 use novacron_model::cluster::host::{
     COMMAND, COMMAND_RESULT, HostAction, HostCommandRequest, HostCommandResult,
@@ -31,7 +32,7 @@ impl AgentHandle {
     /// The last `tail` bytes of the latest update command's output; empty if none has run.
     pub async fn update_log(&self, tail: u64) -> Result<Vec<u8>> {
         let Some(commands) = self.node.config.host_commands.clone() else { return Ok(Vec::new()) };
-        tokio::task::spawn_blocking(move || commands.update_log(tail))
+        spawn_blocking(move || commands.update_log(tail))
             .await
             .unwrap_or_else(|error| Err(error.into()))
             .map_err(|error| Error::unavailable(format!("cannot read the update log: {error}")))

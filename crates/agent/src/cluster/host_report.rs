@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use novacron_base::Backoff;
+use novacron_base::task::spawn;
 use novacron_driver::Hypervisor;
 use novacron_host::zfs::ArcLimits;
 use novacron_model::cluster::host::HostSystem;
@@ -392,7 +393,7 @@ async fn query_usage(
         let span = node.span().clone();
         let node = node.clone();
         let query = async move { node.pool(&node.store.snapshot(), &name).await?.usage().await };
-        AbortOnDropHandle::new(tokio::spawn(query.instrument(span)))
+        AbortOnDropHandle::new(spawn(query.instrument(span)))
     });
 
     if let Ok(result) = timeout(TIMEOUT, &mut query).await {

@@ -17,6 +17,7 @@ mod transfer;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use novacron_base::task::spawn;
 use novacron_model::{BulkImport, Result};
 use novacron_store::{Key, object};
 use tokio_util::task::AbortOnDropHandle;
@@ -61,9 +62,9 @@ pub(crate) async fn run(node: Arc<Node>, mut slot: ActorSlot) {
         }
 
         for job in wanted {
-            running.entry(job.id()).or_insert_with(|| {
-                AbortOnDropHandle::new(tokio::spawn(job.run().in_current_span()))
-            });
+            running
+                .entry(job.id())
+                .or_insert_with(|| AbortOnDropHandle::new(spawn(job.run().in_current_span())));
         }
 
         if running.is_empty() {

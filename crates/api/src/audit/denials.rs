@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::time::Duration;
 
+use novacron_base::task::spawn;
 use novacron_model::AuditEntry;
 use novacron_model::monitoring::audit::AuditResult;
 use parking_lot::Mutex;
@@ -38,7 +39,7 @@ pub fn denied(caller: &Caller, what: &str) {
     let entry = super::entry(&api.config.node, caller, what, entropy::now(), AuditResult::Denied);
     let is_first = api.denials.add(entry);
     if is_first {
-        tokio::spawn(async move {
+        spawn(async move {
             // On shutdown, write pending denials immediately.
             api.closing.run_until_cancelled(tokio::time::sleep(FLUSH_INTERVAL)).await;
             super::write(&api, api.denials.take()).await;

@@ -1,6 +1,7 @@
 //! Audits guest access and data transfers, which do not change the store. The node that authorizes
 //! the request writes the entry, because the node that executes it may be an untrusted worker.
 
+use novacron_base::task::spawn;
 use novacron_model::monitoring::audit::{AuditEntry, AuditResult};
 use novacron_model::{Scope, key};
 
@@ -26,5 +27,5 @@ pub fn record_access(caller: &Caller, action: &str, target: Target<'_>) {
     }
 
     let entry = super::entry(&api.config.node, caller, action, entropy::now(), AuditResult::Done);
-    tokio::spawn(async move { super::write(&api, [AuditEntry { object, ..entry }]).await });
+    spawn(async move { super::write(&api, [AuditEntry { object, ..entry }]).await });
 }

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use novacron_base::task::spawn;
 use novacron_control::cluster::ca_rotation::{self, Rotation};
 use novacron_model::cluster::ca::CaStatus;
 use novacron_model::{Error, Member, Object, Result, Scope};
@@ -42,7 +43,7 @@ pub(crate) fn status(api: &Api) -> ApiResult<CaStatus> {
 
 /// The rotation continues if the client disconnects.
 pub(crate) async fn rotate(api: Arc<Api>, caller: Caller) -> ApiResult<CaStatus> {
-    let rotation = tokio::spawn(async move { run_steps(&api, &caller).await });
+    let rotation = spawn(async move { run_steps(&api, &caller).await });
     rotation.await.map_err(|error| Error::internal(error.to_string()))?
 }
 

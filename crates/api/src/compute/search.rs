@@ -1,5 +1,6 @@
 //! The search for VMs across projects.
 
+use novacron_base::task::spawn_blocking;
 use novacron_control::compute::search;
 use novacron_model::compute::search::SearchResults;
 use novacron_model::{Error, Kind, Project, Vm};
@@ -54,7 +55,6 @@ async fn find(call: RequestContext) -> ApiResult<SearchResults> {
     }
 
     // The search reads every VM, which would block the runtime.
-    let results =
-        tokio::task::spawn_blocking(move || search::search(&state, &projects, &query, limit));
+    let results = spawn_blocking(move || search::search(&state, &projects, &query, limit));
     Ok(results.await.map_err(|error| Error::internal(error.to_string()))?)
 }

@@ -1,5 +1,6 @@
 //! The list of problems across all projects and kinds.
 
+use novacron_base::task::spawn_blocking;
 use novacron_control::monitoring::problems::{self, ReadAccess};
 use novacron_model::kind::Redaction;
 use novacron_model::monitoring::problem::{HealthProblem, HealthProblemList};
@@ -33,7 +34,7 @@ async fn list(call: RequestContext) -> ApiResult<HealthProblemList> {
 
     // The scan reads every object, which would block the runtime.
     let now = entropy::now();
-    let scan = tokio::task::spawn_blocking(move || problems::list(&access.state, &access, now));
+    let scan = spawn_blocking(move || problems::list(&access.state, &access, now));
     let mut items = scan.await.map_err(|error| Error::internal(error.to_string()))?;
 
     // Without a quorum no failure is recorded, so the stored state looks healthy.

@@ -6,6 +6,7 @@ use axum::body::Body;
 use bytes::Bytes;
 use futures::channel::mpsc;
 use futures::{SinkExt, StreamExt, TryStreamExt};
+use novacron_base::task::spawn;
 use novacron_model::{Code, Error};
 use tokio::time::{Instant, timeout};
 
@@ -49,7 +50,7 @@ pub fn response_body(call: &RequestContext, content: ByteStream) -> Body {
 /// minimum rate. The reader then gets a truncated body.
 pub fn with_min_rate(mut content: ByteStream) -> ByteStream {
     let (mut reader, chunks) = mpsc::channel(0);
-    tokio::spawn(async move {
+    spawn(async move {
         let mut rate = MinRate::default();
         while let Some(chunk) = content.next().await {
             let size = chunk.as_ref().map_or(0, |bytes| bytes.len() as u64);

@@ -11,6 +11,7 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::server::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use novacron_base::task::spawn;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
@@ -94,7 +95,7 @@ fn with_unread_timeout(mut body: Body, unread: CancellationToken) -> Body {
 
     // The channel holds one piece, so a send waits for as long as the client does not read.
     let (sender, mut receiver) = mpsc::channel::<Result<Bytes, axum::Error>>(1);
-    tokio::spawn(async move {
+    spawn(async move {
         let forward = async {
             while let Some(frame) = body.frame().await {
                 let mut rest = match frame {

@@ -1,5 +1,6 @@
 //! The discovery of an iSCSI array's targets and LUNs.
 
+use novacron_base::task::spawn;
 use novacron_control::storage::pool::check_san_discovery;
 use novacron_model::storage::pool::{SanDiscovery, SanDiscoveryRequest};
 use novacron_model::{Error, Secret};
@@ -35,6 +36,6 @@ async fn discover(call: RequestContext, body: SanDiscoveryRequest) -> ApiResult<
     };
 
     // A client that gives up must not leave a session or a record of a target on the host.
-    let discovery = tokio::spawn(discover_luns(portals, chap)).await;
+    let discovery = spawn(discover_luns(portals, chap)).await;
     Ok(discovery.map_err(|error| Error::internal(error.to_string()))?)
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use futures::TryStreamExt;
+use novacron_base::task::spawn_blocking;
 
 use super::builder::RunBuilder;
 use super::run::{Run, SegmentSizes};
@@ -123,7 +124,7 @@ impl IndexCache {
     /// Removes runs that may be damaged. The next operation downloads the index again.
     pub(crate) async fn clear(&self) -> Result<()> {
         let Some(directory) = self.directory.clone() else { return Ok(()) };
-        Ok(tokio::task::spawn_blocking(move || remove_files(&directory, RUN_SUFFIX, &[])).await?)
+        Ok(spawn_blocking(move || remove_files(&directory, RUN_SUFFIX, &[])).await?)
     }
 
     /// Waits until no other operation updates the cache. Returns `None` if it cannot be written.
@@ -175,7 +176,7 @@ impl IndexCache {
 pub(crate) async fn cache_io<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T> {
-    tokio::task::spawn_blocking(work).await?.map_err(|error| Error::cache(&error))
+    spawn_blocking(work).await?.map_err(|error| Error::cache(&error))
 }
 
 pub(super) fn create_directory(directory: &Path) -> io::Result<()> {

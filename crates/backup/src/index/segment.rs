@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use bytes::{Buf, BufMut, Bytes};
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt, stream};
+use novacron_base::task::spawn_blocking;
 
 use super::run::SegmentSizes;
 use crate::key::random_name;
@@ -111,7 +112,7 @@ async fn read(namespace: Namespace, name: String, size: u64) -> Result<Segment> 
         let content = namespace.cipher.open(context(&name).as_bytes(), &sealed);
         Segment { name, size, tables: content.as_deref().and_then(decode) }
     };
-    Ok(tokio::task::spawn_blocking(open).await?)
+    Ok(spawn_blocking(open).await?)
 }
 
 fn decode(mut content: &[u8]) -> Option<Tables> {

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use novacron_base::task::spawn;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 use tokio::sync::mpsc;
@@ -63,7 +64,7 @@ impl NbdClient {
         // upon which the task sends a disconnect request and ends.
         let outstanding = Arc::new(Outstanding::default());
         let (requests, queue) = mpsc::unbounded_channel();
-        tokio::spawn(run_connection(stream, queue, outstanding.clone()));
+        spawn(run_connection(stream, queue, outstanding.clone()));
 
         if let Some(bitmap) = bitmap
             && bitmap_context.is_none()

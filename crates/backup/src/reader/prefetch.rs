@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use novacron_base::task::spawn;
 use novacron_ml::prefetch::{PROFILE_MAX, Prefetcher};
 use parking_lot::{Mutex, MutexGuard};
 
@@ -98,7 +99,7 @@ impl Namespace {
         let reader = PrefetchingReader(Arc::new(shared));
 
         // The task has only a weak reference, so it ends after the reader has been dropped.
-        tokio::spawn(save_periodically(Arc::downgrade(&reader.0)));
+        spawn(save_periodically(Arc::downgrade(&reader.0)));
         Ok(reader)
     }
 
@@ -197,7 +198,7 @@ impl PrefetchingReader {
             state.prefetches += 1;
             let reader = self.clone();
             let (cell, _) = self.0.disk.cell(block);
-            tokio::spawn(async move {
+            spawn(async move {
                 // The read that needs the block tries again, and reports the error.
                 let _ = reader.0.disk.load_block(block, &cell).await;
                 reader.state().prefetches -= 1;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use novacron_base::task::spawn_blocking;
 use rustix::io::Errno;
 use tokio::sync::Semaphore;
 
@@ -43,7 +44,7 @@ impl Directory {
         work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
     ) -> Result<T> {
         let file = self.root.join(path);
-        tokio::task::spawn_blocking(move || work(&file)).await?.map_err(|e| classify(path, &e))
+        spawn_blocking(move || work(&file)).await?.map_err(|e| classify(path, &e))
     }
 
     /// Writes an object atomically and durably. Returns false if an existing one was kept.

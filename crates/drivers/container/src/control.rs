@@ -2,6 +2,7 @@
 
 use async_trait::async_trait;
 use futures::StreamExt;
+use novacron_base::task::spawn;
 use novacron_driver::{
     Control, Duplex, Forward, Handle, LiveResize, Metrics, PortForwards, Serial, not_running,
 };
@@ -91,7 +92,7 @@ impl Serial for ContainerDriver {
         let mut output = self.engine.follow_log(&self.dir(handle.uid)).await?;
 
         let (local, remote) = tokio::io::duplex(PIPE_BYTES);
-        tokio::spawn(async move {
+        spawn(async move {
             let (mut input, mut writer) = tokio::io::split(remote);
             let copy = async {
                 while let Some(chunk) = output.next().await {

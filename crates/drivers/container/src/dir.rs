@@ -6,6 +6,7 @@ use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use novacron_base::file::AtomicFile;
+use novacron_base::task::spawn_blocking;
 use novacron_driver::Handle;
 use novacron_model::compute::vm::GuestAgent;
 use novacron_model::{Error, Result, Time};
@@ -130,7 +131,7 @@ pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
     let aborted = |error| Error::internal(format!("a container operation was aborted: {error}"));
-    tokio::task::spawn_blocking(work).await.map_err(aborted)?
+    spawn_blocking(work).await.map_err(aborted)?
 }
 
 #[cfg(test)]

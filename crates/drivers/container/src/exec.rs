@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use novacron_base::Backoff;
+use novacron_base::task::spawn;
 use novacron_driver::{Agent, Exec, ExecOutput, Handle, StreamingExec, no_such_file};
 use novacron_model::compute::guest_access::{ExecEvent, ExecItem, ExecStart, STDOUT};
 use novacron_model::compute::vm::GuestAgent;
@@ -52,7 +53,7 @@ impl StreamingExec for ContainerDriver {
 
         let execution = self.engine.exec(&dir, &program).await?;
         let (items, receiver) = mpsc::channel(4);
-        tokio::spawn(run_session(execution, program, stdin, signals, items));
+        spawn(run_session(execution, program, stdin, signals, items));
         Ok(receiver)
     }
 }

@@ -33,6 +33,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::stream::BoxStream;
+use novacron_base::task::spawn;
 use novacron_driver::{
     Agent, Capabilities, Control, GuestEvent, Handle, Hypervisor, LiveResize, Machine, Metrics,
     Observed, Phase, PortForwards, Serial, Stop, event_stream, not_running, same_epoch,
@@ -154,7 +155,7 @@ impl ContainerDriver {
             let events = self.events.clone();
             let dir = self.dir(handle.uid);
             let handle = handle.clone();
-            AbortOnDropHandle::new(tokio::spawn(async move {
+            AbortOnDropHandle::new(spawn(async move {
                 let status = wait_for_exit(&*engine, &dir, &handle).await;
                 let name = if status == Some(Status::Exited(0)) { "SHUTDOWN" } else { "EXITED" };
                 let _ = events.send(GuestEvent { uid: dir.uid, name: name.to_owned() });

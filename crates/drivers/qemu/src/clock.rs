@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use novacron_base::task::spawn;
 use serde_json::{Value, json};
 
 use super::guest::Guest;
@@ -19,7 +20,7 @@ impl Guest {
     /// Sets the clock in the background, if the guest has an agent.
     pub(super) fn sync_clock(self: &Arc<Self>) {
         let guest = Arc::clone(self);
-        tokio::spawn(self.exited.clone().run_until_cancelled_owned(async move {
+        spawn(self.exited.clone().run_until_cancelled_owned(async move {
             for _ in 0..ATTEMPTS {
                 match guest.set_time().await {
                     Ok(()) => return,

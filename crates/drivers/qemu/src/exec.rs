@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use novacron_base::task::spawn;
 use novacron_driver::{Exec, Handle, StreamingExec};
 use novacron_model::compute::guest_access::{ExecEvent, ExecItem, ExecStart, INPUT_WINDOW};
 use novacron_model::{Code, Error, Result};
@@ -54,7 +55,7 @@ impl StreamingExec for QemuHypervisor {
 
         let (items, receiver) = mpsc::channel(4);
         let session = Session { spool, program, stdin, signals, items };
-        tokio::spawn(self.shared.stop.clone().run_until_cancelled_owned(session.run()));
+        spawn(self.shared.stop.clone().run_until_cancelled_owned(session.run()));
         Ok(receiver)
     }
 }

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use novacron_base::Backoff;
+use novacron_base::task::spawn;
 use novacron_model::{Error, Result};
 use serde_json::Value;
 use tokio::sync::{MutexGuard, oneshot};
@@ -45,7 +46,7 @@ impl Freeze for QemuHypervisor {
         let (reply_tx, reply_rx) = oneshot::channel();
         let (release, released) = oneshot::channel();
         let task = hold_frozen(guest, time_limit, reply_tx, released);
-        tokio::spawn(self.shared.stop.clone().run_until_cancelled_owned(task));
+        spawn(self.shared.stop.clone().run_until_cancelled_owned(task));
 
         reply_rx
             .await
@@ -222,7 +223,7 @@ impl Guest {
         if self.run.is_marked(Marker::Frozen).unwrap_or(true) {
             tracing::warn!(uid = %self.handle.uid, "a guest was left frozen; thawing it");
             let guest = Arc::clone(self);
-            tokio::spawn(stop.run_until_cancelled_owned(async move { guest.thaw().await }));
+            spawn(stop.run_until_cancelled_owned(async move { guest.thaw().await }));
         }
     }
 }

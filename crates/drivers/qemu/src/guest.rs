@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use novacron_base::Backoff;
 use novacron_base::process::Process;
+use novacron_base::task::spawn;
 use novacron_model::compute::vm::GuestAgent;
 use novacron_model::{Bytes, Code, Error, Result};
 use parking_lot::Mutex;
@@ -76,7 +77,7 @@ impl Guest {
     /// Spawns a task that keeps the QMP connection open until `stop` or until the guest exits.
     pub fn keep_connected(self: &Arc<Self>, stop: CancellationToken) {
         let guest = Arc::clone(self);
-        tokio::spawn(async move {
+        spawn(async move {
             tokio::select! {
                 () = stop.cancelled() => {}
                 () = guest.exited.cancelled() => {}
@@ -332,7 +333,7 @@ impl Guest {
 
     fn refresh_agent_info(self: &Arc<Self>) {
         let guest = Arc::clone(self);
-        tokio::spawn(async move {
+        spawn(async move {
             let info = tokio::select! {
                 () = guest.exited.cancelled() => return,
                 info = guest.agent_info() => info,

@@ -283,7 +283,9 @@ impl QemuHypervisor {
             guest_locks: Mutex::default(),
         });
 
-        tokio::spawn(stop.clone().run_until_cancelled_owned(trim_logs(Arc::clone(&shared))));
+        novacron_base::task::spawn(
+            stop.clone().run_until_cancelled_owned(trim_logs(Arc::clone(&shared))),
+        );
         shared.release_stale_devices().await;
 
         let capabilities = Capabilities {
@@ -736,7 +738,7 @@ impl Shared {
         guests.insert(uid, Arc::clone(&guest));
         guest.keep_connected(self.stop.clone());
         let reaper = reap(Arc::clone(self), Arc::clone(&guest));
-        tokio::spawn(self.stop.clone().run_until_cancelled_owned(reaper));
+        novacron_base::task::spawn(self.stop.clone().run_until_cancelled_owned(reaper));
         guest
     }
 
@@ -882,7 +884,7 @@ async fn trim_logs(shared: Arc<Shared>) {
         };
 
         // The task fails only by a panic, which has already been reported.
-        let _ = tokio::task::spawn_blocking(trim).await;
+        let _ = novacron_base::task::spawn_blocking(trim).await;
     }
 }
 

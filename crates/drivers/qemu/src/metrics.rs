@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::StreamExt;
+use novacron_base::task::{spawn, spawn_blocking};
 use novacron_model::Result;
 use novacron_model::monitoring::details::GuestDetails;
 use novacron_model::monitoring::metrics::{Counters, DiskCounters};
@@ -53,7 +54,7 @@ impl Metrics for QemuHypervisor {
         }
 
         let data_dir = self.shared.config.data_dir.clone();
-        let taps = tokio::task::spawn_blocking(move || details::Taps::read(&data_dir)).await;
+        let taps = spawn_blocking(move || details::Taps::read(&data_dir)).await;
         let taps = &taps.unwrap_or_default();
 
         let mut measurements = Vec::new();
@@ -76,7 +77,7 @@ impl Guest {
         let guest = Arc::clone(self);
 
         // Use a separate task: cancelling a half-written command would corrupt the QMP connection.
-        let query = tokio::spawn(async move {
+        let query = spawn(async move {
             let _guard = guard;
             tokio::select! {
                 () = guest.exited.cancelled() => None,

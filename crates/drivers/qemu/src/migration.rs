@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use novacron_base::task::spawn;
 use novacron_model::compute::vm::{MigrationMethod, MigrationStats};
 use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::units::Bytes;
@@ -113,7 +114,7 @@ impl Migration for QemuHypervisor {
         // The span covers the transfer. The commands that poll it are left out.
         let span = novacron_trace::Span::child("qmp: transfer the guest");
         let drive = futures::FutureExt::inspect(drive, move |()| drop(span));
-        tokio::spawn(self.shared.stop.clone().run_until_cancelled_owned(drive));
+        spawn(self.shared.stop.clone().run_until_cancelled_owned(drive));
         Ok(streams)
     }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use novacron_base::task::spawn_blocking;
 use novacron_driver::{Handle, Passthrough};
 use novacron_host::devices::Sysfs;
 use novacron_host::devices::binding::DeviceClaims;
@@ -13,7 +14,6 @@ use novacron_model::compute::host_device::{
 use novacron_model::{Error, Result};
 use rustix::process::{Pid, Resource, Rlimit};
 use serde_json::json;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::BytesMut;
+use novacron_base::task::spawn;
 use parking_lot::Mutex;
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
 use serde_json::{Value, json};
@@ -79,7 +80,7 @@ impl Qmp {
             greeting: Some(greeting_tx),
         };
         let reader_closed = closed.clone();
-        let task = tokio::spawn(async move {
+        let task = spawn(async move {
             // Wakes the pending calls, however the reader ends.
             let _guard = reader_closed.drop_guard();
             reader.run().await;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
+use novacron_base::task::{spawn, spawn_blocking};
 use novacron_model::{Error, Result};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::net::UnixStream;
@@ -43,14 +44,14 @@ impl Serial for QemuHypervisor {
 
         let (local, remote) = tokio::io::duplex(BUFFER);
         let output = connection.output.subscribe();
-        tokio::spawn(serve(connection, output, remote));
+        spawn(serve(connection, output, remote));
         Ok(Box::new(local))
     }
 
     async fn tail(&self, uid: Uuid, limit: u64) -> Result<Vec<u8>> {
         let run = self.run_dir(uid);
         let log = self.shared.serial_log(&run);
-        let tail = tokio::task::spawn_blocking(move || log.tail(limit)).await;
+        let tail = spawn_blocking(move || log.tail(limit)).await;
         let tail = tail.unwrap_or_else(|error| Err(io::Error::other(error)));
         tail.map_err(|error| io_failed("read the serial log in", run.path(), &error))
     }
@@ -78,7 +79,7 @@ impl Guest {
 
         let (output, _) = broadcast::channel(256);
         let (input, input_rx) = mpsc::channel(16);
-        tokio::spawn(relay(stream, output.clone(), input_rx));
+        spawn(relay(stream, output.clone(), input_rx));
 
         let connection = Arc::new(Connection { output, input });
         *shared = Arc::downgrade(&connection);

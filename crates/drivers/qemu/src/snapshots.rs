@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
+use novacron_base::task::spawn_blocking;
 use novacron_base::tool::{self, Kill, Limit};
 use novacron_model::storage::cluster_size;
 use novacron_model::storage::volume::DiskFormat;
@@ -92,7 +93,7 @@ impl Snapshots for QemuHypervisor {
             }
             Ok(total)
         };
-        let done = tokio::task::spawn_blocking(allocated).await;
+        let done = spawn_blocking(allocated).await;
         done.unwrap_or_else(|error| Err(Error::internal(error.to_string())))
     }
 }

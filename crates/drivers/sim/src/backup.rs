@@ -9,6 +9,7 @@ use async_trait::async_trait;
 use futures::FutureExt;
 use novacron_backup::BlockSource;
 use novacron_backup::nbd::{DiskServerConfig, NbdClient, serve};
+use novacron_base::task::spawn;
 use novacron_driver::Handle;
 use novacron_driver::backup::{
     BackupServer, Backups, Capture, CaptureDisk, DirtyBitmap, DiskExport, DiskLayers, DiskWriter,
@@ -76,8 +77,7 @@ impl Backups for SimHypervisor {
             let number =
                 state.disks.get(&disk_key(&disk.layers.source)).map_or(0, |disk| disk.written);
             let (local, remote) = tokio::io::duplex(PIPE);
-            let server =
-                tokio::spawn(serve(remote, "", Arc::new(Content { number, size: disk.size.0 })));
+            let server = spawn(serve(remote, "", Arc::new(Content { number, size: disk.size.0 })));
             DiskExport {
                 view: NbdExport { stream: Box::new(local), name: String::new() },
                 bitmap: None,

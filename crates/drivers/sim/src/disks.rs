@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures::FutureExt;
+use novacron_base::task::spawn;
 use novacron_model::compute::vm::MigrationStats;
 use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::{Bytes, Error, Result};
@@ -115,7 +116,7 @@ impl SimWorld {
         let world = self.clone();
         let handle = handle.clone();
         let path = path.to_owned();
-        tokio::spawn(async move {
+        spawn(async move {
             if world.copy(&handle, id, &path, remote).await.is_err() {
                 world.set_mirror_state(&handle, id, &path, MirrorState::Lost);
             }
@@ -216,7 +217,7 @@ impl SimWorld {
         let world = self.clone();
         let handle = handle.clone();
         let path = path.to_owned();
-        tokio::spawn(async move {
+        spawn(async move {
             while let (Ok(left), Ok(written)) = (remote.read_u64().await, remote.read_u64().await) {
                 let is_live = world.find(handle.uid).is_some_and(|live| live == handle);
                 if !is_live {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
+use novacron_base::task::spawn;
 use novacron_model::{Error, Result};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
@@ -41,7 +42,7 @@ impl Freeze for SimHypervisor {
             }
         };
 
-        tokio::spawn(self.stop.clone().run_until_cancelled_owned(task));
+        spawn(self.stop.clone().run_until_cancelled_owned(task));
         Ok(Box::new(Hold { release }))
     }
 }

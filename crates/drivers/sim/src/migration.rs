@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use novacron_base::task::spawn;
 use novacron_model::compute::vm::{MigrationMethod, MigrationStats};
 use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::{Bytes, Error, Result};
@@ -117,7 +118,7 @@ impl Migration for SimHypervisor {
         let (local, remote) = tokio::io::duplex(PIPE);
         let world = self.world.clone();
         let handle = handle.clone();
-        tokio::spawn(async move {
+        spawn(async move {
             let broke = world.receive_stream(&handle, remote).await.is_err();
             if broke && world.observe(&handle).phase == Phase::Incoming {
                 world.kill(&handle);
@@ -213,7 +214,7 @@ impl StreamMessage {
 impl Outgoing {
     fn start(self) -> Streams {
         let (local, remote) = tokio::io::duplex(PIPE);
-        tokio::spawn(async move {
+        spawn(async move {
             let sent = self.send(remote).await;
             self.record_outcome(sent.err());
         });

@@ -1,6 +1,7 @@
 //! A small RFB server that draws a simulated guest's screen: colour bars, its name, and the last
 //! keys. Protocol 3.8 without authentication, raw encoding only (RFC 6143).
 
+use novacron_base::task::spawn;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
 use super::font;
@@ -36,7 +37,7 @@ pub(super) fn serve(name: &str, uid: &str) -> Box<dyn Duplex> {
     };
 
     // An error means a disconnect or a protocol violation; both end the connection.
-    tokio::spawn(async move { session.run().await.is_ok() });
+    spawn(async move { session.run().await.is_ok() });
     Box::new(client)
 }
 

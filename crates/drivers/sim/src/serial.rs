@@ -1,6 +1,7 @@
 //! The serial line of a simulated guest: echoes what is typed and runs it on Enter.
 
 use bytes::Bytes;
+use novacron_base::task::spawn;
 use novacron_model::Result;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::sync::broadcast::{self, error::RecvError};
@@ -16,7 +17,7 @@ const TYPED_MAX: usize = 4096;
 pub(super) fn open(world: &SimWorld, handle: &Handle) -> Result<Box<dyn Duplex>> {
     let output = world.update_guest(handle, |guest| Ok(guest.listen()))?;
     let (local, remote) = tokio::io::duplex(BUFFER);
-    tokio::spawn(relay(world.clone(), handle.clone(), output, remote));
+    spawn(relay(world.clone(), handle.clone(), output, remote));
     Ok(Box::new(local))
 }
 

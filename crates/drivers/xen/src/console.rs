@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use novacron_base::task::spawn;
 use novacron_driver::{Duplex, Handle, Serial};
 use novacron_model::Result;
 use tokio::io::unix::AsyncFd;
@@ -54,7 +55,7 @@ impl Console {
         let output = self.output.clone();
         let input = Arc::clone(&self.pending_input);
         let stop = CancellationToken::new();
-        tokio::spawn(stop.clone().run_until_cancelled_owned(async move {
+        spawn(stop.clone().run_until_cancelled_owned(async move {
             // Both end with an error when the domain is destroyed.
             tokio::select! {
                 _ = relay_output(&terminal, &dir, &output) => {}
@@ -68,7 +69,7 @@ impl Console {
 
     fn connect(&self) -> DuplexStream {
         let (local, remote) = tokio::io::duplex(16 * CHUNK);
-        tokio::spawn(serve(remote, self.output.subscribe(), self.input.clone()));
+        spawn(serve(remote, self.output.subscribe(), self.input.clone()));
         local
     }
 }

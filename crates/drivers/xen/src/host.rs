@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use novacron_base::task::spawn;
 use novacron_driver::{GuestEvent, Handle, not_running};
 use novacron_model::Result;
 use parking_lot::{Mutex, MutexGuard};
@@ -119,7 +120,7 @@ impl Host {
             }
 
             let host = Arc::clone(self);
-            tokio::spawn(async move {
+            spawn(async move {
                 if let Err(error) = host.reconcile(&mut guest).await {
                     tracing::warn!(%uid, %error, "cannot reconcile a Xen guest");
                 }

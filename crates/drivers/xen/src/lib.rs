@@ -21,6 +21,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use futures::stream::BoxStream;
+use novacron_base::task::spawn;
 use novacron_driver::{
     Bridges, Capabilities, Control, GuestEvent, Handle, Hypervisor, LiveResize, Machine, Metrics,
     Observed, Serial, Stop, event_stream, same_epoch, still_running,
@@ -55,7 +56,7 @@ impl XenHypervisor {
 
         let host = Arc::new(Host::load(data_dir)?);
         let stop = CancellationToken::new();
-        tokio::spawn(stop.clone().run_until_cancelled_owned(Arc::clone(&host).watch()));
+        spawn(stop.clone().run_until_cancelled_owned(Arc::clone(&host).watch()));
 
         let capabilities = Capabilities {
             driver: Driver::Xen.as_str(),

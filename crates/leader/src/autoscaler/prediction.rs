@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use novacron_base::task::spawn_blocking;
 use novacron_control::autoscaling::evaluation::Predictions;
 use novacron_control::autoscaling::signals::{Readings, Signal};
 use novacron_ml::Sample;
@@ -100,9 +101,7 @@ impl Forecasts {
 
             // The predictor ignores NaN, and predicts nothing for it.
             let sample = Sample::new(now.0, load.unwrap_or(f64::NAN));
-            let observed = tokio::task::spawn_blocking(move || {
-                (predictor.observe(sample, horizon), predictor)
-            });
+            let observed = spawn_blocking(move || (predictor.observe(sample, horizon), predictor));
             // A predictor that panics is lost, and the next evaluation restores it from the
             // history.
             let Ok((peak, predictor)) = observed.await else { continue };

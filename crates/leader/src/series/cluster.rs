@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use novacron_base::task::spawn_blocking;
 use novacron_control::compute::capacity;
 use novacron_control::storage::replication;
 use novacron_model::cluster::node::NodeState;
@@ -73,7 +74,7 @@ impl ClusterSeries {
         let revision = state.revision();
 
         if cached.as_ref().is_none_or(|(known, _)| *known != revision) {
-            let counting = tokio::task::spawn_blocking(move || {
+            let counting = spawn_blocking(move || {
                 let mut series = count_vms(&state);
                 replication::monitoring::collect(&state, &mut series);
                 series

@@ -5,6 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use novacron_base::task::spawn_blocking;
 use novacron_host::smart::DiskInventory;
 use novacron_model::{Node, Time};
 use novacron_store::{Store, object};
@@ -62,5 +63,5 @@ fn new_forget_request(store: &dyn Store, inventory: &DiskInventory) -> Option<Ti
 }
 
 async fn save(inventory: DiskInventory, path: PathBuf) -> io::Result<()> {
-    tokio::task::spawn_blocking(move || inventory.save(&path)).await?
+    spawn_blocking(move || inventory.save(&path)).await?
 }

@@ -4,6 +4,7 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 
 use anyhow::Result;
+use novacron_base::task::spawn;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
@@ -24,7 +25,7 @@ pub fn shutdown_on_signal() -> Result<CancellationToken> {
     for kind in [SignalKind::terminate(), SignalKind::interrupt()] {
         let mut signals = signal(kind)?;
         let shutdown = shutdown.clone();
-        tokio::spawn(async move {
+        spawn(async move {
             signals.recv().await;
             shutdown.cancel();
             // A second signal exits immediately. Committed data is already durable.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use novacron_base::task::spawn;
 use novacron_cluster::{
     AgentDeps, Member, Membership, PeerDirectory, PeerServices, Worker, clock, identity,
     planned_restart,
@@ -103,7 +104,7 @@ impl Role {
         let store = store.clone();
         let trigger = shutdown.clone();
 
-        tokio::spawn(async move {
+        spawn(async move {
             requested.cancelled().await;
             if let Err(error) = planned_restart::before_stop(&store, &node).await {
                 warn!(%error, "HA guests on other nodes may be frozen until this node returns");

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
 
+use novacron_base::task::spawn;
 use openraft::storage::LogFlushed;
 use parking_lot::Mutex;
 use tokio::runtime::{Handle, RuntimeFlavor};
@@ -84,7 +85,7 @@ impl Writer {
         // during disk I/O. That saves each commit two thread switches.
         if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
             let (sender, commands) = mpsc::unbounded_channel();
-            tokio::spawn(writer.run_as_task(commands));
+            spawn(writer.run_as_task(commands));
             return Ok((Self::Task(sender), index, None));
         }
 

@@ -19,6 +19,7 @@ use hyper::upgrade::Upgraded;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use novacron_base::Backoff;
+use novacron_base::task::spawn;
 use novacron_pki::member_name;
 use parking_lot::Mutex;
 use rustls::ClientConfig;
@@ -177,7 +178,7 @@ impl PeerConnections {
 
             let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
             // The task ends with the response.
-            tokio::spawn(connection.with_upgrades());
+            spawn(connection.with_upgrades());
 
             let response = sender.send_request(connect_request(to, service)?).await?;
             upgrade_response(response).await
@@ -444,7 +445,7 @@ async fn connect_http2(
             .map_err(io::Error::other)?;
 
         // The task ends when its senders are dropped, and reports errors through them.
-        tokio::spawn(connection);
+        spawn(connection);
         Ok(sender)
     };
     tokio::time::timeout(CONNECT_TIMEOUT, connecting).await.map_err(timed_out)?

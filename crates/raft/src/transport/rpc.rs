@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use futures::future::BoxFuture;
+use novacron_base::task::spawn;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Notify, oneshot};
@@ -98,7 +99,7 @@ impl RpcConnection {
             _close_on_drop: Arc::new(last_clone_dropped.clone().drop_guard()),
         };
 
-        tokio::spawn(async move {
+        spawn(async move {
             let on_response = |call, response| {
                 if let Some(waiter) = pending.lock().calls.remove(&call) {
                     // The caller may have been cancelled.
@@ -150,7 +151,7 @@ pub async fn serve(
         let outbox = outbox.clone();
         let refused = refused.clone();
         let handling = handler(message);
-        tokio::spawn(async move {
+        spawn(async move {
             match handling.await {
                 Some(response) => outbox.put(call, &response),
                 None => refused.cancel(),

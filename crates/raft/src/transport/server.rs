@@ -12,6 +12,7 @@ use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use novacron_base::task::spawn;
 use novacron_pki::{PeerGuard, Trust, is_replica_certificate, member_of};
 use rustls::ServerConfig;
 use tokio::net::{TcpListener, TcpStream};
@@ -110,7 +111,7 @@ pub async fn serve(
         let handler = handler.clone();
         let anonymous = limits.anonymous.clone();
         let end = end.clone();
-        tokio::spawn(async move {
+        spawn(async move {
             let connection = serve_connection(stream, tls, handler, anonymous);
             let served = end.run_until_cancelled(connection).await;
             drop(permit);

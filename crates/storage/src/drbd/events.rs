@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use novacron_base::process::die_with_parent;
+use novacron_base::task::spawn;
 use parking_lot::Mutex;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
@@ -26,7 +27,7 @@ impl Events {
     pub fn start() -> Self {
         let watchers = Arc::<Watchers>::default();
         let shared = watchers.clone();
-        let reader = tokio::spawn(async move {
+        let reader = spawn(async move {
             loop {
                 if let Err(error) = forward_events(&shared).await {
                     tracing::warn!(%error, "cannot follow DRBD's events");

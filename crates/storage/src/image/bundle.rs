@@ -36,6 +36,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use novacron_base::task::spawn_blocking;
 use novacron_model::storage::image::ImageMachine;
 use novacron_model::units::Bytes;
 use novacron_model::{Code, Error, Name, Result};
@@ -93,7 +94,7 @@ pub async fn unpack(from: &Path, to: &Path, disk_max: Bytes) -> Result<Bundle> {
     let from = from.to_owned();
     let _guard = CancelOnDrop(cancel);
 
-    let done = tokio::task::spawn_blocking(move || unpacker.run(&from)).await;
+    let done = spawn_blocking(move || unpacker.run(&from)).await;
     done.map_err(|error| Error::internal(format!("the unpacking task failed: {error}")))?
 }
 

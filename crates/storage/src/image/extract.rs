@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use novacron_base::task::spawn_blocking;
 use novacron_model::units::Bytes;
 use novacron_model::{Code, Error, Result};
 
@@ -36,7 +37,7 @@ pub async fn run<T: Send + 'static>(
     let _guard = CancelOnDrop(Arc::clone(&cancel));
 
     let mut extractor = Extractor { limits, length: 0, data: 0, cancel };
-    let done = tokio::task::spawn_blocking(move || work(&mut extractor)).await;
+    let done = spawn_blocking(move || work(&mut extractor)).await;
     done.map_err(|error| Error::internal(format!("the unpacking task failed: {error}")))?
 }
 

@@ -9,6 +9,7 @@ use bytes::Bytes as Chunk;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use novacron_base::file::{self, AtomicFile};
+use novacron_base::task::spawn_blocking;
 use novacron_model::storage::checksum::SHA512_DIGITS;
 use novacron_model::task::step as steps;
 use novacron_model::units::Bytes;
@@ -155,7 +156,7 @@ async fn check_published(path: &Path, received: &ReceivedSource, sum: Checksum) 
 
 async fn sha512(path: &Path) -> Result<String> {
     let path = path.to_owned();
-    let hashed = tokio::task::spawn_blocking(move || sha512_blocking(&path)).await;
+    let hashed = spawn_blocking(move || sha512_blocking(&path)).await;
     hashed.map_err(|error| Error::internal(format!("the hashing task failed: {error}")))?
 }
 

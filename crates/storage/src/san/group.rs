@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use novacron_base::task::spawn;
 use novacron_model::{Bytes, Error, Result};
 use tokio::process::Command;
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
@@ -301,7 +302,7 @@ impl VolumeGroup {
             // outside the task, so a caller that gives up here leaves no work queued.
             let busy = group.busy.clone().lock_owned().await;
 
-            let task = tokio::spawn(async move {
+            let task = spawn(async move {
                 let _busy = busy;
 
                 // `work` consumes a duplicate of the lock file. The original stays locked until the

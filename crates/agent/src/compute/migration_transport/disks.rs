@@ -16,6 +16,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
+use novacron_base::task::spawn;
 use novacron_driver::{Duplex as GuestStream, Mirror, TransferState};
 use novacron_driver::{Handle, Hypervisor};
 use novacron_model::compute::vm::{Migration, MigrationStats, SideState};
@@ -63,7 +64,7 @@ impl Mirrors {
 
         // As a task, each relay encrypts on a core of its own. Dropping the handle ends it.
         let (task, handle) = relay.remote_handle();
-        tokio::spawn(task.in_current_span());
+        spawn(task.in_current_span());
         self.relays.push(handle.boxed());
         self.run_with(started).await
     }

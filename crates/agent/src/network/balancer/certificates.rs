@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use novacron_base::Backoff;
+use novacron_base::task::spawn;
 use novacron_model::monitoring::event::Level;
 use novacron_model::network::balancer::{
     ACME_KEY, Acme, AcmeKey, ISSUED, IssuedCertificate, PLACEMENT, PROPOSED_ACME_KEY,
@@ -310,7 +311,7 @@ fn spawn_step<T: Send + 'static>(
     step: impl Future<Output = Result<T, OrderError>> + Send + 'static,
 ) -> JoinHandle<Result<T, OrderError>> {
     let step = Box::pin(step);
-    tokio::spawn(async move {
+    spawn(async move {
         timeout(STEP_TIMEOUT, step).await.map_err(|_| local_error("it timed out".to_owned()))?
     })
 }

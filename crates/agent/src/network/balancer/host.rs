@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use novacron_base::task::spawn_blocking;
 use novacron_proxy::host::firewall::{self, Firewall};
 use novacron_proxy::host::process::SelfLauncher;
 use novacron_proxy::status::LogQuery;
@@ -58,7 +59,7 @@ impl Proxy {
         work: impl FnOnce(&mut Instance, &mut Firewall) -> T + Send + 'static,
     ) -> io::Result<T> {
         let proxy = self.clone();
-        let task = tokio::task::spawn_blocking(move || {
+        let task = spawn_blocking(move || {
             let mut host = proxy.host.lock();
             let (instance, firewall) = &mut *host;
             work(instance, firewall)

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use futures::StreamExt;
+use novacron_base::task::spawn_blocking;
 use novacron_host::mounts::has_known_locks;
 use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::encryption::VolumeKey;
@@ -170,8 +171,7 @@ impl Pool for Dir {
         let path = self.pool.path().display().to_string();
 
         let directory = self.pool.path().to_owned();
-        let mount =
-            tokio::task::spawn_blocking(move || novacron_host::mounts::containing(&directory));
+        let mount = spawn_blocking(move || novacron_host::mounts::containing(&directory));
         let mount = mount.await.ok().flatten();
 
         Ok(PoolUsage {
@@ -242,7 +242,7 @@ impl VolumeStore for Dir {
             self.pool.claim_for_freeze(uid, format, claim).await?;
         }
 
-        let mount = tokio::task::spawn_blocking(move || novacron_host::mounts::containing(&path));
+        let mount = spawn_blocking(move || novacron_host::mounts::containing(&path));
         Ok(mount.await.ok().flatten().is_some_and(|mount| has_known_locks(&mount)))
     }
 
@@ -427,7 +427,7 @@ impl ImageStore for Dir {
         };
 
         let aborted = |error| Error::internal(format!("a pool operation was aborted: {error}"));
-        tokio::task::spawn_blocking(open).await.map_err(aborted)?
+        spawn_blocking(open).await.map_err(aborted)?
     }
 }
 

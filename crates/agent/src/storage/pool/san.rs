@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use novacron_base::task::spawn;
 use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::encryption::VolumeKey;
 use novacron_model::storage::pool::{PoolUsage, SanPath, SanSettings, SanTransport};
@@ -101,7 +102,7 @@ fn repeat<F: Future<Output = Result<()>> + Send>(
             tokio::time::sleep(interval).await;
         }
     };
-    AbortOnDropHandle::new(tokio::spawn(repeated.in_current_span()))
+    AbortOnDropHandle::new(spawn(repeated.in_current_span()))
 }
 
 /// This machine's open SAN pools. Each has one instance, because two would not see each other's

@@ -4,6 +4,7 @@ use std::io;
 use std::path::Path;
 
 use async_trait::async_trait;
+use novacron_base::task::spawn_blocking;
 use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::encryption::VolumeKey;
 use novacron_model::storage::volume::DiskFormat;
@@ -168,7 +169,7 @@ async fn with_luks_header(
     work: impl FnOnce(&Path) -> io::Result<()> + Send + 'static,
 ) -> Result<()> {
     let path = disk.require_path()?.to_owned();
-    let result = tokio::task::spawn_blocking(move || work(&path)).await;
+    let result = spawn_blocking(move || work(&path)).await;
     let result = result.map_err(|error| Error::internal(error.to_string()))?;
     result.map_err(|error| Error::unavailable(format!("cannot {action} {disk}: {error}")))
 }

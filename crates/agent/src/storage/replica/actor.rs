@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use novacron_base::task::spawn;
 use novacron_model::cluster::member::data_endpoint;
 use novacron_model::monitoring::event::Level;
 use novacron_model::storage::replication::{
@@ -230,7 +231,7 @@ impl Actor {
         if is_readable && self.measurement.is_none() {
             let pool = pool.clone();
             let measure = async move { pool.require_replicas()?.image_end(uid).await };
-            let task = tokio::spawn(measure.in_current_span());
+            let task = spawn(measure.in_current_span());
             self.measurement = Some(AbortOnDropHandle::new(task));
         }
     }

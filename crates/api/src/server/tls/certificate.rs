@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
+use novacron_base::task::{spawn, spawn_blocking};
 use novacron_model::{Error, Result};
 use novacron_pki::{Authority, Purpose};
 use parking_lot::RwLock;
@@ -68,7 +69,7 @@ impl CertificateResolver {
     /// Loads the first certificate, and renews it until the result is dropped.
     pub fn start(source: CertificateSource, served: ServedCertificate) -> Result<Arc<Self>> {
         let (certificate, renewer) = Renewer::new(source, served)?;
-        tokio::spawn(renewer.run());
+        spawn(renewer.run());
         Ok(certificate)
     }
 
@@ -115,7 +116,7 @@ impl Renewer {
     async fn run(mut self) {
         while self.certificate.strong_count() > 0 {
             self.is_rotated |= timeout(CHECK_INTERVAL, self.source.rotated()).await.is_ok();
-            let check = tokio::task::spawn_blocking(move || {
+            let check = spawn_blocking(move || {
                 self.renew_if_due(SystemTime::now());
                 self
             });

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use futures::{SinkExt, StreamExt};
+use novacron_base::task::spawn;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, UnixListener};
 use tokio_tungstenite::tungstenite::Message;
@@ -127,7 +128,7 @@ fn announce(display_name: &str, address: &str, command: &str) -> Result<()> {
 
 async fn serve(session: &Session, path: &str, viewer: impl Stream + 'static) {
     match crate::websocket::open(&session.client, path).await {
-        Ok(guest) => drop(tokio::spawn(relay(viewer, guest))),
+        Ok(guest) => drop(spawn(relay(viewer, guest))),
         Err(failure) => output::note(failure.to_string()),
     }
 }

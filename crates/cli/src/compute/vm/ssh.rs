@@ -9,6 +9,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use clap::Args;
+use novacron_base::task::spawn;
 use novacron_model::compute::guest_access::{ExecStart, STDERR};
 use novacron_model::compute::vm::VmState;
 use novacron_model::{Object, Vm};
@@ -221,7 +222,7 @@ async fn tunnel(listener: TcpListener, program: RemoteProgram) -> Result<()> {
     let (mut from_ssh, mut to_ssh) = connection.into_split();
 
     let (sender, input) = mpsc::channel(1);
-    tokio::spawn(async move {
+    spawn(async move {
         let mut buffer = vec![0; 64 << 10];
         while let Ok(count @ 1..) = from_ssh.read(&mut buffer).await {
             if sender.send(Ok(buffer[..count].to_vec())).await.is_err() {

@@ -8,6 +8,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use novacron_base::process::Process;
+use novacron_base::task::spawn;
 use novacron_driver::Forward;
 use novacron_model::network::Cidr;
 use novacron_model::{Error, Result};
@@ -96,7 +97,7 @@ pub(super) async fn start(
         return Err(failed(io::Error::other(log.lines().last().unwrap_or("no response"))));
     }
 
-    tokio::spawn(async move { child.wait().await });
+    spawn(async move { child.wait().await });
     change_forwards(dir, nic, &[], forwards).await
 }
 

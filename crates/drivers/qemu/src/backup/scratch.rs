@@ -13,6 +13,7 @@ use std::path::{self, Path};
 use std::sync::Arc;
 use std::time::Duration;
 
+use novacron_base::task::spawn;
 use novacron_driver::backup::CaptureDisk;
 use novacron_model::storage::encryption::VolumeKey;
 use novacron_model::{Bytes, Code, Error, Result};
@@ -132,7 +133,7 @@ impl QemuHypervisor {
             guest.add_scratch_image(&path, window, key.as_ref()).await?;
         }
 
-        tokio::spawn(Arc::clone(guest).keep_growing_windows(windows, claim_mib, released));
+        spawn(Arc::clone(guest).keep_growing_windows(windows, claim_mib, released));
         Ok(())
     }
 

@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use std::process::Stdio;
 
 use futures::FutureExt;
+use novacron_base::task::{spawn, spawn_blocking};
 use novacron_driver::backup::BackupServer;
 use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::{Error, Result};
@@ -102,7 +103,7 @@ impl QemuHypervisor {
         }
 
         tracing::info!(%volume, pid = child.id(), "started a backup's NBD server");
-        tokio::spawn(supervise(child, volume, self.shared.cgroups.clone()));
+        spawn(supervise(child, volume, self.shared.cgroups.clone()));
         Ok(())
     }
 
@@ -123,7 +124,7 @@ async fn supervise(mut server: Child, volume: Uuid, cgroups: Cgroups) {
         // The child has not been reaped, so its pid cannot have been reused.
         let cgroups = cgroups.clone();
         let add = move || cgroups.add_process(volume, pid, || true);
-        drop(tokio::task::spawn_blocking(add).await);
+        drop(spawn_blocking(add).await);
     }
 
     if let Ok(status) = server.wait().await {

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use novacron_base::Backoff;
+use novacron_base::task::spawn;
 use novacron_model::compute::guest_access::{ExecItem, STDERR, STDOUT};
 use novacron_model::{Error, Result};
 use serde_json::json;
@@ -93,7 +94,7 @@ impl Spool {
         };
 
         let Err(error) = spool.launch().await else { return Ok(spool) };
-        tokio::spawn(async move {
+        spawn(async move {
             // The first error is the one to report.
             let _ = spool.guest.run_program(&script(r#"rm -rf "$1""#, &[&spool.directory])).await;
             spool.close().await;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use novacron_base::task::spawn;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
@@ -35,7 +36,7 @@ impl Guest {
         }
 
         let guest = Arc::clone(self);
-        tokio::spawn(async move {
+        spawn(async move {
             guest.online_memory().await;
 
             // Only a hot-plugged CPU has an id in its path.

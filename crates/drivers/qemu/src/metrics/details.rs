@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use novacron_base::task::spawn;
 use novacron_model::monitoring::details::{DiskDetails, GuestDetails, GuestMemory, NicDetails};
 use novacron_model::monitoring::metrics::{Counters, NetworkCounters};
 use novacron_model::units::Bytes;
@@ -98,7 +99,7 @@ impl Guest {
         let guard = tokio::time::timeout(QUERY_TIMEOUT / 4, lock).await.ok()?;
 
         // Use a separate task: cancelling a half-written command would corrupt the QMP connection.
-        let query = tokio::spawn(async move {
+        let query = spawn(async move {
             let _guard = guard;
             self.exited.run_until_cancelled(self.query_details()).await
         });

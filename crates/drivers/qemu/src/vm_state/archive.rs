@@ -9,6 +9,7 @@ use async_trait::async_trait;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use novacron_base::file::AtomicFile;
+use novacron_base::task::spawn_blocking;
 use novacron_driver::{FirmwareState, still_running};
 use novacron_model::compute::vm::firmware_state::SecureBootCertificate;
 use novacron_model::{Code, Error, Result};
@@ -28,7 +29,7 @@ const COMPRESSION_LEVEL: i32 = 3;
 impl FirmwareState for QemuHypervisor {
     async fn read(&self, uid: Uuid) -> Result<Option<Vec<u8>>> {
         let dir = VmStateDir::new(&self.shared.config.data_dir, uid);
-        let packed = tokio::task::spawn_blocking(move || dir.pack()).await;
+        let packed = spawn_blocking(move || dir.pack()).await;
         packed.unwrap_or_else(|error| Err(Error::internal(error.to_string())))
     }
 

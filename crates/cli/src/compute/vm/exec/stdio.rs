@@ -3,6 +3,7 @@
 use std::io::{self, IsTerminal, Read, Write};
 use std::time::{Duration, Instant};
 
+use novacron_base::task::spawn_blocking;
 use novacron_model::compute::guest_access::STDERR;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc::{self, Receiver, Sender};
@@ -55,7 +56,7 @@ pub fn input(is_wanted: bool) -> Receiver<Result<Vec<u8>>> {
 
 /// Writes a program's output. It blocks another thread, so that signals are still passed on.
 pub async fn write(stream: u8, bytes: Vec<u8>) -> Result<()> {
-    let written = tokio::task::spawn_blocking(move || {
+    let written = spawn_blocking(move || {
         if stream == STDERR { Ok(io::stderr().write_all(&bytes)?) } else { output::bytes(&bytes) }
     });
     written.await.map_err(|error| Failure::failed(format!("cannot write the output: {error}")))?
