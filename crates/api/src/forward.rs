@@ -239,5 +239,5 @@ pub(crate) fn caller_header(caller: &Caller) -> Result<HeaderValue> {
 /// The caller on whose behalf a member forwarded the request.
 pub fn caller_of(request: &Request) -> Option<Caller> {
     let json = STANDARD.decode(request.headers().get(CALLER)?).ok()?;
-    serde_json::from_slice(&json).ok()
+    novacron_model::json::from_bytes(&json).ok()
 }

@@ -142,6 +142,6 @@ impl Member {
         if !status.is_success() {
             return Err(Error::unavailable(String::from_utf8_lossy(&body)));
         }
-        serde_json::from_slice(&body).map_err(internal)
+        novacron_model::json::from_bytes(&body).map_err(internal)
     }
 }

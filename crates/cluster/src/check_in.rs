@@ -160,7 +160,7 @@ async fn send_check_in(
     let body = Limited::new(response.into_body(), BYTES_MAX).collect();
     let body = timeout(REQUEST_TIMEOUT, body).await.ok()?.ok()?.to_bytes();
     // An older release rejects the request, which still proves that it is up.
-    Some(serde_json::from_slice(&body).unwrap_or_default())
+    Some(novacron_model::json::from_bytes(&body).unwrap_or_default())
 }
 
 /// Whether a member was removed and its vote is no longer needed. Numbers are never reused, so a

@@ -251,7 +251,7 @@ async fn send_join_request(request: &JoinRequest, invitation: &JoinString) -> Re
             String::from_utf8_lossy(&body)
         )));
     }
-    serde_json::from_slice(&body).context("cannot parse the cluster's response")
+    novacron_model::json::from_bytes(&body).context("cannot parse the cluster's response")
 }
 
 /// The node's advertised address. The port must be fixed, because the node is not listening yet.

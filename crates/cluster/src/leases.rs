@@ -51,7 +51,7 @@ pub async fn request_renewal(
 
     let body = Limited::new(response.into_body(), BYTES_MAX).collect().await.ok()?;
     // A plain-text error does not parse, and counts as no response.
-    serde_json::from_slice(&body.to_bytes()).ok()
+    novacron_model::json::from_bytes(&body.to_bytes()).ok()
 }
 
 /// The node named in the request, if it belongs to the member number in the caller's certificate.

@@ -188,7 +188,7 @@ impl ReplicaLink {
                 self.post(&peer, path, payload).await.map_err(|error| unavailable(&error))?;
             let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
             let body = body.map_err(|error| unavailable(&error))?.to_bytes();
-            serde_json::from_slice(&body).map_err(|error| unavailable(&error))
+            novacron_model::json::from_bytes(&body).map_err(|error| unavailable(&error))
         };
         timeout(REQUEST_TIMEOUT, exchange).await.map_err(|_| unavailable(&"request timed out"))?
     }
@@ -272,7 +272,7 @@ impl ReplicaLink {
         let response = self.post(peer, COMMIT, request).await?;
         let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
         let body = body.map_err(|error| broken(&error))?.to_bytes();
-        serde_json::from_slice(&body).map_err(|error| broken(&error))
+        novacron_model::json::from_bytes(&body).map_err(|error| broken(&error))
     }
 }
 
@@ -288,7 +288,7 @@ fn decode_patches(body: Incoming) -> BoxStream<'static, Patch> {
             let frame = timeout(IDLE_TIMEOUT, frames.next()).await.ok()??.ok()?;
             let is_heartbeat = frame.is_empty();
             if !is_heartbeat {
-                let patch = serde_json::from_slice(&frame).ok()?;
+                let patch = novacron_model::json::from_bytes(&frame).ok()?;
                 return Some((patch, frames));
             }
         }

@@ -188,7 +188,7 @@ impl ReplicaRpcHandler {
         let body = Limited::new(request.into_body(), REQUEST_BYTES_MAX).collect().await;
         let body = body.map_err(|error| unreadable(&error))?.to_bytes();
         let join: JoinRequest =
-            serde_json::from_slice(&body).map_err(|error| unreadable(&error))?;
+            novacron_model::json::from_bytes(&body).map_err(|error| unreadable(&error))?;
         let key = decode_base64(&join.key).ok_or_else(|| unreadable(&"the key is not base64"))?;
         let key = PublicKey::new(&key)?;
 

@@ -127,7 +127,7 @@ pub async fn serve<F: Future<Output = Result<MemberReport>>>(
     let taken = async {
         let body = Limited::new(body, STEP_BYTES_MAX).collect().await;
         let body = body.map_err(|error| Error::unavailable(display_chain(&*error)))?.to_bytes();
-        let step = serde_json::from_slice(&body).map_err(internal)?;
+        let step = novacron_model::json::from_bytes(&body).map_err(internal)?;
         let report = take(step).await?;
         serde_json::to_vec(&report).map_err(internal)
     };

@@ -101,7 +101,7 @@ fn parse_request<T: DeserializeOwned>(
     number: u64,
     body: &[u8],
 ) -> Result<(Name, T)> {
-    let WorkerRequest { node, payload } = serde_json::from_slice(body)
+    let WorkerRequest { node, payload } = novacron_model::json::from_bytes(body)
         .map_err(|error| Error::invalid("body", format!("invalid worker request: {error}")))?;
 
     check_caller(&member.store()?.snapshot(), node.as_str(), number)?;

@@ -52,7 +52,8 @@ impl Route for SelectRoute {
 
     async fn handle(&self, _: PeerCaller, _: &str, body: Incoming) -> Response<Body> {
         let body = read(body, REQUEST_BYTES_MAX).await;
-        let request = body.and_then(|body| serde_json::from_slice::<SelectRequest>(&body).ok());
+        let request =
+            body.and_then(|body| novacron_model::json::from_bytes::<SelectRequest>(&body).ok());
         let Some(SelectRequest { selections, max_samples, timeout_millis }) = request else {
             return refuse(StatusCode::BAD_REQUEST, "the request is not a metrics selection");
         };
@@ -101,7 +102,7 @@ pub async fn select(
     let body = timeout_at(deadline.into(), read(response.into_body(), RESPONSE_BYTES_MAX)).await;
     let body = body.map_err(|_| timed_out())?;
     let body = body.ok_or_else(|| Error::unavailable("its response is incomplete or too large"))?;
-    if let Ok(error) = serde_json::from_slice::<Error>(&body) {
+    if let Ok(error) = novacron_model::json::from_bytes::<Error>(&body) {
         return Err(error);
     }
     Selected::decode_all(&body).map_err(convert)

@@ -1,9 +1,9 @@
-//! Parses JSON that users supply. A duplicate key is an error, where `serde_json` would silently
-//! keep the last value.
+//! Parses and decodes JSON. In what users supply, a duplicate key is an error, where
+//! `serde_json` would silently keep the last value.
 
 use std::fmt;
 
-use serde::de::{self, Deserialize, Deserializer, MapAccess, SeqAccess};
+use serde::de::{self, Deserialize, DeserializeOwned, Deserializer, MapAccess, SeqAccess};
 use serde_json::{Map, Value};
 
 use crate::text::excerpt;
@@ -14,6 +14,12 @@ mod reader;
 /// Parses one document.
 pub fn parse(text: &str) -> Result<Value, serde_json::Error> {
     serde_json::from_str::<UniqueKeys>(text).map(|document| document.0)
+}
+
+/// Like [`serde_json::from_slice`], for messages and files of our own that contain model types.
+/// It reads them as text, because their decoders for text are compiled already.
+pub fn from_bytes<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, serde_json::Error> {
+    serde_json::from_str(str::from_utf8(bytes).map_err(de::Error::custom)?)
 }
 
 /// A value of any self-describing format in which no mapping repeats a key.

@@ -102,7 +102,7 @@ impl LocalMeasurer {
         if !status.is_success() {
             return Err(failed(&String::from_utf8_lossy(&body)));
         }
-        serde_json::from_slice(&body).map_err(|error| failed(&error))
+        novacron_model::json::from_bytes(&body).map_err(|error| failed(&error))
     }
 
     async fn measure_self(&self) -> Result<MemberMeasurements> {

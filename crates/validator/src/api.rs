@@ -46,9 +46,9 @@ pub fn path<K: Kind>(project: &str, name: &str) -> String {
     format!("{}/{}", collection::<K>(project), segment(name))
 }
 
-pub fn decode<T: DeserializeOwned>(value: Value) -> Result<T> {
-    serde_json::from_value(value)
-        .map_err(|error| Failure::failed(format!("the API's response is invalid: {error}")))
+pub fn decode<T: DeserializeOwned>(value: &Value) -> Result<T> {
+    let invalid = |reason| Failure::failed(format!("the API's response is invalid: {reason}"));
+    Ok(novacron_model::json::read(value).map_err(|error| invalid(error.message))?.value)
 }
 
 impl Api {
@@ -68,7 +68,7 @@ impl Api {
         loop {
             match self.send(ApiRequest::get(path)).await {
                 Err(failure) if failure.is_unreachable() => wait.retry(failure).await?,
-                response => return decode(response?.value),
+                response => return decode(&response?.value),
             }
         }
     }

@@ -131,7 +131,7 @@ impl<'a> Guest<'a> {
         let body = json!({"argv": argv, "timeout": SCRIPT_TIMEOUT_SECONDS});
         let exec = format!("{}/exec", path::<Vm>(self.validator.project(), &self.name));
         let response = self.validator.api.send(ApiRequest::post(exec, &body)).await?;
-        let result: ExecResult = decode(response.value)?;
+        let result: ExecResult = decode(&response.value)?;
 
         let text = |encoded: &str| {
             let bytes = STANDARD.decode(encoded).unwrap_or_default();

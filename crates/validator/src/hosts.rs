@@ -30,7 +30,7 @@ pub async fn check(validator: &Validator, report: &mut Report<'_>) -> Result<()>
         let name = member.name();
         let request = ApiRequest::get(format!("{}/measurements", path::<Member>(CLUSTER, name)));
         match validator.api.send(request).await {
-            Ok(response) => measured.push((name.to_owned(), decode(response.value)?)),
+            Ok(response) => measured.push((name.to_owned(), decode(&response.value)?)),
             Err(failure) => {
                 let remedy = "check its daemon, and the MTU of its link to the other nodes";
                 report.fail_with("links", format!("\"{name}\" was not measured"), &failure, remedy);

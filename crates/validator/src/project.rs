@@ -70,7 +70,7 @@ async fn copy_image(validator: &Validator, image: &Name) -> Result<()> {
 
     let accept = json!({"uid": source.meta.uid, "name": IMAGE});
     let accept = ApiRequest::post(format!("/v1/projects/{project}/shared-images/accept"), &accept);
-    let accepted: AcceptedShare = decode(api.send(accept).await?.value)?;
+    let accepted: AcceptedShare = decode(&api.send(accept).await?.value)?;
     for task in accepted.tasks {
         api.wait_for_task(project, &task.to_string()).await?;
     }

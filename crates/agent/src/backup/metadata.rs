@@ -47,7 +47,7 @@ impl Metadata {
 
 pub(super) async fn definition(namespace: &Namespace, id: &str) -> Result<VmDefinition> {
     let json = namespace.attachment(id, DEFINITION).await.map_err(engine_error)?;
-    serde_json::from_slice(&json).map_err(|error| undecodable(id, &error))
+    novacron_model::json::from_bytes(&json).map_err(|error| undecodable(id, &error))
 }
 
 /// The end of a backup's lock. The manifest cannot have it, because each copy has its own.

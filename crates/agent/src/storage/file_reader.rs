@@ -86,7 +86,7 @@ impl Reader {
             limited.read_until(b'\n', &mut line).await.map_err(|_| reader_failed())?;
 
             // A line that the limit or the process's exit has cut short fails to parse.
-            match serde_json::from_slice(&line).map_err(|_| reader_failed())? {
+            match novacron_model::json::from_bytes(&line).map_err(|_| reader_failed())? {
                 Message::Read { length, .. } | Message::Data { length }
                     if length > CHUNK_BYTES_MAX =>
                 {

@@ -91,7 +91,7 @@ async fn collect(api: &Api, id: u128) -> Trace {
 async fn fetch(api: &Api, node: &str, path: &str) -> Option<Vec<TraceSpan>> {
     let body = get_from_node(&*api.config.nodes, node, recorder::node(), path);
     let body = tokio::time::timeout(NODE_TIMEOUT, body).await.ok()?.ok()?;
-    let spans = serde_json::from_slice::<Trace>(&body).ok()?.spans.into_iter();
+    let spans = novacron_model::json::from_bytes::<Trace>(&body).ok()?.spans.into_iter();
 
     // A worker is not trusted to name itself.
     let named = spans.map(|span| TraceSpan { node: node.to_owned(), ..span });

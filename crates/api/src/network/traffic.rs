@@ -62,5 +62,6 @@ async fn fetch(call: RequestContext) -> ApiResult<Traffic> {
         query.log_limit
     );
     let body = crate::nodes::get_from_node(nodes, node.as_str(), node.as_str(), &path).await?;
-    Ok(serde_json::from_slice(&body).map_err(|error| Error::internal(error.to_string()))?)
+    Ok(novacron_model::json::from_bytes(&body)
+        .map_err(|error| Error::internal(error.to_string()))?)
 }

@@ -289,9 +289,9 @@ impl Feed {
         let task = rendered.value().unwrap_or_default();
         let is_running = task["status"]["outcome"].is_null();
 
-        if is_running && let Ok(spec) = serde_json::from_value::<TaskSpec>(task["spec"].clone()) {
+        if is_running && let Ok(spec) = novacron_model::json::read::<TaskSpec>(&task["spec"]) {
             let last_sent = task["status"]["live"].clone();
-            self.running.insert(rendered.meta.name.clone(), (spec, last_sent));
+            self.running.insert(rendered.meta.name.clone(), (spec.value, last_sent));
         } else {
             self.running.remove(&rendered.meta.name);
         }

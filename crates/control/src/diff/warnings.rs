@@ -4,7 +4,8 @@ use novacron_model::compute::vm::cloud_init::user_data::header_warning;
 use novacron_model::compute::vm::{Nic, Placement};
 use novacron_model::identity::grant::GrantSpec;
 use novacron_model::network::security_group::{IpProtocol, SecurityGroupSpec, TrafficDirection};
-use novacron_model::{Kind, KindId, Object, Volume};
+use novacron_model::{Kind, KindId, Object, Volume, json};
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 /// The warnings about an object in the form that the API returns, which may be that of a dry run.
@@ -35,9 +36,8 @@ pub fn warnings(kind: KindId, object: &Value) -> Vec<String> {
 /// The warnings about what an update takes from a VM's NICs. A declared list replaces the stored
 /// one, so it also resets what an import, a template or another tool has set.
 pub fn nic_warnings(current: &Value, planned: &Value) -> Vec<String> {
-    let [before, after] = [current, planned].map(|vm| {
-        serde_json::from_value::<Vec<Nic>>(vm["spec"]["nics"].clone()).unwrap_or_default()
-    });
+    let [before, after] =
+        [current, planned].map(|vm| decode::<Vec<Nic>>(&vm["spec"]["nics"]).unwrap_or_default());
 
     let mut found = Vec::new();
     for (position, new) in after.iter().enumerate() {
@@ -72,8 +72,12 @@ fn unplaced_vm(vm: &Value) -> Option<String> {
     })
 }
 
+fn decode<T: DeserializeOwned>(value: &Value) -> Option<T> {
+    json::read(value).ok().map(|decoded| decoded.value)
+}
+
 fn system_wide_grant(spec: &Value) -> Option<String> {
-    let grant: GrantSpec = serde_json::from_value(spec.clone()).ok()?;
+    let grant: GrantSpec = decode(spec)?;
     if grant.project.is_some() || grant.organization.is_some() {
         return None;
     }
@@ -85,7 +89,7 @@ fn system_wide_grant(spec: &Value) -> Option<String> {
 
 /// A tool that drops misspelt keys leaves such a rule. Stating the source shows that it is meant.
 fn open_rules(spec: &Value) -> Vec<String> {
-    let Ok(group) = serde_json::from_value::<SecurityGroupSpec>(spec.clone()) else {
+    let Some(group) = decode::<SecurityGroupSpec>(spec) else {
         return Vec::new();
     };
 
@@ -106,7 +110,7 @@ fn open_rules(spec: &Value) -> Vec<String> {
 
 /// A dry run has no status, so its warnings are derived here.
 fn volume_warnings(object: &Value) -> Vec<String> {
-    let Ok(mut volume) = serde_json::from_value::<Object<Volume>>(object.clone()) else {
+    let Some(mut volume) = decode::<Object<Volume>>(object) else {
         return Vec::new();
     };
     Volume::summarize(&volume.meta, &volume.spec, &mut volume.status);

@@ -276,7 +276,7 @@ impl HostDirectory {
         let response = self.member.peers.request(node, Method::GET, &path, full("")).await.ok()?;
         let body = Limited::new(response.into_body(), FACTS_BYTES_MAX).collect().await.ok()?;
         let received = clock::now();
-        let facts: Facts = serde_json::from_slice(&body.to_bytes()).ok()?;
+        let facts: Facts = novacron_model::json::from_bytes(&body.to_bytes()).ok()?;
 
         // The member is assumed to have read its clock halfway through the round trip.
         if let Some(time) = facts.time

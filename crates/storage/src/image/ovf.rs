@@ -87,8 +87,8 @@ impl Ovf {
             "disks": disks.collect::<Vec<_>>(),
             "nics": nics.collect::<Vec<_>>(),
         });
-        serde_json::from_value(machine)
-            .map_err(|error| invalid("the definition", &error.to_string()))
+        let decoded = novacron_model::json::read(&machine);
+        Ok(decoded.map_err(|error| invalid("the definition", &error.message))?.value)
     }
 }
 

@@ -206,7 +206,7 @@ pub fn received_source(staging: &Path) -> Result<Option<ReceivedSource>> {
 
     let text = fs::read(&path).map_err(io_error::at(&path, "read"))?;
     let damaged = |error| Error::internal(format!("{} is damaged: {error}", path.display()));
-    let received: ReceivedSource = serde_json::from_slice(&text).map_err(damaged)?;
+    let received: ReceivedSource = novacron_model::json::from_bytes(&text).map_err(damaged)?;
 
     // A source that was never synced may have lost data when the host restarted.
     let is_intact = received.boot.as_deref().is_none_or(boot::is_now);

@@ -72,7 +72,7 @@ impl ImageFiles {
     pub(super) fn read(dir: &Path) -> Result<Self> {
         let path = dir.join(FILE);
         let text = fs::read(&path).map_err(io_error::at(&path, "read"))?;
-        let record: Record = serde_json::from_slice(&text).map_err(|error| {
+        let record: Record = novacron_model::json::from_bytes(&text).map_err(|error| {
             Error::internal(format!("{} is damaged: {error}", path.display()))
                 .hint("remove the image and import it again")
         })?;

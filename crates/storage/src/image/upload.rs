@@ -193,7 +193,7 @@ impl State {
 
         let text = fs::read(&path).map_err(io_error::at(&path, "read"))?;
         // Treat an unparsable state as missing: the upload restarts.
-        Ok(serde_json::from_slice(&text).ok())
+        Ok(novacron_model::json::from_bytes(&text).ok())
     }
 
     /// Bytes that can be relied on.

@@ -18,7 +18,7 @@ pub(crate) async fn write_json(
 pub(crate) async fn read_json<T: DeserializeOwned>(
     from: &mut (impl AsyncRead + Unpin),
 ) -> io::Result<T> {
-    Ok(serde_json::from_slice(&read_frame(from).await?)?)
+    Ok(novacron_model::json::from_bytes(&read_frame(from).await?)?)
 }
 
 /// Writes the length, then the bytes.
