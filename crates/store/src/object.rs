@@ -199,14 +199,27 @@ pub fn put_section<T: Serialize + DeserializeOwned>(
     index: Vec<(String, String)>,
 ) -> Result<()> {
     let key = Key::from(key::section(object, section));
-    let wanted = to_value(value)?;
+    let known_fields = |record: &Record| decode::<T>(record).and_then(|read| to_value(&read));
+    merge_section(txn, state, key, to_value(value)?, known_fields, index)
+}
+
+/// The part of [`put_section`] that is the same for all types. `known_fields` gives a record as
+/// this version would write it.
+fn merge_section(
+    txn: &mut Txn,
+    state: &Snapshot,
+    key: Key,
+    wanted: Value,
+    known_fields: fn(&Record) -> Result<Value>,
+    index: Vec<(String, String)>,
+) -> Result<()> {
     let Some(record) = state.get(key.as_str()) else {
         return put_value(txn, key, &wanted, index);
     };
 
     let mut stored: Value = decode(record)?;
-    match decode::<T>(record) {
-        Ok(read) => apply_difference(&mut stored, &to_value(&read)?, &wanted),
+    match known_fields(record) {
+        Ok(read) => apply_difference(&mut stored, &read, &wanted),
         // Without a decoded value, known fields cannot be told from unknown ones.
         Err(_) => stored = wanted,
     }

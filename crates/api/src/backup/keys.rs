@@ -54,7 +54,7 @@ pub fn preview_create(
 ) -> ApiResult<RenderedObject> {
     let draft = parse_draft(body)?;
     let target = Target { project, name: &draft.meta.name };
-    dry_run::preview::<BackupKey>(api, state, caller, "create", target, |request| {
+    dry_run::preview::<BackupKey>(api, state, caller, "create", target, &mut |request| {
         admit_key(request, &draft)
     })
 }

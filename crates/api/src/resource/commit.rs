@@ -46,7 +46,8 @@ pub(super) fn missing_result_error() -> Error {
     Error::internal("admission did not run")
 }
 
-async fn commit(
+/// Like [`admitted`], for an admission without a value.
+pub(super) async fn commit(
     api: &Api,
     caller: &Caller,
     audited: AuditedAction<'_>,

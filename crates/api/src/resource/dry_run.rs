@@ -3,7 +3,7 @@
 use std::any::Any;
 
 use novacron_control::compute::scheduler;
-use novacron_control::{Admitted, Request, Resource, commit_error};
+use novacron_control::{Admitted, Resource, commit_error};
 use novacron_model::{Object, Vm, key};
 use novacron_store::Snapshot;
 
@@ -21,7 +21,7 @@ pub fn preview<K: Resource>(
     caller: &Caller,
     verb: &str,
     target: Target<'_>,
-    mut admit: impl FnMut(&mut Request<'_>) -> ApiResult<Admitted> + Send,
+    admit: &mut commit::Admit<'_>,
 ) -> ApiResult<RenderedObject> {
     let audited = AuditedAction::on::<K>(verb, target.name);
     let mut rendered = None;

@@ -78,7 +78,7 @@ impl<K: Resource> Operations for Typed<K> {
         let name = draft_name::<K>(&mut body)?;
         let entries = catalogue_if_named(api, &body).await;
         let target = Target { project, name: &name };
-        dry_run::preview::<K>(api, state, caller, "create", target, |request| {
+        dry_run::preview::<K>(api, state, caller, "create", target, &mut |request| {
             admit_draft::<K>(request, &body, entries.as_deref())
         })
     }
@@ -92,12 +92,19 @@ impl<K: Resource> Operations for Typed<K> {
         if_match: &IfMatch,
     ) -> ApiResult<RenderedObject> {
         self.check_name(target.name)?;
-        dry_run::preview::<K>(api, &api.store.snapshot(), caller, "update", target, |request| {
-            let old = expect::<K>(request, target.name)?;
-            if_match.check(&old)?;
-            // This dry run is not audited, so it must not show whether a secret is the stored one.
-            Ok(K::update(request, &old, patch::apply(&old, wanted)?)?)
-        })
+        dry_run::preview::<K>(
+            api,
+            &api.store.snapshot(),
+            caller,
+            "update",
+            target,
+            &mut |request| {
+                let old = expect::<K>(request, target.name)?;
+                if_match.check(&old)?;
+                // This dry run is not audited, so it must not show whether a secret is the stored one.
+                Ok(K::update(request, &old, patch::apply(&old, wanted)?)?)
+            },
+        )
     }
 
     async fn patch(
@@ -111,11 +118,11 @@ impl<K: Resource> Operations for Typed<K> {
         self.check_name(target.name)?;
 
         let audited = AuditedAction::on::<K>("update", target.name);
-        let ((), task) = commit::admitted(api, caller, audited, target.project, |request| {
+        let task = commit::commit(api, caller, audited, target.project, &mut |request| {
             let old = expect::<K>(request, target.name)?;
             if_match.check(&old)?;
             let new = patch::apply(&old, wanted)?;
-            Ok((secrets::admit_update(api, request, &old, new)?, ()))
+            Ok(secrets::admit_update(api, request, &old, new)?)
         })
         .await?;
 
@@ -136,10 +143,10 @@ impl<K: Resource> Operations for Typed<K> {
         self.check_name(target.name)?;
 
         let audited = AuditedAction::on::<K>("delete", target.name);
-        let ((), task) = commit::admitted(api, caller, audited, target.project, |request| {
+        let task = commit::commit(api, caller, audited, target.project, &mut |request| {
             let old = expect::<K>(request, target.name)?;
             if_match.check(&old)?;
-            Ok((K::delete(request, &old, options)?, ()))
+            Ok(K::delete(request, &old, options)?)
         })
         .await?;
         Ok(task.map_or(Deleted::Gone, Deleted::Task))
@@ -219,6 +226,27 @@ pub async fn create_from<K: Resource>(
     mut admit: impl FnMut(&mut Request<'_>) -> ApiResult<novacron_control::Admitted> + Send,
 ) -> ApiResult<Written> {
     let audited = AuditedAction::on::<K>("create", &name);
+    let key_in = |scope| key::object::<K>(scope, &name);
+    let (object_key, task) =
+        commit_once(api, caller, audited, project, idempotency, &key_in, &mut admit).await?;
+
+    let state = api.store.snapshot();
+    let object = object::by_key::<K>(&state, &object_key)?
+        .ok_or_else(|| Error::conflict("the object was created and has since been deleted"))?;
+    Ok(Written { rendered: render(api, &state, object)?, task })
+}
+
+/// Commits a creation unless its idempotency key has one, and returns the object's key and task.
+/// `key_in` gives the new object's key in a project.
+async fn commit_once(
+    api: &Api,
+    caller: &Caller,
+    audited: AuditedAction<'_>,
+    project: Option<&str>,
+    idempotency: Option<Claim>,
+    key_in: &(dyn Fn(Option<Uuid>) -> String + Sync),
+    admit: &mut commit::Admit<'_>,
+) -> ApiResult<(String, Option<Uuid>)> {
     let (earlier, task) = commit::admitted(api, caller, audited, project, |request| {
         if let Some(claim) = &idempotency
             && let Some(earlier) = idempotency::earlier(request.state, claim, request.now)?
@@ -229,8 +257,7 @@ pub async fn create_from<K: Resource>(
         // The key is recorded in the same transaction, so a retry cannot create a second object.
         let mut admitted = admit(request)?;
         if let Some(claim) = &idempotency {
-            let scope = request.project.map(|project| project.meta.uid);
-            let object_key = key::object::<K>(scope, &name);
+            let object_key = key_in(request.project.map(|project| project.meta.uid));
             let record = idempotency::record(claim, &object_key, &admitted, request.now);
             idempotency::remember(request.state, claim, &record, &mut admitted.txn)?;
         }
@@ -238,14 +265,10 @@ pub async fn create_from<K: Resource>(
     })
     .await?;
 
-    let state = api.store.snapshot();
-    let (object_key, task) = match earlier {
+    Ok(match earlier {
         Some(earlier) => (earlier.object_key, earlier.task),
-        None => (key::object::<K>(super::scope_uid(&state, project)?, &name), task),
-    };
-    let object = object::by_key::<K>(&state, &object_key)?
-        .ok_or_else(|| Error::conflict("the object was created and has since been deleted"))?;
-    Ok(Written { rendered: render(api, &state, object)?, task })
+        None => (key_in(super::scope_uid(&api.store.snapshot(), project)?), task),
+    })
 }
 
 fn expect<K: Resource>(request: &Request<'_>, name: &str) -> ApiResult<Object<K>> {

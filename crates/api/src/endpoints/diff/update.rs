@@ -154,7 +154,7 @@ fn admit<K: Resource>(
     let object_key = key::object::<K>(resource::scope_uid(state, target.project)?, target.name);
 
     let mut written = None;
-    let planned = dry_run::preview::<K>(api, state, caller, "update", target, |request| {
+    let planned = dry_run::preview::<K>(api, state, caller, "update", target, &mut |request| {
         let admitted = secrets::admit_update(api, request, &old, patch::apply(&old, body)?)?;
         written = dry_run::written_object::<K>(&admitted, &object_key)?;
         Ok(admitted)
