@@ -7,6 +7,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use self::column::ColumnFormat;
 use crate::client::text::one_line;
 use crate::decode::{decode, object_name};
 use crate::failure::Failure;
@@ -24,7 +25,7 @@ pub fn list<T>(columns: &[Column<T>], objects: &[T], now: Time) -> String {
     let layout = Layout::current();
     let columns = listed(columns, layout.is_wide);
     let rows = objects.iter().map(|object| cells(&columns, object, now)).collect();
-    render(columns, rows, layout)
+    render(formats(&columns), rows, layout)
 }
 
 /// Like [`list`], for objects as the API sent them. One that does not decode causes a warning on
@@ -37,13 +38,13 @@ pub fn list_json<T: DeserializeOwned>(
     let layout = Layout::current();
     let columns = listed(columns, layout.is_wide);
     let rows = objects.iter().map(|object| json_cells(&columns, object, now)).collect();
-    render(columns, rows, layout)
+    render(formats(&columns), rows, layout)
 }
 
 /// Like [`list_json`], as CSV. It has the same columns whatever the rows hold.
 pub fn csv<T: DeserializeOwned>(columns: &[Column<T>], objects: &[Value], now: Time) -> String {
     let columns = listed(columns, true);
-    let mut records = vec![output::csv::record(columns.iter().map(|column| column.title))];
+    let mut records = vec![output::csv::record(columns.iter().map(|column| column.format.title))];
     for object in objects {
         let row = json_cells(&columns, object, now);
         let values = row.iter().map(|cell| if cell == NONE { "" } else { cell.as_str() });
@@ -62,7 +63,8 @@ fn json_cells<T: DeserializeOwned>(
         Err(failure) => {
             warn_undecodable(object, &failure);
             let mut row = vec![UNKNOWN.to_owned(); columns.len()];
-            let position = columns.iter().position(|column| column.title == "Name").unwrap_or(0);
+            let position =
+                columns.iter().position(|column| column.format.title == "Name").unwrap_or(0);
             if let (Some(cell), Some(name)) = (row.get_mut(position), object_name(object)) {
                 name.clone_into(cell);
             }
@@ -79,15 +81,22 @@ pub fn warn_undecodable(object: &Value, failure: &Failure) {
 }
 
 fn listed<T>(columns: &[Column<T>], is_wide: bool) -> Vec<&Column<T>> {
-    columns.iter().filter(|column| column.listed || (is_wide && column.wide)).collect()
+    columns
+        .iter()
+        .filter(|column| column.format.listed || (is_wide && column.format.wide))
+        .collect()
+}
+
+fn formats<T>(columns: &[&Column<T>]) -> Vec<ColumnFormat> {
+    columns.iter().map(|column| column.format).collect()
 }
 
 fn cells<T>(columns: &[&Column<T>], object: &T, now: Time) -> Vec<String> {
-    columns.iter().map(|column| one_line(&column.format(object, now))).collect()
+    columns.iter().map(|column| one_line(&column.cell(object, now))).collect()
 }
 
 /// Formats a table with one line for each row.
-fn render<T>(mut columns: Vec<&Column<T>>, mut rows: Vec<Vec<String>>, layout: Layout) -> String {
+fn render(mut columns: Vec<ColumnFormat>, mut rows: Vec<Vec<String>>, layout: Layout) -> String {
     // A column that has its usual value in every row is left out.
     for index in (0..columns.len()).rev() {
         if columns[index].usual.is_some_and(|usual| rows.iter().all(|row| row[index] == usual)) {
@@ -127,7 +136,7 @@ fn render<T>(mut columns: Vec<&Column<T>>, mut rows: Vec<Vec<String>>, layout: L
 }
 
 /// Removes the [`Column::below_row`], if there is one, and returns the text to append to each row.
-fn take_notes<T>(columns: &mut Vec<&Column<T>>, rows: &mut [Vec<String>]) -> Vec<String> {
+fn take_notes(columns: &mut Vec<ColumnFormat>, rows: &mut [Vec<String>]) -> Vec<String> {
     let Some(n) = columns.iter().position(|column| column.below_row) else { return Vec::new() };
     let title = columns.remove(n).title;
     let note = |row: &mut Vec<String>| match row.remove(n).as_str() {
@@ -140,11 +149,11 @@ fn take_notes<T>(columns: &mut Vec<&Column<T>>, rows: &mut [Vec<String>]) -> Vec
 /// The detail view of one object, one field per line. Empty fields are omitted.
 pub fn detail_view<T>(columns: &[Column<T>], object: &T, now: Time) -> String {
     let mut fields: Vec<(&str, String)> = Vec::new();
-    for column in columns.iter().filter(|column| column.detailed) {
-        let value = column.format(object, now);
-        let is_usual = column.usual == Some(value.as_str());
+    for column in columns.iter().filter(|column| column.format.detailed) {
+        let value = column.cell(object, now);
+        let is_usual = column.format.usual == Some(value.as_str());
         if !is_usual && !value.is_empty() && value != NONE {
-            fields.push((column.title, value));
+            fields.push((column.format.title, value));
         }
     }
 
@@ -247,7 +256,7 @@ mod tests {
     fn on_terminal(width: usize) -> String {
         let columns = listed(COLUMNS, false);
         let rows = objects().iter().map(|row| cells(&columns, row, Time(3_600_000))).collect();
-        render(columns, rows, Layout { width: Some(width), is_wide: false })
+        render(formats(&columns), rows, Layout { width: Some(width), is_wide: false })
     }
 
     #[test]

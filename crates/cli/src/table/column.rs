@@ -6,8 +6,14 @@ use super::{NONE, duration, text};
 
 /// One field of a `T`, shown in lists, in the detail view or in both.
 pub struct Column<T> {
-    pub(super) title: &'static str,
+    pub(super) format: ColumnFormat,
     cell: Cell<T>,
+}
+
+/// Where and how a column is shown. The code that lays out a table needs only this.
+#[derive(Clone, Copy)]
+pub(super) struct ColumnFormat {
+    pub(super) title: &'static str,
     pub(super) listed: bool,
     /// Listed with `-o wide` and `-o csv`, even if not otherwise.
     pub(super) wide: bool,
@@ -44,16 +50,16 @@ impl<T> Clone for Cell<T> {
 
 impl<T> Column<T> {
     const fn of(title: &'static str, cell: Cell<T>) -> Self {
-        Self {
+        let format = ColumnFormat {
             title,
-            cell,
             listed: true,
             wide: false,
             detailed: true,
             right_aligned: false,
             below_row: false,
             usual: None,
-        }
+        };
+        Self { format, cell }
     }
 
     /// A column shown in lists and in the detail view.
@@ -63,18 +69,24 @@ impl<T> Column<T> {
 
     /// Like [`Column::new`], but omitted if every row has the value `usual`.
     pub const fn unless(title: &'static str, usual: &'static str, cell: fn(&T) -> String) -> Self {
-        Self { usual: Some(usual), ..Self::new(title, cell) }
+        let mut column = Self::new(title, cell);
+        column.format.usual = Some(usual);
+        column
     }
 
     /// Like [`Column::new`], but right-aligned in lists, for numbers and sizes.
     pub const fn number(title: &'static str, cell: fn(&T) -> String) -> Self {
-        Self { right_aligned: true, ..Self::new(title, cell) }
+        let mut column = Self::new(title, cell);
+        column.format.right_aligned = true;
+        column
     }
 
     /// Like [`Column::new`], for text that must not be cut. A list shows it below its row, and has
     /// at most one such column.
     pub const fn below_row(title: &'static str, cell: fn(&T) -> String) -> Self {
-        Self { below_row: true, ..Self::new(title, cell) }
+        let mut column = Self::new(title, cell);
+        column.format.below_row = true;
+        column
     }
 
     /// Like [`Column::new`], for a cell that depends on the current time.
@@ -84,7 +96,9 @@ impl<T> Column<T> {
 
     /// The time elapsed since a timestamp.
     pub const fn elapsed(title: &'static str, since: fn(&T) -> Option<Time>) -> Self {
-        Self { right_aligned: true, ..Self::of(title, Cell::Elapsed(since)) }
+        let mut column = Self::of(title, Cell::Elapsed(since));
+        column.format.right_aligned = true;
+        column
     }
 
     /// A column shown only in the detail view.
@@ -94,20 +108,25 @@ impl<T> Column<T> {
 
     /// A column shown in the detail view, and in lists with `-o wide` or `-o csv`.
     pub const fn wide(title: &'static str, cell: fn(&T) -> String) -> Self {
-        Self { wide: true, ..Self::detail(title, cell) }
+        let mut column = Self::detail(title, cell);
+        column.format.wide = true;
+        column
     }
 
     /// A column shown only in lists.
     pub const fn list_only(title: &'static str, cell: fn(&T) -> String) -> Self {
-        Self { detailed: false, ..Self::new(title, cell) }
+        let mut column = Self::new(title, cell);
+        column.format.detailed = false;
+        column
     }
 
     /// Restricts a column to the detail view.
-    pub const fn unlisted(self) -> Self {
-        Self { listed: false, ..self }
+    pub const fn unlisted(mut self) -> Self {
+        self.format.listed = false;
+        self
     }
 
-    pub(super) fn format(&self, row: &T, now: Time) -> String {
+    pub(super) fn cell(&self, row: &T, now: Time) -> String {
         match self.cell {
             Cell::Plain(cell) => cell(row),
             Cell::Timed(cell) => cell(row, now),

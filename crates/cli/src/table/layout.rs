@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal};
 use std::sync::OnceLock;
 
-use super::Column;
+use super::column::ColumnFormat;
 use crate::client::environment::variable;
 use crate::globals::Format;
 
@@ -21,7 +21,7 @@ static LAYOUT: OnceLock<Layout> = OnceLock::new();
 pub struct Layout {
     /// In characters; `None` is unlimited.
     pub(super) width: Option<usize>,
-    /// Whether the [`Column::wide`] columns are listed.
+    /// Whether the [`super::Column::wide`] columns are listed.
     pub(super) is_wide: bool,
 }
 
@@ -48,7 +48,7 @@ fn terminal_width() -> Option<usize> {
 }
 
 /// Shortens the widest columns until the rows fit into `width`, or nothing more can be dropped.
-pub(super) fn fit<T>(columns: &[&Column<T>], rows: &mut [Vec<String>], width: usize) {
+pub(super) fn fit(columns: &[ColumnFormat], rows: &mut [Vec<String>], width: usize) {
     let mut widths = Vec::new();
     let mut minimums = Vec::new();
     for (index, column) in columns.iter().enumerate() {

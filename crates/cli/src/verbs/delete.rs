@@ -4,9 +4,9 @@
 use std::fmt::Write;
 
 use clap::Args;
+use novacron_model::ObjectRef;
 use novacron_model::key::display_kind;
 use novacron_model::request::DeletePreview;
-use novacron_model::{Kind, ObjectRef};
 
 use super::batch::BatchResult;
 use super::selector::Selector;
@@ -14,7 +14,7 @@ use crate::args::WaitArgs;
 use crate::client::ApiRequest;
 use crate::decode::decode;
 use crate::failure::Result;
-use crate::resource_kind::ResourceKind;
+use crate::resource_kind::KindNames;
 use crate::session::Session;
 use crate::{output, prompt, task};
 
@@ -41,11 +41,7 @@ pub struct DeleteArgs {
 }
 
 /// Previews the deletions, asks once, and deletes the objects whose preview succeeded.
-pub async fn delete<K: Kind>(
-    session: &Session,
-    noun: &ResourceKind<K>,
-    args: &DeleteArgs,
-) -> Result<()> {
+pub async fn delete(session: &Session, noun: &KindNames, args: &DeleteArgs) -> Result<()> {
     let mut batch = BatchResult::default();
     let mut names = Vec::new();
     for name in &args.selector.names(session, noun).await? {
@@ -76,9 +72,9 @@ pub async fn delete<K: Kind>(
 }
 
 /// Fails if the server would refuse the deletion, so that the user is not asked in vain.
-async fn preview<K: Kind>(
+async fn preview(
     session: &Session,
-    noun: &ResourceKind<K>,
+    noun: &KindNames,
     name: &str,
     args: &DeleteArgs,
 ) -> Result<DeletePreview> {
@@ -90,9 +86,9 @@ async fn preview<K: Kind>(
     }
 }
 
-fn path<K: Kind>(
+fn path(
     session: &Session,
-    noun: &ResourceKind<K>,
+    noun: &KindNames,
     name: &str,
     args: &DeleteArgs,
     dry_run: bool,
@@ -133,6 +129,7 @@ mod tests {
     use novacron_model::Vm;
 
     use super::*;
+    use crate::resource_kind::ResourceKind;
 
     #[test]
     fn preview_lists_deleted_and_kept_objects() {

@@ -5,7 +5,6 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use http::header::IF_MATCH;
-use novacron_model::Kind;
 use novacron_model::diff::{difference, editable};
 use serde_json::{Value, json};
 
@@ -13,12 +12,12 @@ use crate::client::ApiRequest;
 use crate::client::environment::variable;
 use crate::failure::{Failure, Result};
 use crate::output;
-use crate::resource_kind::ResourceKind;
+use crate::resource_kind::KindNames;
 use crate::session::Session;
 use crate::verbs::set::print_pending_changes;
 
 /// Opens the editor; sends the changes as a merge patch that fails if the object has changed.
-pub async fn edit<K: Kind>(session: &Session, noun: &ResourceKind<K>, name: &str) -> Result<()> {
+pub async fn edit(session: &Session, noun: &KindNames, name: &str) -> Result<()> {
     let path = noun.path(&session.project, name);
     let response = session.client.call(ApiRequest::get(&path)).await?;
     let before = editable(&response.value);
@@ -60,7 +59,7 @@ struct Draft {
 }
 
 impl Draft {
-    fn new<K: Kind>(noun: &ResourceKind<K>, name: &str, content: &Value) -> Result<Self> {
+    fn new(noun: &KindNames, name: &str, content: &Value) -> Result<Self> {
         let file = format!("novacron-{}-{}.yaml", noun.kind, uuid::Uuid::new_v4());
         let path = std::env::temp_dir().join(file);
         let mut file =

@@ -10,7 +10,7 @@ use crate::client::path::query;
 use crate::decode::{decode, object_name};
 use crate::failure::{DENIED, NOT_FOUND, Result};
 use crate::output;
-use crate::resource_kind::ResourceKind;
+use crate::resource_kind::{KindNames, ResourceKind};
 use crate::session::Session;
 use crate::table::{self, Column};
 use crate::tenancy::project;
@@ -60,7 +60,8 @@ pub async fn list<K: Kind>(
     noun: &ResourceKind<K>,
     args: &ListArgs,
 ) -> Result<()> {
-    list_matching(session, noun, args, None::<fn(&Object<K>) -> bool>).await
+    let found = fetch_by_project(session, noun, args, &|_| true).await?;
+    print(session, noun, args, merge(session, noun, args, found))
 }
 
 /// Prints the objects that pass `filter`, if there is one. An object that does not decode cannot be
@@ -72,14 +73,14 @@ pub async fn list_matching<K: Kind>(
     filter: Option<impl Fn(&Object<K>) -> bool + Sync>,
 ) -> Result<()> {
     let found = by_project(session, noun, args, filter).await?;
-    print(session, noun, args, merge::<K>(session, args, found))
+    print(session, noun, args, merge(session, noun, args, found))
 }
 
 /// Whether names are sorted for people. JSON and YAML keep the API's order, and so do tasks, whose
 /// IDs are in order of time.
-fn is_natural_order<K: Kind>(session: &Session, args: &ListArgs) -> bool {
+fn is_natural_order(session: &Session, noun: &KindNames, args: &ListArgs) -> bool {
     let is_by_name = args.sort.as_deref().is_none_or(|sort| sort.ends_with("name"));
-    is_by_name && session.has_columns() && K::KIND != Task::KIND
+    is_by_name && session.has_columns() && noun.kind != Task::KIND
 }
 
 /// Fetches the objects that pass `filter`, as one list for each project that `args` covers.
@@ -95,12 +96,20 @@ pub async fn by_project<K: Kind>(
             decode(object).inspect_err(|failure| table::warn_undecodable(object, failure));
         decoded.is_ok_and(|decoded| filter(&decoded))
     };
+    fetch_by_project(session, noun, args, &keep).await
+}
 
+async fn fetch_by_project(
+    session: &Session,
+    noun: &KindNames,
+    args: &ListArgs,
+    keep: &(dyn Fn(&Value) -> bool + Sync),
+) -> Result<Vec<Vec<Value>>> {
     // The first objects in natural order may be on any page.
-    let limit = args.limit.filter(|_| !is_natural_order::<K>(session, args));
+    let limit = args.limit.filter(|_| !is_natural_order(session, noun, args));
     let args = &ListArgs { limit, ..args.clone() };
     if !args.all_projects {
-        let found = fetch_pages(session, &noun.collection(&session.project), args, &keep).await?;
+        let found = fetch_pages(session, &noun.collection(&session.project), args, keep).await?;
         return Ok(vec![found]);
     }
 
@@ -108,7 +117,7 @@ pub async fn by_project<K: Kind>(
     let projects = objects(session, &project::NOUN.collection(""), &every, |_| true).await?;
     let mut lists = Vec::new();
     for name in projects.iter().filter_map(object_name) {
-        match fetch_pages(session, &noun.collection(name), args, &keep).await {
+        match fetch_pages(session, &noun.collection(name), args, keep).await {
             Ok(found) => lists.push(found),
             // The caller may not read this kind there, or the project has just been deleted.
             Err(failure) if [DENIED, NOT_FOUND].contains(&failure.exit) => {}
@@ -119,9 +128,14 @@ pub async fn by_project<K: Kind>(
 }
 
 /// Joins the lists of [`by_project`], and applies the order and the limit across them.
-pub fn merge<K: Kind>(session: &Session, args: &ListArgs, lists: Vec<Vec<Value>>) -> Vec<Value> {
+pub fn merge(
+    session: &Session,
+    noun: &KindNames,
+    args: &ListArgs,
+    lists: Vec<Vec<Value>>,
+) -> Vec<Value> {
     let mut objects: Vec<Value> = lists.into_iter().flatten().collect();
-    let is_natural = is_natural_order::<K>(session, args);
+    let is_natural = is_natural_order(session, noun, args);
     if is_natural || (args.all_projects && args.sort.is_some()) {
         order::sort(&mut objects, args.sort.as_deref(), is_natural);
     }

@@ -1,13 +1,12 @@
 //! Selects the objects that a command acts on, by name or by label.
 
 use clap::Args;
-use novacron_model::Kind;
 use novacron_model::key::display_kind;
 
 use super::list::{self, ListArgs};
 use crate::decode::object_name;
 use crate::failure::{Failure, NOT_FOUND, Result};
-use crate::resource_kind::ResourceKind;
+use crate::resource_kind::KindNames;
 use crate::session::Session;
 
 #[derive(Debug, Clone, Default, Args)]
@@ -31,11 +30,7 @@ impl Selector {
     }
 
     /// Resolves the selection to names. Fails if no object matches.
-    pub async fn names<K: Kind>(
-        &self,
-        session: &Session,
-        noun: &ResourceKind<K>,
-    ) -> Result<Vec<String>> {
+    pub async fn names(&self, session: &Session, noun: &KindNames) -> Result<Vec<String>> {
         if !self.names.is_empty() {
             return Ok(self.names.clone());
         }

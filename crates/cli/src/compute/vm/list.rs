@@ -50,7 +50,7 @@ pub async fn list(session: &Session, flags: &VmListArgs) -> Result<()> {
             endpoints = replace_addresses(session, vms).await;
         }
     }
-    print(session, &NOUN, &args, merge::<Vm>(session, &args, projects))?;
+    print(session, &NOUN, &args, merge(session, &NOUN, &args, projects))?;
 
     // The suggested command works only in the VM's own project.
     if !args.all_projects {
