@@ -42,6 +42,11 @@ fn embed_console() -> io::Result<()> {
     } else {
         let dist = build_console()?;
         for (index, file) in files(&dist)?.iter().enumerate() {
+            // The daemon decompresses a file for the rare client that needs it.
+            if file.with_added_extension("gz").exists() {
+                continue;
+            }
+
             // A copy, because the checkout may be gone when this crate is next compiled.
             fs::copy(file, out_dir.join(format!("console-{index}")))?;
             let path = file.strip_prefix(&dist).map_err(io::Error::other)?.display();

@@ -1,12 +1,15 @@
 //! Serves the static files of the web console and the manual, and the console's `index.html` for
 //! the URL of every view.
 
+use std::borrow::Cow;
+use std::io::Read;
 use std::sync::Arc;
 
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header};
 use axum::response::{IntoResponse, Redirect, Response};
+use flate2::read::GzDecoder;
 use novacron_model::{Code, Error};
 
 use crate::problem::ApiError;
@@ -79,17 +82,31 @@ fn manual(files: ConsoleFiles, path: &str, headers: &HeaderMap) -> Response {
 
 /// The build names its files relative to the page, but the page is served at the URL of every view.
 fn index(files: ConsoleFiles, base_path: &str) -> Option<Response> {
-    let (_, page) = files.iter().find(|(name, _)| *name == INDEX)?;
-    let page = String::from_utf8_lossy(page).replace("=\"./", &format!("=\"{base_path}/"));
+    let page = plain_content(files, INDEX)?;
+    let page = String::from_utf8_lossy(&page).replace("=\"./", &format!("=\"{base_path}/"));
     let headers = [(header::CONTENT_TYPE, "text/html"), (header::CACHE_CONTROL, "no-cache")];
     Some((headers, page).into_response())
 }
 
+fn find(files: ConsoleFiles, path: &str) -> Option<&'static [u8]> {
+    files.iter().find(|(name, _)| *name == path).map(|(_, data)| *data)
+}
+
+/// The uncompressed content of a file. Text files are embedded only in compressed form.
+fn plain_content(files: ConsoleFiles, path: &str) -> Option<Cow<'static, [u8]>> {
+    if let Some(plain) = find(files, path) {
+        return Some(plain.into());
+    }
+
+    let mut plain = Vec::new();
+    GzDecoder::new(find(files, &format!("{path}.gz"))?).read_to_end(&mut plain).ok()?;
+    Some(plain.into())
+}
+
 /// Responds with a static file, compressed if the client accepts that; `None` if there is no such
-/// file. The manual's text is embedded only with gzip, and every client gets it that way.
+/// file.
 fn file(files: ConsoleFiles, path: &str, headers: &HeaderMap) -> Option<Response> {
-    let find = |path: &str| files.iter().find(|(name, _)| *name == path).map(|(_, data)| *data);
-    let plain = find(path);
+    let stored = find(files, path).or_else(|| find(files, &format!("{path}.gz")))?;
 
     let accepted = headers.get(header::ACCEPT_ENCODING).and_then(|value| value.to_str().ok());
     let accepts = |name: &str| {
@@ -98,13 +115,12 @@ fn file(files: ConsoleFiles, path: &str, headers: &HeaderMap) -> Option<Response
     };
     let encoded = ENCODINGS
         .into_iter()
-        .filter(|(name, _)| plain.is_none() || accepts(name))
-        .find_map(|(name, extension)| Some((name, find(&format!("{path}{extension}"))?)));
-    let content = plain.or(encoded.map(|(_, data)| data))?;
+        .filter(|(name, _)| accepts(name))
+        .find_map(|(name, extension)| Some((name, find(files, &format!("{path}{extension}"))?)));
 
     let cache =
         if path.starts_with(HASHED) { "public, max-age=31536000, immutable" } else { "no-cache" };
-    let etag = format!("\"{}\"", crate::entropy::sha256_hex(content)[..32].to_owned());
+    let etag = format!("\"{}\"", crate::entropy::sha256_hex(stored)[..32].to_owned());
     let media = mime_guess::from_path(path).first_or_octet_stream();
     let mut builder = Response::builder()
         .header(header::CONTENT_TYPE, media.essence_str())
@@ -117,11 +133,38 @@ fn file(files: ConsoleFiles, path: &str, headers: &HeaderMap) -> Option<Response
     }
 
     let data = match encoded {
-        None => content,
+        None => plain_content(files, path)?,
         Some((name, file)) => {
             builder = builder.header(header::CONTENT_ENCODING, name);
-            file
+            file.into()
         }
     };
     builder.body(Body::from(data)).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+
+    use flate2::Compression;
+    use flate2::write::GzEncoder;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_compressed_file_is_decompressed_only_for_a_client_without_gzip() {
+        let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
+        encoder.write_all(b"text").unwrap();
+        let compressed: &[u8] = encoder.finish().unwrap().leak();
+        let files: ConsoleFiles = vec![("a.js.gz", compressed)].leak();
+
+        for (accepted, expected) in [("br, gzip", compressed), ("identity", b"text")] {
+            let accept = (header::ACCEPT_ENCODING, HeaderValue::from_static(accepted));
+            let response = file(files, "a.js", &HeaderMap::from_iter([accept])).unwrap();
+
+            let is_encoded = response.headers().contains_key(header::CONTENT_ENCODING);
+            assert_eq!(is_encoded, expected == compressed);
+            assert_eq!(axum::body::to_bytes(response.into_body(), 100).await.unwrap(), expected);
+        }
+    }
 }
