@@ -1,5 +1,5 @@
 //! Builds the web console and the manual with `setup/console`, and writes the table of files that
-//! `main.rs` embeds.
+//! `main.rs` embeds. It also chooses an option of the linker.
 //!
 //! `NOVACRON_SKIP_CONSOLE=1` builds a binary without both, which needs no Node.js.
 
@@ -25,12 +25,35 @@ const MANUAL_SOURCES: [&str; 6] = [
 const SKIP: &str = "NOVACRON_SKIP_CONSOLE";
 
 fn main() -> ExitCode {
+    fold_identical_functions();
+
     if let Err(error) = embed_console() {
         eprintln!("The web console could not be built: {error}");
         eprintln!("Set {SKIP}=1 to build NovaCron without its console.");
         return ExitCode::FAILURE;
     }
     ExitCode::SUCCESS
+}
+
+/// Makes the linker of a release build keep one copy of functions that have the same machine code.
+/// GNU ld lacks the option, so this needs a toolchain that links with its own lld, as rustup's do.
+fn fold_identical_functions() {
+    let variable = |name| env::var(name).unwrap_or_default();
+    let is_default_link = variable("TARGET") == "x86_64-unknown-linux-gnu"
+        && variable("RUSTC_LINKER").is_empty()
+        && !variable("CARGO_ENCODED_RUSTFLAGS").contains("fuse-ld");
+    if variable("PROFILE") != "release" || !is_default_link {
+        return;
+    }
+
+    let Ok(printed) = Command::new(variable("RUSTC")).args(["--print", "target-libdir"]).output()
+    else {
+        return;
+    };
+    let libraries = PathBuf::from(String::from_utf8_lossy(&printed.stdout).trim());
+    if libraries.with_file_name("bin").join("rust-lld").exists() {
+        println!("cargo::rustc-link-arg-bins=-Wl,--icf=all");
+    }
 }
 
 fn embed_console() -> io::Result<()> {
