@@ -9,7 +9,7 @@ use novacron_cluster::clock;
 use novacron_control::cluster::validation;
 use novacron_control::commit_error;
 use novacron_model::cluster::validation::{ValidationRun, ValidationState};
-use novacron_model::{Name, Object, Result, Validation};
+use novacron_model::{ClusterView, Name, Object, Result, Validation};
 use novacron_store::{CommitError, Store};
 use novacron_validator::{RunStore, Validator};
 use tokio::time::{Instant, sleep};
@@ -88,6 +88,10 @@ impl RunStore for StoredRun<'_> {
                 Err(error) => return Err(commit_error(&error)),
             }
         }
+    }
+
+    fn check_power_cut(&self, view: &ClusterView) -> Result<()> {
+        validation::check_power_cut(&self.store.snapshot(), view, self.validation)
     }
 
     async fn cancelled(&self) {

@@ -120,15 +120,8 @@ impl FailoverTest<'_> {
 
     /// Returns once the node has stopped responding.
     async fn cut_power(&self, report: &mut Report<'_>) -> Result<()> {
-        // Admission has found the node empty. It has stayed so only if that drain is still in force,
-        // and a guest that is not ours must never lose its power.
-        let node = self.validator.api.read::<Node>(CLUSTER, self.node).await?;
-        let drain = node.status.maintenance.filter(|_| node.status.state == NodeState::Maintenance);
-        if drain.map(|drain| drain.task) != report.run.drain_task {
-            return Err(Failure::failed(
-                "the node's maintenance has changed since the validation began",
-            ));
-        }
+        let view = self.validator.api.get("/v1/cluster").await?;
+        report.store.check_power_cut(&view)?;
 
         if self.has_bmc {
             // This is stored first, so that a cleanup after a crash powers the node on.

@@ -27,7 +27,7 @@ use std::sync::atomic::AtomicU32;
 use async_trait::async_trait;
 use novacron_client::failure::Result;
 use novacron_model::cluster::validation::{LABEL, ValidationRun, ValidationSpec, ValidationState};
-use novacron_model::{Kind, Name, Object, Validation};
+use novacron_model::{ClusterView, Kind, Name, Object, Validation};
 use serde_json::{Value, json};
 
 use api::Api;
@@ -38,6 +38,9 @@ use report::Report;
 pub trait RunStore: Send + Sync {
     /// Fails if another node has taken the validation over.
     async fn save(&self, run: &ValidationRun) -> novacron_model::Result<()>;
+
+    /// Fails unless the node of the failover test may still lose its power.
+    fn check_power_cut(&self, view: &ClusterView) -> novacron_model::Result<()>;
 
     /// Returns once a user has cancelled the validation.
     async fn cancelled(&self);

@@ -138,6 +138,10 @@ pub mod tests {
             Ok(())
         }
 
+        fn check_power_cut(&self, _view: &novacron_model::ClusterView) -> Result<()> {
+            Ok(())
+        }
+
         async fn cancelled(&self) {
             std::future::pending::<()>().await;
         }

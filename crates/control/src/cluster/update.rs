@@ -17,6 +17,7 @@ use novacron_store::{Snapshot, Txn, object};
 use super::host_operation::{self, HostOperation};
 use crate::admission::{Admitted, Request};
 
+pub(super) use checks::last_copy;
 pub(super) use steps::plan;
 
 /// The task's status section.

@@ -83,7 +83,8 @@ pub fn start(
         return Err(still_running(running));
     }
     check_names(state, spec)?;
-    let drain = spec.failover_node.as_ref().map(|node| check_failover_node(state, view, node));
+    let drain =
+        spec.failover_node.as_ref().map(|node| check_failover_node(state, view, node, None));
     let drain_task = drain.transpose().map_err(|error| error.at("failover_node"))?;
 
     let mut txn = Txn::new();
@@ -146,8 +147,31 @@ fn find_all<K: Kind>(
     names.iter().map(find).collect::<Result<_>>().map_err(|error| error.at(field))
 }
 
-/// The loss of the node must affect neither a guest nor the quorum. Returns the task of its drain.
-fn check_failover_node(state: &Snapshot, view: &ClusterView, name: &Name) -> Result<Uuid> {
+/// Repeats the admission of a failover test just before the power is cut, which may be an hour
+/// later.
+pub fn check_power_cut(
+    state: &Snapshot,
+    view: &ClusterView,
+    validation: &Object<Validation>,
+) -> Result<()> {
+    let Some(node) = &validation.spec.failover_node else { return Ok(()) };
+    let drain_task = check_failover_node(state, view, node, Some(validation.meta.uid))?;
+    if Some(drain_task) != validation.status.run.drain_task {
+        return Err(Error::conflict(
+            "the node's maintenance has changed since the validation began",
+        ));
+    }
+    Ok(())
+}
+
+/// The loss of the node must affect neither a guest, nor a replicated disk, nor the quorum. Only
+/// the guests of `validation` may run there. Returns the task of the node's drain.
+fn check_failover_node(
+    state: &Snapshot,
+    view: &ClusterView,
+    name: &Name,
+    validation: Option<Uuid>,
+) -> Result<Uuid> {
     let node = object::expect::<Node>(state, None, name.as_str())?;
     let is_responding_and_drained = node.status.state == NodeState::Maintenance;
     let Some(drain) = node.status.maintenance.filter(|_| is_responding_and_drained) else {
@@ -156,9 +180,17 @@ fn check_failover_node(state: &Snapshot, view: &ClusterView, name: &Name) -> Res
     };
 
     let vms = object::indexed::<Vm>(state, index::NODE, name.as_str());
-    if let Some(vm) = vms.iter().find(|vm| !is_stopped(vm)) {
+    let label = validation.map(|uid| uid.to_string());
+    let is_test_guest =
+        |vm: &Object<Vm>| label.is_some() && vm.meta.labels.get(LABEL) == label.as_ref();
+    if let Some(vm) = vms.iter().find(|vm| !is_stopped(vm) && !is_test_guest(vm)) {
         return Err(Error::conflict(format!("node \"{name}\" still runs VM \"{}\"", vm.name()))
             .hint("wait until the drain has finished"));
+    }
+
+    // A drained node keeps its copies, and a guest whose own disk has failed runs on the other one.
+    if let Some(problem) = super::update::last_copy(state, name.as_str()) {
+        return Err(Error::conflict(problem));
     }
 
     let is_voter = view.members.iter().any(|member| member.name == name.as_str() && member.voter);

@@ -69,6 +69,7 @@ mod tokens;
 mod unreachable_nodes;
 mod unused_volumes;
 mod uplinks;
+mod validations;
 mod verbs;
 mod vm_administration;
 mod voters;

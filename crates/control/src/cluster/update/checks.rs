@@ -68,7 +68,7 @@ fn is_needed_for_quorum(view: &ClusterView, node: &str) -> bool {
 }
 
 /// Names a replicated volume that has no current copy on another responding node.
-fn last_copy(state: &Snapshot, node: &str) -> Option<String> {
+pub(in crate::cluster) fn last_copy(state: &Snapshot, node: &str) -> Option<String> {
     let is_available_elsewhere = |replica: &Replica| {
         let peer = object::get::<Node>(state, None, replica.node.as_str()).ok().flatten();
         replica.node.as_str() != node
