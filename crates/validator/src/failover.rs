@@ -79,6 +79,10 @@ impl FailoverTest<'_> {
         let mut guest = Guest::start(self.validator, &plan).await?;
         if pool.is_some() {
             guest.write_blocks().await?;
+        } else {
+            let message = "the failover of a disk is tested only in a shared directory or in Ceph";
+            let remedy = "for other pools, cut the power of a node that runs only a test VM";
+            report.skip("failover", message, remedy);
         }
 
         self.cut_power(report).await?;
@@ -95,7 +99,7 @@ impl FailoverTest<'_> {
                 guest.verify_blocks().await?;
                 format!("with all its blocks in pool \"{pool}\"")
             }
-            None => "without a disk, since no shared directory or Ceph pool was tested".to_owned(),
+            None => "without a disk".to_owned(),
         };
 
         let target = guest.node().await?;

@@ -126,7 +126,8 @@ impl Validator {
 
         report.begin("preparing the test guest").await?;
         let nodes = setup::test_nodes(self, &inventory, report);
-        if nodes.is_empty() || !project::prepare(self, report).await? {
+        let needs_guest = !nodes.is_empty() || self.spec().failover_node.is_some();
+        if !needs_guest || !project::prepare(self, report).await? {
             let message = "pools, migrations, backups, networks and failover were not tested";
             report.skip("guests", message, "they need a ready node and the test guest");
             return Ok(());

@@ -31,7 +31,7 @@ fn the_drained_leader_loses_its_power_and_the_test_guest_restarts_elsewhere() {
     assert!(bmc.assign(&b, "a", "sesame", &[]).status.success());
     bmc.supply(&[a.pid()]);
 
-    let command = words("cluster validate --node b --pool nfs --failover a --no-wait --yes");
+    let command = words("cluster validate --node a --pool nfs --failover a --no-wait --yes");
     assert!(b.fails_with(4, &command).contains("is not drained"));
     b.run(&["node", "drain", "a"]);
     assert!(b.fails_with(2, &command[..command.len() - 1]).contains("confirmation"));
