@@ -9,7 +9,7 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use novacron_client::ApiRequest;
-use novacron_client::failure::{Failure, Result};
+use novacron_client::failure::{CONFLICT, Failure, Result};
 use novacron_model::compute::vm::{Placement, VmState};
 use novacron_model::request::ExecResult;
 use novacron_model::{Bytes, Image, Object, Vm};
@@ -29,8 +29,8 @@ const BATCH: u64 = 16;
 
 const BOOT_TIMEOUT: Duration = Duration::from_mins(5);
 const SCRIPT_TIMEOUT_SECONDS: u64 = 120;
-/// How long a VM may fit on no node. The previous guest may still be releasing its memory.
-const NO_FIT_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a node may have no room for a VM. The previous guest may still be releasing it.
+const NO_FIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Where a guest runs, and what it has.
 #[derive(Default)]
@@ -118,6 +118,23 @@ impl<'a> Guest<'a> {
     /// Posts to one of the VM's verbs, and waits for the task.
     pub async fn verb(&self, verb: &str, body: &Value) -> Result<()> {
         self.validator.api.verb::<Vm>(self.validator.project(), &self.name, verb, body).await
+    }
+
+    /// Waits for a while if the migration is refused: a node takes no new copy of a replicated disk
+    /// until it has deleted the one that the previous migration replaced.
+    pub async fn migrate(&self, target: &str) -> Result<()> {
+        let api = &self.validator.api;
+        let project = self.validator.project();
+        let verb = format!("{}/migrate", path::<Vm>(project, &self.name));
+
+        let wait = Wait::new(NO_FIT_TIMEOUT);
+        let response = loop {
+            match api.send(ApiRequest::post(&verb, &json!({"to": target}))).await {
+                Err(failure) if failure.exit == CONFLICT => wait.retry(failure).await?,
+                response => break response?,
+            }
+        };
+        api.wait_for_task(project, &response.task.unwrap_or_default()).await
     }
 
     /// Deletes the VM. If that fails, the cleanup tries again and reports the error.

@@ -13,6 +13,8 @@ use crate::report::{Report, list_names};
 use crate::{Validator, is_selected};
 
 const SHARED_REMEDY: &str = "mount the same storage at the same path on every node";
+const MIGRATION_REMEDY: &str =
+    "check the pool on both nodes, their link, and that their CPUs match";
 const LOCAL_REMEDY: &str = "check the pool's storage on that node, and the node's log";
 
 pub async fn check(validator: &Validator, nodes: &[String], report: &mut Report<'_>) -> Result<()> {
@@ -132,7 +134,7 @@ impl PoolTest<'_> {
                 let attempt = format!(
                     "a guest in pool \"{pool}\" did not migrate from \"{source}\" to \"{target}\""
                 );
-                report.fail_with("migration", attempt, &failure, self.remedy());
+                report.fail_with("migration", attempt, &failure, MIGRATION_REMEDY);
                 return false;
             }
             source = target;
@@ -179,7 +181,7 @@ impl PoolTest<'_> {
 
 async fn migrate_while_writing(guest: &mut Guest<'_>, target: &str) -> Result<()> {
     guest.start_writing().await?;
-    guest.verb("migrate", &json!({"to": target})).await?;
+    guest.migrate(target).await?;
 
     guest.wait_for_agent().await?;
     guest.stop_writing().await?;
