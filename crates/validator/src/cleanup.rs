@@ -36,11 +36,7 @@ async fn delete_project(validator: &Validator, report: &mut Report<'_>) -> Resul
     let api = &validator.api;
     let project = validator.project();
 
-    for vm in api.list::<Vm>(project).await? {
-        if validator.has_created(&vm) {
-            guest::delete_vm(validator, vm.name()).await?;
-        }
-    }
+    delete_vms(validator).await?;
     for backup in api.list::<Backup>(project).await? {
         if validator.has_created(&backup) {
             delete_backup(validator, &backup).await?;
@@ -61,6 +57,15 @@ async fn delete_project(validator: &Validator, report: &mut Report<'_>) -> Resul
     }
 
     api.delete(CLUSTER, &path::<Project>(CLUSTER, project)).await
+}
+
+pub async fn delete_vms(validator: &Validator) -> Result<()> {
+    for vm in validator.api.list::<Vm>(validator.project()).await? {
+        if validator.has_created(&vm) {
+            guest::delete_vm(validator, vm.name()).await?;
+        }
+    }
+    Ok(())
 }
 
 /// A repository that has refused a backup also refuses its deletion. Such a backup has no data, so
@@ -84,11 +89,16 @@ async fn delete<K: Kind>(validator: &Validator, name: &str) -> Result<()> {
 /// generated for this project, and never under one that someone has imported.
 async fn prune_repositories(validator: &Validator, report: &mut Report<'_>) -> Result<()> {
     for repository in backups::selected_repositories(validator).await? {
-        if backups::is_immutable(&repository) || backups::known_fault(&repository).is_some() {
+        if backups::is_immutable(&repository) {
             continue;
         }
 
         let name = repository.name();
+        if let Some(fault) = backups::known_fault(&repository) {
+            warn_of_test_data(report, name, fault);
+            continue;
+        }
+
         let job = format!("prune-{}", repository.meta.uid);
         let spec = json!({
             "repository": name,
@@ -104,12 +114,16 @@ async fn prune_repositories(validator: &Validator, report: &mut Report<'_>) -> R
 
         // A repository that refuses writes would otherwise keep the project for ever.
         if let Err(failure) = validator.api.create::<BackupJob>(validator.project(), &draft).await {
-            let message = format!("repository \"{name}\" may keep test data: {}", failure.message);
-            report.warn("cleanup", message, "correct the repository's fault");
+            warn_of_test_data(report, name, &failure.message);
         }
 
         // A job keeps its key from being deleted for a moment after it has ended.
         delete::<BackupJob>(validator, &job).await?;
     }
     Ok(())
+}
+
+fn warn_of_test_data(report: &mut Report<'_>, repository: &str, cause: &str) {
+    let message = format!("repository \"{repository}\" may keep test data: {cause}");
+    report.warn("cleanup", message, "correct the repository's fault");
 }

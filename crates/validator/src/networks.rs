@@ -10,11 +10,11 @@ use novacron_model::network::{NetworkKind, NetworkSpec};
 use novacron_model::{Network, Object};
 use serde_json::json;
 
-use crate::Validator;
 use crate::api::Wait;
 use crate::guest::{Guest, GuestPlan};
 use crate::report::{Report, list_names};
 use crate::setup::{Inventory, qualified_name};
+use crate::{Validator, cleanup};
 
 /// How long the nodes may take to check a new network.
 const READY_TIMEOUT: Duration = Duration::from_mins(1);
@@ -72,6 +72,7 @@ pub async fn check(
                 &failure,
                 "check the network's state on each node",
             );
+            cleanup::delete_vms(validator).await?;
         }
     }
     Ok(())
@@ -181,7 +182,10 @@ impl<'a> NetworkTest<'a> {
 
     async fn start_endpoint(&self, node: &'a str, position: usize) -> Result<Endpoint<'a>> {
         let plan = GuestPlan { node, network: Some(&self.copy), ..GuestPlan::default() };
-        let guest = Guest::start(self.validator, &plan).await?;
+        let guest = Guest::start(self.validator, &plan).await.map_err(|failure| Failure {
+            message: format!("a guest did not start on \"{node}\": {}", failure.message),
+            ..failure
+        })?;
 
         let address = if self.spec.kind == NetworkKind::Managed {
             let addresses = guest.read().await?.status.addresses;
