@@ -15,7 +15,7 @@ use novacron_ml::synthetic::{Load, Random};
 use novacron_ml::{DAY, HOUR, Sample, WEEK};
 
 use crate::Result;
-use corpus::{FOLDS, STEP};
+use corpus::{STEP, Set};
 
 /// Of a larger set, about this many evenly spaced series are scored.
 const SCORED_MAX: usize = 50;
@@ -101,16 +101,17 @@ pub fn cost() -> Result<()> {
     Ok(())
 }
 
-/// Scores each series with a network that was trained without its fold. If `NOVACRON_NETWORK` names
-/// a file, trains on all series instead, and writes the network there.
+/// Scores each set with a network that was trained without it. If `NOVACRON_NETWORK` names a file,
+/// trains on all sets instead, and writes the network there.
 pub fn public() -> Result<()> {
     let sets = corpus::read()?;
     if sets.is_empty() {
         return Ok(());
     }
+
     let lessons = lessons::prepare(&sets)?;
-    let train_without = |fold: Option<usize>| {
-        let kept = lessons.iter().filter(|lesson| fold.is_none() || lesson.fold != fold);
+    let train_without = |set: Option<&str>| {
+        let kept = lessons.iter().filter(|lesson| set.is_none() || lesson.set != set);
         train(&kept.flat_map(|lesson| &lesson.examples).collect::<Vec<_>>())
     };
     if let Some(path) = std::env::var_os("NOVACRON_NETWORK") {
@@ -119,18 +120,33 @@ pub fn public() -> Result<()> {
         }
         return Ok(std::fs::write(path, train_without(None).to_string())?);
     }
-    let networks: Vec<Network> = (0..FOLDS).map(|fold| train_without(Some(fold))).collect();
+
     println!("{HEADER}");
     for set in &sets {
-        let mut scores = Vec::new();
-        for series in set.series.iter().step_by(set.series.len().div_ceil(SCORED_MAX).max(1)) {
-            let network = &networks[series.fold];
-            if let Some(score) = score(network, &series.samples, series.step, ORIGINS)? {
-                print(&series.name, &[score]);
-                scores.push(score);
-            }
+        if lessons.iter().any(|lesson| lesson.set == Some(set.name)) {
+            report(&train_without(Some(set.name)), set)?;
+        } else {
+            report(Network::built_in(), set)?;
         }
-        print(&format!("{}, mean of {}", set.name, scores.len()), &scores);
     }
+    Ok(())
+}
+
+pub fn set_aside() -> Result<()> {
+    let Some(set) = corpus::read_set_aside()? else { return Ok(()) };
+    println!("{HEADER}");
+    report(Network::built_in(), &set)
+}
+
+/// Prints the score of each series, and their mean.
+fn report(network: &Network, set: &Set) -> Result<()> {
+    let mut scores = Vec::new();
+    for series in set.series.iter().step_by(set.series.len().div_ceil(SCORED_MAX).max(1)) {
+        if let Some(score) = score(network, &series.samples, series.step, ORIGINS)? {
+            print(&series.name, &[score]);
+            scores.push(score);
+        }
+    }
+    print(&format!("{}, mean of {}", set.name, scores.len()), &scores);
     Ok(())
 }

@@ -5,13 +5,10 @@ use std::path::{Path, PathBuf};
 
 use novacron_ml::{MINUTE, Sample, typical_step};
 
-use crate::{Result, data};
+use crate::Result;
+use crate::data::{self, Servers, entries, stem};
 
 pub const STEP: i64 = 5 * MINUTE;
-/// The number of folds of the cross-validation.
-pub const FOLDS: usize = 4;
-const ASD_SERVERS: usize = 12;
-const ASD_METRICS: usize = 19;
 
 pub struct Series {
     pub name: String,
@@ -19,8 +16,6 @@ pub struct Series {
     pub step: i64,
     /// The mean of each step that has a value.
     pub samples: Vec<Sample>,
-    /// The network that scores the series is trained without this fold.
-    pub fold: usize,
 }
 
 pub struct Set {
@@ -30,12 +25,10 @@ pub struct Set {
 
 type Named = Vec<(String, Vec<Sample>)>;
 
-/// The sets that are present.
+/// The sets on which choices are made, as far as they are present.
 pub fn read() -> Result<Vec<Set>> {
-    let directories = ["nab", "load", "asd", "wsd", "donut"].map(data::find);
-    let [nab, load, asd, wsd, donut] = directories;
     let mut sets = Vec::new();
-    if let Some(directory) = nab {
+    if let Some(directory) = data::find("nab") {
         let mut measured = Vec::new();
         for category in entries(&directory.join("data"))? {
             if stem(&category).starts_with("real") {
@@ -44,33 +37,36 @@ pub fn read() -> Result<Vec<Set>> {
         }
         sets.push(Set::new("NAB", measured));
     }
-    if let Some(directory) = load {
+    if let Some(directory) = data::find("load") {
         sets.push(Set::new("Clusters and web sites", aggregates(&directory)?));
     }
     if let Some(path) = data::find("load/bitbrains2013-30d-cpu.csv.zst") {
         sets.push(Set::new("Bitbrains", single_vms(&path)?));
     }
-    if let Some(directory) = asd {
-        let mut set = Set::new("ASD", servers(&directory)?);
-        // The metrics of one server resemble each other, so they share a fold.
-        for (position, series) in set.series.iter_mut().enumerate() {
-            series.fold = position / ASD_METRICS % FOLDS;
-        }
-        sets.push(set);
+    if let Some(directory) = data::find("asd") {
+        sets.push(Set::new("ASD", servers(&directory, &data::ASD, &["train"])?));
     }
-    for (name, directory) in [("WSD", wsd), ("Donut", donut)] {
-        if let Some(directory) = directory {
-            sets.push(Set::new(name, files(&directory, |time| Ok(time.parse::<i64>()? * 1000))?));
-        }
+    if let Some(directory) = data::find("wsd") {
+        sets.push(Set::new("WSD", files(&directory, |time| Ok(time.parse::<i64>()? * 1000))?));
+    }
+    if let Some(directory) = data::find("aiops") {
+        let read = |folder: &PathBuf| Ok((stem(folder), data::aiops_samples(folder)?));
+        sets.push(Set::new("AIOps", entries(&directory)?.iter().map(read).collect::<Result<_>>()?));
     }
     Ok(sets)
 }
 
+/// The set that is only scored, if it is present.
+pub fn read_set_aside() -> Result<Option<Set>> {
+    let Some(directory) = data::find("smd") else { return Ok(None) };
+    Ok(Some(Set::new("SMD", servers(&directory, &data::SMD, &["train", "test"])?)))
+}
+
 impl Set {
     fn new(name: &'static str, named: Named) -> Self {
-        let series = named.into_iter().enumerate().map(|(position, (name, samples))| {
+        let series = named.into_iter().map(|(name, samples)| {
             let step = typical_step(&samples).unwrap_or(STEP).max(STEP);
-            Series { name, step, samples: resample(&samples, step), fold: position % FOLDS }
+            Series { name, step, samples: resample(&samples, step) }
         });
         Self { name, series: series.collect() }
     }
@@ -85,17 +81,6 @@ pub fn resample(samples: &[Sample], step: i64) -> Vec<Sample> {
         *count += 1.0;
     }
     sums.into_iter().map(|(time, (sum, count))| Sample::new(time, sum / count)).collect()
-}
-
-fn entries(directory: &Path) -> Result<Vec<PathBuf>> {
-    let paths = std::fs::read_dir(directory)?.map(|entry| Ok(entry?.path()));
-    let mut paths = paths.collect::<Result<Vec<_>>>()?;
-    paths.sort();
-    Ok(paths)
-}
-
-fn stem(path: &Path) -> String {
-    path.file_stem().unwrap_or_default().to_string_lossy().into_owned()
 }
 
 /// The CSV files of a directory, each with times and values in its first two columns.
@@ -140,25 +125,12 @@ fn requests(path: &Path) -> Result<Vec<Sample>> {
     Ok(sums.into_iter().map(|(time, value)| Sample::new(time, value)).collect())
 }
 
-/// Every metric of the servers of ASD. Each file is a pickled matrix of `f32`, with a row per step.
-fn servers(directory: &Path) -> Result<Named> {
-    const BEFORE_DATA: &[u8] = b"b\x89B";
+/// Every metric of every server.
+fn servers(directory: &Path, servers: &Servers, parts: &[&str]) -> Result<Named> {
     let mut named = Vec::new();
-    for server in 1..=ASD_SERVERS {
-        let path = directory.join(format!("omi-{server}_train.pkl"));
-        let file = std::fs::read(&path)?;
-        let marker = file.windows(BEFORE_DATA.len()).position(|bytes| bytes == BEFORE_DATA);
-        let matrix = marker.and_then(|marker| {
-            let (length, rest) = file[marker + BEFORE_DATA.len()..].split_first_chunk()?;
-            rest.get(..u32::from_le_bytes(*length) as usize)
-        });
-        let matrix = matrix.ok_or_else(|| format!("{} has no matrix", path.display()))?;
-        for metric in 0..ASD_METRICS {
-            let values = matrix.as_chunks().0.iter().skip(metric).step_by(ASD_METRICS);
-            let sample = |(bytes, step): (&[u8; 4], i64)| {
-                Sample::new(step * STEP, f32::from_le_bytes(*bytes).into())
-            };
-            named.push((format!("omi-{server}/{metric}"), values.zip(0..).map(sample).collect()));
+    for name in data::server_names(directory)? {
+        for (metric, samples) in servers.metrics(directory, &name, parts)?.into_iter().enumerate() {
+            named.push((format!("{name}/{metric}"), samples));
         }
     }
     Ok(named)

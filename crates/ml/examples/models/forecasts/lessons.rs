@@ -11,16 +11,16 @@ use novacron_ml::{DAY, HOUR, MINUTE, Sample, WEEK};
 use super::corpus::{STEP, Set, resample};
 use crate::Result;
 
-/// The number of excerpts from each set, which is its weight in the training. WSD and Donut state
-/// no licence, so they are only scored.
+/// The number of excerpts from each set, which is its weight in the training. WSD and the copy
+/// of `aiops` state no licence, so they are only scored.
 const EXCERPTS: [(&str, usize); 4] =
     [("NAB", 600), ("Clusters and web sites", 200), ("Bitbrains", 500), ("ASD", 684)];
 const GENERATED_EXCERPTS: usize = 1000;
 const EXAMPLES_PER_HORIZON: usize = 24;
 
-/// The examples of one excerpt, and the fold of its series; generated series are in none.
+/// The examples of one excerpt, and the set of its series; generated series are in none.
 pub struct Lesson {
-    pub fold: Option<usize>,
+    pub set: Option<&'static str>,
     pub examples: Vec<Example>,
 }
 
@@ -36,12 +36,12 @@ pub fn prepare(sets: &[Set]) -> Result<Vec<Lesson>> {
         let count = EXCERPTS.iter().find(|(name, _)| *name == set.name).map_or(0, |entry| entry.1);
         for series in set.series.iter().cycle().take(count) {
             let examples = from_excerpt(&series.samples, series.step, &mut random)?;
-            lessons.push(Lesson { fold: Some(series.fold), examples });
+            lessons.push(Lesson { set: Some(set.name), examples });
         }
     }
     for _ in 0..GENERATED_EXCERPTS {
         let samples = generate(&mut random);
-        lessons.push(Lesson { fold: None, examples: from_excerpt(&samples, STEP, &mut random)? });
+        lessons.push(Lesson { set: None, examples: from_excerpt(&samples, STEP, &mut random)? });
     }
     Ok(lessons)
 }
