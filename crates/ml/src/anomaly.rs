@@ -1,40 +1,43 @@
 //! Streaming anomaly detection.
 //!
-//! The detector looks at a series in two views: its last few steps, and its level in the context of
-//! the time of day or week. Each view remembers the shapes that the series has had and predicts a
-//! range for the next value. A sample is anomalous if it leaves a view's range, and its shape or
-//! its size is rare in that view. The verdict shows that range, so it always explains the alarm.
+//! The detector predicts two ranges for the next value: one from the last few values, and one from
+//! the level and the time of day or week. A sample is anomalous if it leaves a range, and its shape
+//! or its size is rare for the series. The verdict shows that range, so it always explains the alarm.
 
+mod matrix_profile;
+mod novelty;
 mod profile;
-mod shapes;
+mod range;
 mod tail;
 pub mod tracker;
-mod view;
 
 use std::collections::VecDeque;
 
 use crate::stats::MovingAverage;
 use crate::{DAY, MINUTE, Sample, WEEK};
+use novelty::Novelty;
 use profile::{Phase, Profile};
+use range::{Expectation, ExpectedRange};
 use tail::Extremes;
-use view::{Expectation, Observation, View};
 
 /// A detector reports nothing before it has seen this many samples.
 pub const WARM_UP: usize = 4 * tail::BLOCK;
 /// The score from which a sample is anomalous.
 pub const THRESHOLD: f64 = 0.5;
 /// The rarity that has the score `THRESHOLD`.
-const THRESHOLD_RARITY: f64 = 1.95;
+const THRESHOLD_RARITY: f64 = 1.7;
 /// The rarity from which a sample of a watched series opens an anomaly.
-pub const ALERT_RARITY: f64 = 2.6;
+pub const ALERT_RARITY: f64 = 3.0;
 /// The lengths in samples of the windows over which values are averaged.
 const SHORT: usize = 4;
 const MEDIUM: usize = 16;
-const LONG: usize = 64;
 /// Anomalous samples that are at most this far apart belong to one anomaly.
-pub const QUIET_SAMPLES: usize = 64;
+pub const QUIET_SAMPLES: usize = 128;
 /// During an anomaly, another alarm needs this multiple of the last one's rarity.
-const ESCALATION: f64 = 1.5;
+const ESCALATION: f64 = 2.0;
+/// A rare size is weaker evidence than a new shape. It finds what has a known shape: a fault that
+/// recurs, or a daily peak that is missing.
+const SIZE_WEIGHT: f64 = 0.6;
 /// A profile is used if it avoids this share of the error of the series' mean.
 const GAIN_MIN: f64 = 0.1;
 
@@ -66,8 +69,8 @@ pub struct Verdict {
     pub score: f64,
     /// Whether the sample begins or continues an anomaly.
     pub anomalous: bool,
-    /// The decimal logarithm of the number of samples in which such a sample is expected once, in
-    /// thousandths of the history. 0 for a sample between `lower` and `upper`.
+    /// How unusual the sample is for its series, on a logarithmic scale. 0 for a sample between
+    /// `lower` and `upper`.
     pub rarity: f64,
     /// What `lower` and `upper` are derived from.
     pub kind: Kind,
@@ -77,13 +80,13 @@ pub struct Verdict {
     pub upper: f64,
 }
 
-/// The last values of a signal.
+/// The last `LENGTH` values of a signal.
 #[derive(Clone, Debug, Default)]
-struct Recent(VecDeque<f64>);
+struct Recent<const LENGTH: usize>(VecDeque<f64>);
 
-impl Recent {
+impl<const LENGTH: usize> Recent<LENGTH> {
     fn push(&mut self, value: f64) {
-        self.0.truncate(LONG - 1);
+        self.0.truncate(LENGTH - 1);
         self.0.push_front(value);
     }
 
@@ -121,30 +124,29 @@ impl LastReport {
     }
 }
 
-/// The state for one series. Its size does not depend on the number of samples.
+/// The state for one series. Its size is bounded.
 #[derive(Clone, Debug)]
 pub struct Detector {
     resolution: f64,
     count: usize,
     /// The lowest and the highest value so far.
     seen: Option<(f64, f64)>,
-    values: Recent,
-    /// Absolute differences between consecutive values.
-    movements: Recent,
-    /// What the better profile predicted for the last values.
-    typical: Recent,
+    values: Recent<MEDIUM>,
     /// The daily and the weekly profile.
     profiles: [Profile; 2],
     season_in_use: Option<usize>,
     /// The last differences from each profile, and the extremes of their mean.
-    residuals: [(Recent, Extremes); 2],
-    /// The extremes of the difference from the last few values, and of their mean.
-    jumps: Extremes,
+    residuals: [(Recent<SHORT>, Extremes); 2],
+    /// The extremes of the mean of the last few values.
     levels: Extremes,
     /// The recent difference between the values and the profile in use.
     offset: MovingAverage,
-    steps: View,
-    context: View,
+    /// The ranges around the last few values, and around the level and the season.
+    step_range: ExpectedRange,
+    context_range: ExpectedRange,
+    /// Whether the last value was in the range of its context.
+    was_in_context: bool,
+    novelty: Novelty,
     last_report: LastReport,
 }
 
@@ -162,16 +164,15 @@ impl Detector {
             count: 0,
             seen: None,
             values: Recent::default(),
-            movements: Recent::default(),
-            typical: Recent::default(),
             profiles: [Profile::new(DAY, 5 * MINUTE), Profile::new(WEEK, 15 * MINUTE)],
             season_in_use: None,
             residuals: [0, 1].map(|_| (Recent::default(), Extremes::both())),
-            jumps: Extremes::both(),
             levels: Extremes::both(),
             offset: MovingAverage::default(),
-            steps: View::default(),
-            context: View::default(),
+            step_range: ExpectedRange::default(),
+            context_range: ExpectedRange::default(),
+            was_in_context: true,
+            novelty: Novelty::default(),
             last_report: LastReport::default(),
         }
     }
@@ -195,23 +196,27 @@ impl Detector {
 
         // A value that came at this time yesterday is no excuse once the week is known.
         let seasons = if self.season_in_use == Some(1) { &phases[1..] } else { &phases[..] };
-        let in_context = self.expectation(expected, seasons, value);
-        let after_steps = self.expectation(previous, &phases, value);
+        let context = self.expectation(expected, seasons, value);
+        let context_range = self.context_range.observe(value, &context);
+        let steps = self.expectation(previous, &phases, value);
+        let step_range = self.step_range.observe(value, &steps);
 
-        let (steps, context) = self.describe(value, phases, in_context.resolution);
-        let steps = self.steps.observe(&steps, &after_steps);
-        let context = self.context.observe(&context, &in_context);
+        let is_in_context = context_range.contains(&value);
+        let is_jump = !step_range.contains(&value);
+        let shape = self.novelty.observe(value, is_in_context && !is_jump, context.resolution);
+        let size = SIZE_WEIGHT * self.observe_size(value, phases, context.resolution);
 
-        let (finding, kind) = match self.season_in_use {
-            _ if steps.rarity > context.rarity.max(THRESHOLD_RARITY) => (steps, Kind::Spike),
-            Some(_) => (context, Kind::Season),
-            None => (context, Kind::Level),
+        // Once a series has left its context, the last few values no longer show what is normal.
+        let was_in_context = std::mem::replace(&mut self.was_in_context, is_in_context);
+        let is_spike = is_jump && shape >= THRESHOLD_RARITY && (is_in_context || was_in_context);
+        let (kind, range) = match self.season_in_use {
+            _ if is_spike => (Kind::Spike, step_range),
+            Some(_) => (Kind::Season, context_range),
+            None => (Kind::Level, context_range),
         };
-        // The longer a series has been normal, the less likely a fault is at any one sample.
-        let history = 1.0 + self.count.min(tail::MEMORY) as f64 / 1000.0;
-        let rarity = (finding.rarity - history.log10()).max(0.0);
-        let rarity = if self.count > WARM_UP { rarity } else { 0.0 };
 
+        let is_reported = self.count > WARM_UP && !range.contains(&value);
+        let rarity = if is_reported { shape.max(size) } else { 0.0 };
         let is_new = self.last_report.is_new(rarity, self.count);
         Some(Verdict {
             score: if is_new { rarity / (rarity + THRESHOLD_RARITY) } else { 0.0 },
@@ -219,8 +224,8 @@ impl Detector {
             rarity,
             kind,
             expected,
-            lower: finding.lower,
-            upper: finding.upper,
+            lower: *range.start(),
+            upper: *range.end(),
         })
     }
 
@@ -266,39 +271,15 @@ impl Detector {
         }
     }
 
-    /// Learns `value`, and describes the series for the views of its steps and of its context.
-    fn describe(
-        &mut self,
-        value: f64,
-        phases: [Option<Phase>; 2],
-        resolution: f64,
-    ) -> (Observation, Observation) {
-        let mean = |recent: &Recent, length: usize| recent.mean(length).unwrap_or(value);
-        let step = value - mean(&self.values, 1);
-        let jump = value - mean(&self.values, SHORT);
-        let level = mean(&self.values, MEDIUM);
-
+    /// Learns `value`, and returns the rarity of the level or of its difference from the season.
+    fn observe_size(&mut self, value: f64, phases: [Option<Phase>; 2], resolution: f64) -> f64 {
         let (lowest, highest) = self.seen.unwrap_or((value, value));
         self.seen = Some((lowest.min(value), highest.max(value)));
         self.values.push(value);
-        self.movements.push(step.abs());
-        let phase = self.better_season(phases).and_then(|index| phases[index]);
-        let typical = phase.map_or(mean(&self.values, LONG), |phase| phase.mean);
-        self.typical.push(typical);
 
-        let short = mean(&self.values, SHORT);
-        let steps = [value, step, jump, short - level, mean(&self.movements, SHORT)];
-        let medium = mean(&self.values, MEDIUM);
-        let context = [value, short, medium, typical, mean(&self.typical, MEDIUM)];
-
-        let jump_rarity = self.jumps.observe(jump, resolution);
-        let level_rarity = self.levels.observe(short, resolution);
-        let season_rarity = self.observe_residuals(value, phases, resolution);
-
-        (
-            Observation { value, shape: steps, size_rarity: jump_rarity },
-            Observation { value, shape: context, size_rarity: level_rarity.max(season_rarity) },
-        )
+        let level = self.values.mean(SHORT).unwrap_or(value);
+        let level_rarity = self.levels.observe(level, resolution);
+        level_rarity.max(self.observe_residuals(value, phases, resolution))
     }
 
     /// Learns the difference from each profile, and returns its rarity for the one in use.

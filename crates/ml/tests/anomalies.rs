@@ -47,6 +47,30 @@ fn an_earlier_outlier_does_not_hide_the_next() {
 }
 
 #[test]
+fn bursts_are_no_anomaly_in_a_series_that_has_always_had_them() {
+    let is_reported = |bursts: f64| {
+        let mut samples = series(Load { noise: 0.03, bursts, ..Load::default() }, 3000);
+        for (sample, height) in samples[2500..].iter_mut().zip([1.5, 0.9, 0.5, 0.3]) {
+            sample.value += height;
+        }
+        alarms(&samples).iter().any(|index| (2500..2504).contains(index))
+    };
+    assert_eq!([0.0, 0.02].map(is_reported), [true, false]);
+}
+
+#[test]
+fn a_new_shape_is_anomalous_although_its_values_are_common() {
+    // The period is no part of a day, so no profile explains the wave.
+    let mut samples = noise(2000);
+    for (index, sample) in samples.iter_mut().enumerate() {
+        let phase = if (1500..1508).contains(&index) { 50 * (index % 2) } else { index % 101 };
+        sample.value += f64::from(u8::try_from(phase.abs_diff(50)).unwrap()) / 10.0;
+    }
+    let alarms = alarms(&samples);
+    assert!(alarms.len() == 1 && (1500..1508).contains(&alarms[0]), "{alarms:?}");
+}
+
+#[test]
 fn a_level_shift_raises_one_alarm_and_becomes_normal() {
     let mut samples = noise(2000);
     samples[1000..].iter_mut().for_each(|sample| sample.value += 2.0);

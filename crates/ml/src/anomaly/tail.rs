@@ -11,7 +11,7 @@ pub const BLOCK: usize = 32;
 /// The number of peaks above the threshold.
 const PEAKS: usize = 10;
 /// Peaks are forgotten after this many samples: four weeks at one sample a minute.
-pub const MEMORY: usize = 40_320;
+const MEMORY: usize = 40_320;
 /// The prior is worth this many peaks, whose excesses have this sum.
 const PRIOR_PEAKS: f64 = 2.0;
 const PRIOR_EXCESS: f64 = 0.15;
@@ -98,8 +98,8 @@ impl Extremes {
         Self { count: 0, center: MovingAverage::default(), upper: Tail::new(), lower: None }
     }
 
-    /// Returns the decimal logarithm of the number of samples in which `value` is expected once,
-    /// or 0 for an ordinary value, and then learns it.
+    /// Returns the rarity of `value`, and then learns it. The rarity is the decimal logarithm of
+    /// its return period in thousandths of the history, or 0 for an ordinary value.
     pub fn observe(&mut self, value: f64, resolution: f64) -> f64 {
         let samples = self.count.min(MEMORY);
         self.count += 1;
@@ -121,6 +121,9 @@ impl Extremes {
                 tail.close_block(block, oldest, sign * self.center.value, resolution);
             }
         }
-        rarity
+
+        // The longer a series has been normal, the less likely a fault is at any one sample.
+        let history = 1.0 + self.count.min(MEMORY) as f64 / 1000.0;
+        (rarity - history.log10()).max(0.0)
     }
 }
