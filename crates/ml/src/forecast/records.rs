@@ -46,23 +46,26 @@ impl Record {
         let mut horizons = vec![1];
         horizons.extend(steps.take_while(|steps| steps * 2 <= longest));
         horizons.extend((longest > 1).then_some(longest));
-        horizons.into_iter().map(|horizon| Self::new(horizon, predictors, observed)).collect()
+        horizons.into_iter().map(|steps| Self::new(steps, longest, predictors, observed)).collect()
     }
 
     /// Replays the predictors from up to [`ORIGINS_MAX`] past origins, and accumulates their
-    /// errors.
-    fn new(horizon: usize, predictors: &Predictors, observed: &[bool]) -> Self {
+    /// errors. The trials vary around `horizon`, but do not exceed `longest`.
+    fn new(horizon: usize, longest: usize, predictors: &Predictors, observed: &[bool]) -> Self {
         let earliest = observed.len().saturating_sub(CYCLES * predictors.cycle);
         let earliest = earliest.max(predictors.cycle.min(observed.len() / 4));
         let targets: Vec<usize> = (earliest..observed.len()).filter(|i| observed[*i]).collect();
         let count = targets.len().min(ORIGINS_MAX);
 
+        // Just beyond a day, yesterday's value is not known yet. Such trials would make the
+        // seasonal-naive forecast look worse than it is for a one-day forecast.
+        let spread = if horizon == longest { 0.25 } else { 0.5 };
         let trial = |index: usize| {
             // The offsets keep targets and horizons from locking to the phase of a season.
             let offset = |factor: f64| (index as f64 * factor).fract();
             let position = (index as f64 + offset(0.618_034)) * targets.len() as f64 / count as f64;
             let target = targets[if count == targets.len() { index } else { position as usize }];
-            let ahead = (horizon as f64 * (0.75 + offset(0.414_214) / 2.0)).round() as usize;
+            let ahead = (horizon as f64 * (0.75 + offset(0.414_214) * spread)).round() as usize;
             let origin = target.checked_sub(ahead).filter(|origin| observed[*origin])?;
             Some(Trial { origin, target, row: predictors.predict(origin, ahead) })
         };
