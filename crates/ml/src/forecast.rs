@@ -4,7 +4,8 @@
 //! past origins. A small network, which was trained on many other series, reads how well each did
 //! and how they disagree now, and gives each its share of the forecast. This ensemble is replayed
 //! from the same origins, which calibrates the intervals and compares it with the naive and
-//! seasonal-naive baselines. They take over if it is clearly worse.
+//! seasonal-naive baselines. The better one gets a share that grows with its lead, and takes over
+//! if the ensemble is clearly worse.
 
 mod backtest;
 mod features;
