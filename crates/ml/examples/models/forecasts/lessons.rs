@@ -1,7 +1,8 @@
 //! Turns public and generated series into training examples for the forecasts' network.
 //!
 //! Each excerpt has a random length, step and set of horizons, so that the network suits every
-//! request. Some get a level shift or an incident, which are too rare in the data to be learned.
+//! request. Some get a level shift or incidents, which are too rare in the data to be learned, and
+//! some run backwards.
 
 use novacron_ml::forecast::training::{Example, examples};
 use novacron_ml::forecast::{Options, Seasons};
@@ -59,6 +60,13 @@ fn from_excerpt(samples: &[Sample], finest: i64, random: &mut Random) -> Result<
     if random.chance(0.3) {
         shift_level(&mut excerpt, random);
     }
+    if random.chance(0.4) {
+        add_incidents(&mut excerpt, step, random);
+    }
+    if random.chance(0.3) {
+        reverse_time(&mut excerpt);
+    }
+
     let horizon = (pick(random, &[DAY, DAY, DAY, DAY, DAY, 6 * HOUR, WEEK]) / step) as usize;
     let mut options = Options::new(step, horizon);
     if random.chance(0.1) {
@@ -86,6 +94,27 @@ fn shift_level(samples: &mut [Sample], random: &mut Random) {
         if (start..end).contains(&index) == is_raised {
             sample.value = sample.value * factor + offset;
         }
+    }
+}
+
+/// Scales up to three parts of the series, each between half an hour and nine hours long.
+fn add_incidents(samples: &mut [Sample], step: i64, random: &mut Random) {
+    for _ in 0..=random.index(3) {
+        let first = random.index(samples.len());
+        let length = 1 + ((DAY / step) as f64 * random.between(-4.0, -1.0).exp()) as usize;
+        let factor = random.normal().exp();
+        for sample in samples.iter_mut().skip(first).take(length) {
+            sample.value *= factor;
+        }
+    }
+}
+
+/// A reversed series has the same seasons and noise, but other trends and shifts.
+fn reverse_time(samples: &mut [Sample]) {
+    let end = samples.last().map_or(0, |last| last.time);
+    samples.reverse();
+    for sample in samples {
+        sample.time = end - sample.time;
     }
 }
 
