@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
+use crate::Netns;
 use crate::process::run_checked;
 use qemu::Qemu;
 
@@ -64,6 +65,26 @@ impl TestHostConfig {
             qemu_args: Vec::new(),
             timeout: Duration::from_mins(10),
         }
+    }
+
+    /// Turns off the features that QEMU emulates more slowly than the code that they replace, and
+    /// slow checks of the kernel.
+    pub fn tune_for_speed(&mut self) {
+        let cpu = "max,-erms,-fsrm,-la57,-smap,-pku,-avx,-avx2,-vaes,-fma,-f16c,-xsave";
+        self.qemu_args.extend(["-cpu", cpu].map(String::from));
+        self.kernel_args.extend(["init_on_alloc=0", "cryptomgr.notests"].map(String::from));
+    }
+
+    /// Adds the next of the NICs `eth0`, `eth1` and so on, on a new port of a bridge. The host must
+    /// be started in that namespace.
+    pub fn add_nic(&mut self, lan: &Netns, bridge: &str, port: &str, mac: &str) -> Result<()> {
+        lan.run(&format!("ip tuntap add {port} mode tap; ip link set {port} master {bridge} up"))?;
+
+        let tap = format!("tap,id={port},ifname={port},script=no,downscript=no");
+        let nic = format!("virtio-net-pci,netdev={port},romfile=,mac={mac}");
+        self.qemu_args.extend(["-netdev".to_owned(), tap, "-device".to_owned(), nic]);
+        self.kernel_args.push("net.ifnames=0".to_owned());
+        Ok(())
     }
 }
 

@@ -16,9 +16,6 @@ const MODULES: [&str; 7] = [
     "nf_tables",
     "nft_reject_inet",
 ];
-/// Leaves out the features that QEMU emulates more slowly than the code that they replace.
-const CPU: &str = "max,-erms,-fsrm,-la57,-smap,-pku,-avx,-avx2,-vaes,-fma,-f16c,-xsave";
-const KERNEL_ARGS: [&str; 3] = ["net.ifnames=0", "init_on_alloc=0", "cryptomgr.notests"];
 const LOG: &str = "info,openraft=warn,novacron_agent::storage::replica=debug";
 const THIN_POOL: &str = "
     vgcreate -q vg0 /dev/vdb
@@ -80,8 +77,7 @@ impl Host {
     ) -> Result<Self> {
         let mut config = TestHostConfig::new(site.kernel.clone(), RootFs::Outer);
         config.modules.extend(MODULES.map(String::from));
-        config.kernel_args.extend(KERNEL_ARGS.map(String::from));
-        config.qemu_args.extend(["-cpu", CPU].map(String::from));
+        config.tune_for_speed();
         for (disk, size) in [("data", 1 << 30), ("pv", 2 << 30)] {
             let path = dir.join(format!("{name}-{disk}"));
             File::create(&path)?.set_len(size)?;
@@ -99,10 +95,7 @@ impl Host {
         let share =
             format!("local,path={},mount_tag=common,security_model=none", common_dir.display());
         config.qemu_args.extend(["-virtfs".to_owned(), share]);
-        lan.run(&format!("ip tuntap add {name}0 mode tap; ip link set {name}0 master lan up"))?;
-        let tap = format!("tap,id=lan,ifname={name}0,script=no,downscript=no");
-        let nic = format!("virtio-net-pci,netdev=lan,romfile=,mac=52:54:00:00:00:0{number}");
-        config.qemu_args.extend(["-netdev".to_owned(), tap, "-device".to_owned(), nic]);
+        config.add_nic(lan, "lan", &format!("{name}0"), &format!("52:54:00:00:00:0{number}"))?;
         let machine = lan.enter(|| TestHost::start(config))?;
         let address = format!("10.89.0.{number}");
         let program = site.program.clone();
