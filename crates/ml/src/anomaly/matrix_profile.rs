@@ -8,6 +8,8 @@ pub const LONG: usize = 16;
 const CAPACITY: usize = 2928;
 /// The oldest values are dropped this many at a time, because that moves all others.
 const DROPPED: usize = 16;
+/// Smaller values count as 0. The squares of their differences could be subnormal, which is slow.
+const SMALLEST: f64 = 1e-11;
 
 /// The root mean square differences from the nearest earlier subsequence of each length.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -24,8 +26,9 @@ pub struct MatrixProfile {
 
 impl MatrixProfile {
     pub fn push(&mut self, value: f64) {
+        let value = if value.abs() < SMALLEST { 0.0 } else { value as f32 };
+
         // A longer constant run adds no subsequence, so an idle series costs almost nothing.
-        let value = value as f32;
         let latest = self.values.last_chunk::<{ 2 * LONG }>();
         if latest.is_some_and(|latest| latest.iter().all(|old| old.to_bits() == value.to_bits())) {
             return;
@@ -104,5 +107,8 @@ mod tests {
     fn memory_is_bounded_and_a_constant_series_needs_little() {
         assert_eq!(profile_of((0..10_000).map(f64::from)).values.capacity(), CAPACITY);
         assert_eq!(profile_of(vec![0.5; 10_000]).values.capacity(), 2 * LONG);
+
+        let tiny = (0..10_000).map(|index| f64::from(index) * 1e-20);
+        assert_eq!(profile_of(tiny).values.capacity(), 2 * LONG);
     }
 }

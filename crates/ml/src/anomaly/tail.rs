@@ -11,7 +11,7 @@ pub const BLOCK: usize = 32;
 /// The number of peaks above the threshold.
 const PEAKS: usize = 10;
 /// Peaks are forgotten after this many samples: four weeks at one sample a minute.
-const MEMORY: usize = 40_320;
+pub const MEMORY: usize = 40_320;
 /// The prior is worth this many peaks, whose excesses have this sum.
 const PRIOR_PEAKS: f64 = 2.0;
 const PRIOR_EXCESS: f64 = 0.15;
