@@ -203,7 +203,10 @@ impl Detector {
 
         let is_in_context = context_range.contains(&value);
         let is_jump = !step_range.contains(&value);
-        let shape = self.novelty.observe(value, is_in_context && !is_jump, context.resolution);
+
+        // The ranges already hide changes below the resolution. Distances of shapes are means over
+        // many samples, so the resolution would also hide most larger ones there.
+        let shape = self.novelty.observe(value, is_in_context && !is_jump, context.precision);
         let size = SIZE_WEIGHT * self.observe_size(value, phases, context.resolution);
 
         // Once a series has left its context, the last few values no longer show what is normal.
@@ -263,11 +266,13 @@ impl Detector {
             });
         // Below a millionth, a difference is rounding noise.
         let magnitude = self.values.mean(MEDIUM).unwrap_or(value).abs();
+        let precision = (magnitude * 1e-6).max(1e-12);
         Expectation {
             center,
             repeated,
             seen: self.seen.unwrap_or((value, value)),
-            resolution: self.resolution.max(magnitude * 1e-6).max(1e-12),
+            precision,
+            resolution: self.resolution.max(precision),
         }
     }
 

@@ -223,3 +223,18 @@ fn an_anomalous_value_is_outside_the_range_that_explains_it() {
     }
     assert_eq!(Vec::from_iter(kinds), ["level", "season", "spike"]);
 }
+
+#[test]
+fn a_resolution_hides_only_the_changes_below_it() {
+    let rarity_of_peak = |height: f64| {
+        let mut random = Random::new(4);
+        let mut detector = Detector::new(0.05);
+        for minute in 0..1000 {
+            detector.observe(Sample::new(minute * MINUTE, 0.2 + 0.001 * random.normal()));
+        }
+        detector.observe(Sample::new(1000 * MINUTE, 0.2 + height)).unwrap().rarity
+    };
+
+    assert!(rarity_of_peak(0.04) <= 0.0);
+    assert!(rarity_of_peak(0.15) >= ALERT_RARITY, "{}", rarity_of_peak(0.15));
+}

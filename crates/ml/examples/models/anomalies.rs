@@ -19,11 +19,14 @@ use scoring::Tally;
 const HEADER: &str = "| series | rule | score | windows found | false alarms per series |\n\
                       |---|---|---|---|---|";
 
+/// The leader's smallest change for a share is 0.02 for memory, 0.05 for steal and 0.1 for CPU.
+const SHARE_RESOLUTION: f64 = 0.05;
+
 type Reader = fn(&Path) -> Result<Vec<Labelled>>;
 
 /// The rows that `anomaly detect` reports.
-fn detect(samples: &[Sample]) -> Vec<usize> {
-    let mut detector = Detector::default();
+fn detect(samples: &[Sample], resolution: f64) -> Vec<usize> {
+    let mut detector = Detector::new(resolution);
     let is_reported = |row: &usize| {
         detector.observe(samples[*row]).is_some_and(|verdict| verdict.score >= THRESHOLD)
     };
@@ -32,9 +35,9 @@ fn detect(samples: &[Sample]) -> Vec<usize> {
 
 /// The rows at which the leader would open an anomaly, and those at which an open anomaly has first
 /// stayed above its range long enough for an alert.
-fn watch(samples: &[Sample]) -> [Vec<usize>; 2] {
+fn watch(samples: &[Sample], resolution: f64) -> [Vec<usize>; 2] {
     let step = typical_step(samples).unwrap_or(MINUTE);
-    let mut tracker = Tracker::new(0.0);
+    let mut tracker = Tracker::new(resolution);
     let mut opened = Vec::new();
     let mut lasting = Vec::new();
 
@@ -63,11 +66,12 @@ fn watch(samples: &[Sample]) -> [Vec<usize>; 2] {
     [opened, lasting]
 }
 
-fn report(name: &str, collection: &[Labelled]) {
+fn report(name: &str, collection: &[Labelled], resolution: f64) {
     let mut tallies = [Tally::default(); 3];
     for series in collection {
-        let [opened, lasting] = watch(&series.samples);
-        for (tally, alarms) in tallies.iter_mut().zip([detect(&series.samples), opened, lasting]) {
+        let [opened, lasting] = watch(&series.samples, resolution);
+        let detected = detect(&series.samples, resolution);
+        for (tally, alarms) in tallies.iter_mut().zip([detected, opened, lasting]) {
             tally.add(series, &alarms);
         }
     }
@@ -82,13 +86,13 @@ fn report(name: &str, collection: &[Labelled]) {
     }
 }
 
-fn report_public(readers: &[(&str, Reader)]) -> Result<()> {
+fn report_public(readers: &[(&str, Reader)], resolution: f64) -> Result<()> {
     println!("{HEADER}");
     for (name, read) in readers {
         let Some(directory) = data::find(name) else { continue };
         let collection = read(&directory)?;
         if !collection.is_empty() {
-            report(name, &collection);
+            report(name, &collection, resolution);
         }
     }
     Ok(())
@@ -96,24 +100,35 @@ fn report_public(readers: &[(&str, Reader)]) -> Result<()> {
 
 /// Scores the collections on which choices are made.
 pub fn public() -> Result<()> {
-    report_public(&[
-        ("nab", labelled::nab),
-        ("wsd", labelled::wsd),
-        ("aiops", labelled::aiops),
-        ("asd", |directory| labelled::servers(directory, &data::ASD)),
-    ])
+    report_public(
+        &[
+            ("nab", labelled::nab),
+            ("wsd", labelled::wsd),
+            ("aiops", labelled::aiops),
+            ("asd", |directory| labelled::servers(directory, &data::ASD)),
+        ],
+        0.0,
+    )
 }
 
+/// SMD's values are scaled to lie between 0 and 1, so the leader's resolution for a share applies.
 pub fn set_aside() -> Result<()> {
-    report_public(&[("smd", |directory| labelled::servers(directory, &data::SMD))])
+    for resolution in [0.0, SHARE_RESOLUTION] {
+        println!("With a resolution of {resolution}:\n");
+        report_public(
+            &[("smd", |directory| labelled::servers(directory, &data::SMD))],
+            resolution,
+        )?;
+    }
+    Ok(())
 }
 
 #[expect(clippy::unnecessary_wraps, reason = "all benchmarks have one signature")]
 pub fn generated() -> Result<()> {
     let mut random = Random::new(1);
     println!("{HEADER}");
-    report("with faults", &generated::with_faults(&mut random));
-    report("four weeks without faults", &generated::without_faults(&mut random));
+    report("with faults", &generated::with_faults(&mut random), 0.0);
+    report("four weeks without faults", &generated::without_faults(&mut random), 0.0);
     Ok(())
 }
 

@@ -19,6 +19,8 @@ pub struct Expectation {
     pub repeated: (f64, f64),
     /// The lowest and the highest value of the series.
     pub seen: (f64, f64),
+    /// A difference that may be due to rounding.
+    pub precision: f64,
     /// A difference that is too small to matter.
     pub resolution: f64,
 }
@@ -39,7 +41,7 @@ impl ExpectedRange {
 
     /// The range reaches beyond the values that the series has had only by the resolution.
     fn range(&self, expectation: &Expectation) -> RangeInclusive<f64> {
-        let Expectation { center, repeated, seen, resolution } = *expectation;
+        let Expectation { center, repeated, seen, resolution, .. } = *expectation;
         let reach = |to_repeated: f64, to_seen: f64| {
             let noise = (RANGE_ERRORS * self.error.value).min(to_seen + resolution);
             noise.max(REPETITION * to_repeated).max(resolution)
