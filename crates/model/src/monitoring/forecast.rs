@@ -113,7 +113,8 @@ pub struct Forecast {
     pub step: Seconds,
     /// The probability of each point's prediction interval, such as 0.9.
     pub level: f64,
-    /// `ensemble`, or the baseline that is used instead: `naive` or `seasonal-naive`.
+    /// `naive` or `seasonal-naive` if all points come from that baseline. Otherwise `ensemble`,
+    /// whose points are blended with the baseline, or replaced by it, at horizons where it did better.
     pub model: String,
     /// The lengths of the detected seasons.
     pub seasons: Vec<Seconds>,
