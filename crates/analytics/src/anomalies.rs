@@ -5,7 +5,7 @@
 //! ```
 //!
 //! The trackers live in the leader's memory, and a new leader rebuilds them from the metrics
-//! history. Only the start and the end of an anomaly are committed.
+//! history. Only changes of an anomaly are committed: its start, its alert, new causes and its end.
 
 mod causes;
 mod watcher;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use novacron_ml::anomaly::tracker::{CONTEXT, Onset, Tracker};
+use novacron_ml::anomaly::tracker::{CONTEXT, Onset, RERANK_AFTER, Tracker};
 use novacron_ml::{DAY, MINUTE, WEEK};
 use novacron_model::monitoring::anomaly::{Anomaly, PREFIX, ResourceMetric};
 use novacron_model::monitoring::query::{MetricsQuery, Query};
@@ -107,12 +107,13 @@ impl Watcher {
             self.learn(week, series).await?;
         }
         self.learn(range, series).await?;
+        let previous_end = self.last.unwrap_or(end - self.step);
         self.last = self.last.max(Some(end));
         self.forget_ended(state, end);
 
         let mut txn = Txn::new();
         let mut anomalies = stored(state);
-        self.update(state, &mut anomalies, end, probe.is_partial(), &mut txn)?;
+        prune(state, &mut anomalies, end, &mut txn);
 
         let mut investigation = Investigation {
             metrics: &*self.metrics,
@@ -122,6 +123,17 @@ impl Watcher {
             series,
             histories: BTreeMap::new(),
         };
+        for anomaly in &mut anomalies {
+            let mut is_changed = self.update(anomaly, end, probe.is_partial());
+            let rerank_at = anomaly.started.0 + RERANK_AFTER as i64 * self.step;
+            if previous_end < rerank_at && rerank_at <= end {
+                is_changed |= self.rerank_causes(anomaly, &mut investigation).await?;
+            }
+            if is_changed {
+                put(&mut txn, anomaly)?;
+            }
+        }
+
         for (mut anomaly, tracker) in self.find_new(state, &anomalies, end) {
             let samples = tracker.samples_until_end(&onset_of(&anomaly));
             anomaly.causes =
@@ -166,38 +178,46 @@ impl Watcher {
         Ok(())
     }
 
-    /// Ends the anomalies that are over, and prunes old ones.
-    fn update(
-        &self,
-        state: &Snapshot,
-        anomalies: &mut [Anomaly],
-        end: i64,
-        is_partial: bool,
-        txn: &mut Txn,
-    ) -> Result<()> {
-        for (position, anomaly) in anomalies.iter_mut().enumerate() {
-            let is_old = |ended: Time| position >= STORED_MAX || end - ended.0 > RETENTION;
-            if anomaly.ended.is_some_and(is_old) || is_orphaned(state, anomaly) {
-                txn.deletes.push(key_of(anomaly));
-            } else if anomaly.ended.is_none() {
-                let tracker = self.trackers.get(&id_of(anomaly));
-                let last = tracker.and_then(Tracker::last);
-                // A series of a node that does not respond has not ended.
-                let is_absent = !is_partial
-                    && last.is_none_or(|last| end - last.time > ABSENT_STEPS * self.step);
-                let recovered = tracker.and_then(|tracker| tracker.recovered(&onset_of(anomaly)));
-                let ended = recovered.or(is_absent.then_some(end));
-
-                let escalates =
-                    !anomaly.alerts && tracker.is_some_and(|tracker| alerts(anomaly, tracker));
-                if ended.is_some() || escalates {
-                    anomaly.ended = ended.map(Time);
-                    anomaly.alerts |= escalates;
-                    put(txn, anomaly)?;
-                }
-            }
+    /// Ends an anomaly that is over, or makes it raise an alert. Returns whether it has changed.
+    fn update(&self, anomaly: &mut Anomaly, end: i64, is_partial: bool) -> bool {
+        if anomaly.ended.is_some() {
+            return false;
         }
-        Ok(())
+
+        let tracker = self.trackers.get(&id_of(anomaly));
+        let last = tracker.and_then(Tracker::last);
+        // A series of a node that does not respond has not ended.
+        let is_absent =
+            !is_partial && last.is_none_or(|last| end - last.time > ABSENT_STEPS * self.step);
+        let recovered = tracker.and_then(|tracker| tracker.recovered(&onset_of(anomaly)));
+        anomaly.ended = recovered.or(is_absent.then_some(end)).map(Time);
+
+        let escalates = !anomaly.alerts && tracker.is_some_and(|tracker| alerts(anomaly, tracker));
+        anomaly.alerts |= escalates;
+        anomaly.ended.is_some() || escalates
+    }
+
+    /// Replaces the causes of an anomaly whose series has not returned to its old range, if any are
+    /// found. Returns whether it has changed.
+    async fn rerank_causes(
+        &self,
+        anomaly: &mut Anomaly,
+        investigation: &mut Investigation<'_>,
+    ) -> Result<bool> {
+        let onset = onset_of(anomaly);
+        let tracker = self.trackers.get(&id_of(anomaly));
+        let Some(tracker) = tracker.filter(|tracker| tracker.is_outside(&onset)) else {
+            return Ok(false);
+        };
+
+        let samples = tracker.samples_until_end(&onset);
+        let causes = investigation.causes(&anomaly.subject, anomaly.metric, &samples).await?;
+        if causes.is_empty() {
+            return Ok(false);
+        }
+
+        *anomaly = Anomaly { causes, ..anomaly.clone() }.summarized();
+        Ok(true)
     }
 
     /// The anomalies to open, without their causes. Those that raise an alert come first.
@@ -252,6 +272,18 @@ impl Watcher {
             alerts: false,
             summary: String::new(),
             causes: Vec::new(),
+        }
+    }
+}
+
+/// Removes the anomalies that ended long ago or whose project is gone. `anomalies` is newest first.
+fn prune(state: &Snapshot, anomalies: &mut Vec<Anomaly>, end: i64, txn: &mut Txn) {
+    for (position, anomaly) in std::mem::take(anomalies).into_iter().enumerate() {
+        let is_old = |ended: Time| position >= STORED_MAX || end - ended.0 > RETENTION;
+        if anomaly.ended.is_some_and(is_old) || is_orphaned(state, &anomaly) {
+            txn.deletes.push(key_of(&anomaly));
+        } else {
+            anomalies.push(anomaly);
         }
     }
 }

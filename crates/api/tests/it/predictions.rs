@@ -20,13 +20,18 @@ const MINUTE: i64 = 60_000;
 const FAULT: i64 = 4_000_000_020_000;
 const MIB: f64 = 1_048_576.0;
 
+/// Metrics whose values a function gives, by the query's expression, the VM and the time.
+struct Scripted(fn(&str, &str, i64) -> Option<f64>);
+
+fn noise_at(time: i64) -> f64 {
+    1.0 + f64::from(i32::try_from(time / MINUTE * 7919 % 13).unwrap()) / 100.0
+}
+
 /// VM db of project shop waits for its disk for 20 minutes from `FAULT`, while VM batch-7 of project
 /// jobs writes to the same pool. VM busy always writes more.
-struct NoisyNeighbour;
-
-fn value_of(expression: &str, vm: &str, time: i64) -> Option<f64> {
+fn noisy_neighbour(expression: &str, vm: &str, time: i64) -> Option<f64> {
     let is_faulty = (FAULT..FAULT + 20 * MINUTE).contains(&time);
-    let noise = 1.0 + f64::from(i32::try_from(time / MINUTE * 7919 % 13).unwrap()) / 100.0;
+    let noise = noise_at(time);
     match vm {
         "db" if expression.contains("vm_disk_read_seconds") => {
             Some(if is_faulty { 0.04 } else { 0.002 * noise })
@@ -38,14 +43,28 @@ fn value_of(expression: &str, vm: &str, time: i64) -> Option<f64> {
     }
 }
 
+/// From `FAULT`, VM busy writes a constant amount more. VM batch-7 starts with less, but keeps
+/// growing, as does the latency of db.
+fn growing_neighbour(expression: &str, vm: &str, time: i64) -> Option<f64> {
+    let minutes = f64::from(i32::try_from((time - FAULT) / MINUTE).unwrap());
+    let (normal, rise) = match vm {
+        "db" if expression.contains("vm_disk_read_seconds") => (0.002, 0.01 + 0.002 * minutes),
+        _ if !expression.contains("volume_written_bytes") => return None,
+        "batch-7" => (MIB, 20.0 * MIB * minutes),
+        "busy" => (MIB, 100.0 * MIB),
+        _ => (MIB, 0.0),
+    };
+    Some(normal * noise_at(time) + if time >= FAULT { rise } else { 0.0 })
+}
+
 #[async_trait]
-impl MetricsQuery for NoisyNeighbour {
+impl MetricsQuery for Scripted {
     async fn query(&self, query: Query) -> Result<QueryResult> {
         let step = query.step.map_or(1, |step| usize::try_from(step.as_millis()).unwrap());
         let mut result = QueryResult::default();
         for (project, vm) in [("shop", "db"), ("jobs", "batch-7"), ("jobs", "busy")] {
             let point = |time| {
-                Some(Point { time: Time(time), value: value_of(&query.expression, vm, time)? })
+                Some(Point { time: Time(time), value: self.0(&query.expression, vm, time)? })
             };
             let points: Vec<Point> =
                 (query.start.0..=query.end.0).step_by(step).filter_map(point).collect();
@@ -73,7 +92,8 @@ impl MetricsQuery for NoisyNeighbour {
 
 /// A server with the three VMs, and the tokens of a member of shop and of jobs.
 async fn fixture() -> (Server, String, String) {
-    let server = Server::start_with(|config| config.metrics = Arc::new(NoisyNeighbour)).await;
+    let server =
+        Server::start_with(|config| config.metrics = Arc::new(Scripted(noisy_neighbour))).await;
     for (path, name) in [
         ("/v1/projects", "shop"),
         ("/v1/projects", "jobs"),
@@ -91,7 +111,11 @@ async fn fixture() -> (Server, String, String) {
 
 /// Runs a new watcher, as a new leader does, at each of these minutes after the fault.
 async fn watch(server: &Server, minutes: std::ops::Range<i64>) {
-    let mut watcher = Watcher::new(Arc::new(NoisyNeighbour), Duration::from_secs(15));
+    watch_metrics(server, Scripted(noisy_neighbour), minutes).await;
+}
+
+async fn watch_metrics(server: &Server, metrics: Scripted, minutes: std::ops::Range<i64>) {
+    let mut watcher = Watcher::new(Arc::new(metrics), Duration::from_secs(15));
     for minute in minutes {
         let now = Time(FAULT + minute * MINUTE + 20_000);
         let txn = watcher.advance(&server.store.snapshot(), now).await.unwrap();
@@ -134,6 +158,23 @@ async fn a_new_leader_continues_an_anomaly_and_ends_it() {
     let ended = anomalies(&server, &server.token).await;
     assert_eq!(ended.len(), 1, "{ended:?}");
     assert_eq!(ended[0]["ended"], json!(Time(FAULT + 20 * MINUTE)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cause_that_grows_slowly_replaces_the_one_that_was_named_first() {
+    let (server, ..) = fixture().await;
+    let first_cause = async || {
+        let oldest = anomalies(&server, &server.token).await.pop().unwrap();
+        let name = oldest["causes"][0]["object"]["name"].as_str().unwrap().to_owned();
+        assert!(oldest["summary"].as_str().unwrap().contains(&name), "{oldest}");
+        name
+    };
+
+    watch_metrics(&server, Scripted(growing_neighbour), 0..5).await;
+    assert_eq!(first_cause().await, "busy");
+
+    watch_metrics(&server, Scripted(growing_neighbour), 5..25).await;
+    assert_eq!(first_cause().await, "batch-7");
 }
 
 #[tokio::test(flavor = "multi_thread")]

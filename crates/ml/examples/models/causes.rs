@@ -4,7 +4,7 @@
 //! grows with the resource's utilization, or for a leak the host's used memory. One innocent VM
 //! raises its load at about the same time, and another one restarts.
 
-use novacron_ml::anomaly::tracker::{CONTEXT, Tracker};
+use novacron_ml::anomaly::tracker::{CONTEXT, RERANK_AFTER, Tracker};
 use novacron_ml::cause::{Source, Suspect, rank};
 use novacron_ml::synthetic::{Load, Random};
 use novacron_ml::{MINUTE, Sample};
@@ -57,8 +57,14 @@ fn usage(fault: Fault, random: &mut Random) -> Vec<Vec<Sample>> {
     vms
 }
 
-/// `None` if the fault is not detected, otherwise whether the culprit is named first.
-fn trial(fault: Fault, random: &mut Random) -> Option<bool> {
+/// Whether the culprit is the first of an anomaly's causes.
+struct Named {
+    at_opening: bool,
+    in_the_end: bool,
+}
+
+/// `None` if the fault is not detected.
+fn trial(fault: Fault, random: &mut Random) -> Option<Named> {
     let vms = usage(fault, random);
     let symptom = |index: usize| {
         let total: f64 = vms.iter().map(|vm| vm[index].value).sum();
@@ -72,24 +78,43 @@ fn trial(fault: Fault, random: &mut Random) -> Option<bool> {
         tracker.observe(*sample);
         Some((index, tracker.onset().filter(|onset| onset.time >= target[ONSET].time)?))
     })?;
-    let window = found - CONTEXT..=found;
-    let suspects: Vec<Suspect> = vms
-        .iter()
-        .map(|vm| Suspect { samples: &vm[window.clone()], group: 0, resolution: 0.0 })
-        .collect();
     let restart = target[found - random.index(30)].time;
-    let causes = rank(&tracker.samples_until_end(&onset), &suspects, &[restart]);
-    Some(causes.first().is_some_and(|cause| cause.source == Source::Series(0)))
+
+    let first_cause = |tracker: &Tracker, now: usize| {
+        let suspects: Vec<Suspect> = vms
+            .iter()
+            .map(|vm| Suspect { samples: &vm[now - CONTEXT..=now], group: 0, resolution: 0.0 })
+            .collect();
+        let causes = rank(&tracker.samples_until_end(&onset), &suspects, &[restart]);
+        causes.first().map(|cause| cause.source)
+    };
+    let at_opening = first_cause(&tracker, found);
+
+    // As in the daemon, a second ranking replaces the first if the change lasts and it finds a cause.
+    let onset_index = target.partition_point(|sample| sample.time < onset.time);
+    let later = (onset_index + RERANK_AFTER).min(LENGTH - 1);
+    for sample in &target[found..=later] {
+        tracker.observe(*sample);
+    }
+    let reranked = first_cause(&tracker, later).filter(|_| tracker.is_outside(&onset));
+
+    let culprit = Some(Source::Series(0));
+    Some(Named {
+        at_opening: at_opening == culprit,
+        in_the_end: reranked.or(at_opening) == culprit,
+    })
 }
 
 #[expect(clippy::unnecessary_wraps, reason = "all benchmarks have one signature")]
 pub fn generated() -> Result<()> {
     let mut random = Random::new(2);
-    println!("| fault | injected | detected | culprit named first |\n|---|---|---|---|");
+    println!("| fault | injected | detected | culprit named first at the opening | in the end |");
+    println!("|---|---|---|---|---|");
     for fault in [Fault::CpuHog, Fault::NoisyDiskNeighbour, Fault::MemoryLeak] {
-        let results: Vec<bool> = (0..TRIALS).filter_map(|_| trial(fault, &mut random)).collect();
-        let named = results.iter().filter(|named| **named).count();
-        println!("| {fault:?} | {TRIALS} | {} | {named} |", results.len());
+        let results: Vec<Named> = (0..TRIALS).filter_map(|_| trial(fault, &mut random)).collect();
+        let at_opening = results.iter().filter(|named| named.at_opening).count();
+        let in_the_end = results.iter().filter(|named| named.in_the_end).count();
+        println!("| {fault:?} | {TRIALS} | {} | {at_opening} | {in_the_end} |", results.len());
     }
     Ok(())
 }

@@ -13,6 +13,9 @@ const RECOVERY: usize = 5;
 const BOOT_SAMPLES: usize = 10;
 /// The number of samples in which causes are looked for.
 pub const CONTEXT: usize = 64;
+/// Causes are ranked again this many samples after an onset. When the anomaly opens, a slow leak may
+/// still be smaller than the harmless rise of a neighbour.
+pub const RERANK_AFTER: usize = CONTEXT / 3;
 
 /// The start of a deviation, with the range that was expected then.
 #[derive(Debug, Clone, Copy)]
@@ -115,6 +118,11 @@ impl Tracker {
         let last = self.recent.iter().rposition(|(sample, _)| !onset.expects(sample.value));
         let count = last.map_or(self.recent.len(), |last| last + 1);
         self.recent.range(..count).map(|(sample, _)| *sample).collect()
+    }
+
+    /// Whether the last sample is outside the range of `onset`, even if that has become normal.
+    pub fn is_outside(&self, onset: &Onset) -> bool {
+        self.last().is_some_and(|last| !onset.expects(last.value))
     }
 
     /// The onset of the present deviation, from its third sample on.
