@@ -5,6 +5,7 @@ mod current_copies;
 mod promotion;
 mod rebuild;
 mod removal;
+mod validations;
 mod vms;
 
 use novacron_control::storage::replication::verbs::move_replica;

@@ -9,7 +9,7 @@ use novacron_model::{ClusterView, Name, Node, Validation};
 use super::fixture::{World, error_text};
 
 /// Three voters, of which `a` leads.
-fn view(is_b_reachable: bool) -> ClusterView {
+pub fn view(is_b_reachable: bool) -> ClusterView {
     let member = |name: &str| MemberView {
         name: name.to_owned(),
         voter: true,
