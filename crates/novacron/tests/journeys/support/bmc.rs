@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::Write;
-use std::net::UdpSocket;
+use std::net::{Ipv4Addr, UdpSocket};
 use std::process::{Child, Command, Output, Stdio};
 
 use tempfile::TempDir;
@@ -20,13 +20,20 @@ pub struct SimulatedBmc {
 
 impl SimulatedBmc {
     pub fn start() -> Self {
-        let dir = tempfile::tempdir().unwrap();
         let port = UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+        Self::start_at(Ipv4Addr::LOCALHOST, port)
+    }
+
+    /// Listens in the calling thread's network namespace.
+    pub fn start_at(address: Ipv4Addr, port: u16) -> Self {
+        let dir = tempfile::tempdir().unwrap();
         let mut command = Command::new(checkout().join("setup/ipmi-simulator"));
-        let process = command.arg(dir.path()).arg(port.to_string()).spawn().unwrap();
-        let address = format!(" 0100007F:{port:04X} ");
-        eventually("the BMC", || fs::read_to_string(SOCKETS).unwrap().contains(&address));
-        Self { process, dir, url: format!("ipmi://127.0.0.1:{port}") }
+        command.arg(dir.path()).arg(port.to_string()).arg(address.to_string());
+        let process = command.spawn().unwrap();
+
+        let socket = format!(" {:08X}:{port:04X} ", u32::from_ne_bytes(address.octets()));
+        eventually("the BMC", || fs::read_to_string(SOCKETS).unwrap().contains(&socket));
+        Self { process, dir, url: format!("ipmi://{address}:{port}") }
     }
 
     /// Runs `node set` with this BMC, a password and further flags.
