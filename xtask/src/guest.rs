@@ -48,6 +48,9 @@ pub enum Guest {
     /// The test host's kernel and root disk for Debian 13, with ufw and firewalld: a directory.
     #[value(name = "debian13host")]
     Debian13Host,
+    /// The same for the guide to production: with DRBD, LVM, NFS and chrony, and no firewall.
+    #[value(name = "clusterhost")]
+    ClusterHost,
     /// The Debian guest without its guest agent, and a package mirror with it: a directory.
     #[value(name = "cloudimage")]
     CloudImage,
@@ -63,6 +66,7 @@ impl Guest {
             Self::HostKernel => "hostkernel",
             Self::HostDisk => "hostdisk",
             Self::Debian13Host => "debian13host",
+            Self::ClusterHost => "clusterhost",
             Self::CloudImage => "cloudimage",
             Self::Xen => "xen",
         }
@@ -72,7 +76,11 @@ impl Guest {
         let extension = match self {
             Self::Micro => ".tar",
             Self::Debian | Self::HostDisk => ".qcow2",
-            Self::HostKernel | Self::Debian13Host | Self::CloudImage | Self::Xen => "",
+            Self::HostKernel
+            | Self::Debian13Host
+            | Self::ClusterHost
+            | Self::CloudImage
+            | Self::Xen => "",
         };
         format!("{}-{key}{extension}", self.name())
     }
@@ -82,7 +90,7 @@ impl Guest {
             Self::Micro => micro::RECIPE.to_vec(),
             Self::Debian => debian::recipe(),
             Self::HostKernel => host_kernel::RECIPE.to_vec(),
-            Self::HostDisk | Self::Debian13Host => host_disk::recipe(),
+            Self::HostDisk | Self::Debian13Host | Self::ClusterHost => host_disk::recipe(),
             Self::CloudImage => cloud_image::recipe(),
             Self::Xen => xen::recipe(),
         }
@@ -94,7 +102,8 @@ impl Guest {
             Self::Debian => debian::build(work, out, &debian::Variant::GUEST),
             Self::HostKernel => host_kernel::build(work, out, apt::BOOKWORM),
             Self::HostDisk => host_disk::build(work, out),
-            Self::Debian13Host => host_disk::build_debian_13(work, out),
+            Self::Debian13Host => host_disk::build_with_kernel(work, out, &host_disk::DEBIAN_13),
+            Self::ClusterHost => host_disk::build_with_kernel(work, out, &host_disk::CLUSTER_HOST),
             Self::CloudImage => cloud_image::build(work, out),
             Self::Xen => xen::build(work, out),
         }
