@@ -47,6 +47,8 @@ pub struct TestHostConfig {
     pub kernel_args: Vec<String>,
     /// Additional QEMU arguments, such as disks and devices.
     pub qemu_args: Vec<String>,
+    /// Additional environment variables of QEMU.
+    pub qemu_env: Vec<(String, String)>,
     /// The time limit for the boot, for each command and for the shutdown.
     pub timeout: Duration,
 }
@@ -63,6 +65,7 @@ impl TestHostConfig {
             modules: ["kvm_amd", "tun", "bridge"].map(String::from).into(),
             kernel_args: Vec::new(),
             qemu_args: Vec::new(),
+            qemu_env: Vec::new(),
             timeout: Duration::from_mins(10),
         }
     }
