@@ -219,8 +219,9 @@ pub const AREAS: &[Area] = &[
     },
     Area {
         name: "validation",
-        covers: "The acceptance test of a cluster, with planted faults and a failover",
+        covers: "The guide to production, and the acceptance test with planted faults and a failover",
         packages: &["novacron-validator"],
+        before: &[phases::BUILD_OPTIMIZED, phases::BUILD_CLUSTER_HOST],
         ..DEFAULTS
     },
     Area {

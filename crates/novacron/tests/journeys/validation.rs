@@ -3,6 +3,7 @@
 mod failover;
 mod faults;
 mod single_node;
+mod walk_through;
 
 use std::path::Path;
 
