@@ -10032,7 +10032,7 @@ export interface components {
              * @description The probability of each point's prediction interval, such as 0.9.
              */
             level: number;
-            /** @description `ensemble`, or the baseline that is used instead: `naive` or `seasonal-naive`. */
+            /** @description `naive` or `seasonal-naive` if all points come from that baseline. Otherwise `ensemble`, whose points are blended with the baseline, or replaced by it, at horizons where it did better. */
             model: string;
             /** @description The predicted values, oldest first. */
             points: components["schemas"]["ForecastPoint"][];
