@@ -2,7 +2,7 @@
 //! and the servers on their LAN. Names and addresses are the guide's examples.
 //!
 //! ```text
-//!          a         b         c         nas: NFS, NTP, and DHCP on VLAN 20
+//!          a         b         c         nas: NFS, NTP, DNS, and DHCP on VLAN 20
 //!  lan ────┴─────────┴─────────┴─────────┴──── this machine: packages, webhook and BMCs
 //!  trunk ──╨─────────╨─────────╨─────────┴
 //! ```
@@ -46,7 +46,7 @@ const START_SERVERS: &str = "
     ip link set eth1 up
     ip link add vlan20 link eth1 up type vlan id 20
     ip address add 198.51.100.1/24 dev vlan20
-    dnsmasq --port=0 --interface=vlan20 --dhcp-range=198.51.100.100,198.51.100.200 --no-ping \
+    dnsmasq --no-resolv --dhcp-range=198.51.100.100,198.51.100.200 --no-ping \
         --dhcp-leasefile=/run/leases";
 
 const DIAGNOSTICS: &str = "set +e
@@ -192,6 +192,8 @@ fn prepare_host() -> String {
     format!(
         "printf 'server {NAS} iburst\\nmakestep 0.1 3\\n' > /etc/chrony/chrony.conf
          systemctl start chrony
+         rm /etc/resolv.conf
+         echo 'nameserver {NAS}' > /etc/resolv.conf
          cp novacron.asc /root/
          cp ca.crt /etc/ssl/certs/test.pem
          cat ca.crt >> /etc/ssl/certs/ca-certificates.crt
