@@ -65,8 +65,10 @@ pub const BUILD_TEST_HOST: Phase = Phase::new("build the test host", |shell| {
     build_guests(shell, &["hostkernel", "hostdisk", "debian13host"])
 });
 
-pub const BUILD_CLUSTER_HOST: Phase =
-    Phase::new("build the cluster's hosts", |shell| build_guests(shell, &["clusterhost"]));
+pub const BUILD_CLUSTER_HOST: Phase = Phase::new("build the cluster's hosts", |shell| {
+    shell.run(&["setup/test-host-qemu"])?;
+    build_guests(shell, &["clusterhost"])
+});
 
 pub const BUILD_CLOUD_IMAGE: Phase =
     Phase::new("build the cloud image", |shell| build_guests(shell, &["cloudimage"]));

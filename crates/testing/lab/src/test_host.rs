@@ -45,6 +45,8 @@ pub struct TestHostConfig {
     pub modules: Vec<String>,
     /// Additional kernel parameters, such as `intel_iommu=on`.
     pub kernel_args: Vec<String>,
+    /// The emulator. One that runs many nested guests needs the fix in `setup/test-host-qemu`.
+    pub qemu_program: PathBuf,
     /// Additional QEMU arguments, such as disks and devices.
     pub qemu_args: Vec<String>,
     /// Additional environment variables of QEMU.
@@ -64,6 +66,7 @@ impl TestHostConfig {
             memory_mib: 3072,
             modules: ["kvm_amd", "tun", "bridge"].map(String::from).into(),
             kernel_args: Vec::new(),
+            qemu_program: "qemu-system-x86_64".into(),
             qemu_args: Vec::new(),
             qemu_env: Vec::new(),
             timeout: Duration::from_mins(10),

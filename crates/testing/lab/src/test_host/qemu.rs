@@ -96,7 +96,7 @@ impl Drop for Qemu {
 
 fn command(config: &TestHostConfig) -> Result<Command> {
     let kernel = config.kernel.canonicalize()?;
-    let mut qemu = Command::new("qemu-system-x86_64");
+    let mut qemu = Command::new(&config.qemu_program);
     qemu.envs(config.qemu_env.iter().cloned());
     qemu.args(["-nodefaults", "-no-user-config", "-no-reboot", "-display", "none"]);
     // The `max` CPU emulates AMD-V, so `kvm_amd` works whatever the real CPU is.

@@ -9,7 +9,9 @@
 
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, TcpListener};
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::LazyLock;
 use std::sync::mpsc::{self, Receiver};
 use std::time::{Duration, Instant};
 
@@ -20,7 +22,7 @@ use tempfile::TempDir;
 use super::guide::{Block, HOSTS};
 use super::repository::Repository;
 use crate::support::bmc::SimulatedBmc;
-use crate::support::daemon::{Daemon, FAKETIME, guest};
+use crate::support::daemon::{Daemon, FAKETIME, checkout, guest};
 use crate::support::web_server::{Authority, serve};
 
 const ROUTER: &str = "192.0.2.1";
@@ -31,6 +33,13 @@ const IPMI_PORT: u16 = 623;
 /// of three emulated daemons fill two cores. The clocks start a day ahead, so that they do not fall
 /// behind the date of a signature.
 const HOST_CLOCK: &str = "+1d x0.25";
+
+/// With Debian's own QEMU, a nested guest sometimes hangs.
+static QEMU: LazyLock<PathBuf> = LazyLock::new(|| {
+    let built = Command::new(checkout().join("setup/test-host-qemu")).output().unwrap();
+    assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
+    String::from_utf8(built.stdout).unwrap().trim_end().into()
+});
 
 /// The lines of `site.env` in which this site differs from the guide's examples.
 pub const SITE_VALUES: &str = "DISK=/dev/disk/by-id/virtio-data
@@ -138,6 +147,7 @@ impl Host {
         let mut config = TestHostConfig::new(parts.clone(), RootFs::Disk(parts.join("disk.qcow2")));
         config.timeout = Duration::from_hours(2);
         config.tune_for_speed();
+        config.qemu_program.clone_from(&QEMU);
         config.qemu_env.push(("LD_PRELOAD".to_owned(), FAKETIME.to_owned()));
         config.qemu_env.push(("FAKETIME".to_owned(), HOST_CLOCK.to_owned()));
         // udev may load the driver only after the host accepts commands.
