@@ -27,6 +27,7 @@ try {
   await page.getByRole('main').getByText('hello').first().waitFor()
   // Rates come with the second measurement.
   await page.getByText('CPU in use').waitFor()
+  await page.getByRole('treeitem').first().waitFor()
   await take('overview')
   await page.goto(`${server.base}/p/default/vms`)
   await page.locator('tr[data-name=hello], [data-name=hello]').first().waitFor()
