@@ -108,10 +108,13 @@ fn assert_validation_is_clean(site: &mut Site) {
     assert!(findings(validation, "failed").is_empty());
 
     // Emulated disks and links are slow. Nothing else may be left to the operator.
-    let is_about_speed = |line: &String| line.starts_with("store:") || line.contains("Mbit/s");
-    let mut open = [findings(validation, "warning"), findings(validation, "skipped")].concat();
-    open.retain(|line| !is_about_speed(line));
-    assert!(open.is_empty(), "{open:#?}");
+    let mut warnings = findings(validation, "warning");
+    warnings.retain(|line| !line.starts_with("store:") && !line.contains("Mbit/s"));
+    assert!(warnings.is_empty(), "{warnings:#?}");
+
+    // The guide's command names no node for a failover.
+    assert_finding(validation, "skipped", &["failover:"]);
+    assert_eq!(findings(validation, "skipped").len(), 1);
 
     let all_nodes = r#""a", "b" and "c""#;
     assert_finding(validation, "passed", &["migration:", "\"mirror\"", all_nodes]);
