@@ -2,7 +2,7 @@
 //! volume's actor calls it. Every step can be repeated. A recall is an ordinary restore.
 
 use novacron_backup::{BackupRequest, Manifest, Namespace};
-use novacron_driver::backup::{Capture, CaptureDisk};
+use novacron_driver::backup::{Capture, CaptureDisk, CapturePurpose};
 use novacron_model::backup::job::FoundBackup;
 use novacron_model::backup::{BackupData, BackupDisk};
 use novacron_model::storage::archive::{
@@ -339,11 +339,12 @@ async fn upload(
 
     let layers = disks::layers_of(node, &node.store.snapshot(), key, volume).await?;
     let original = volume_info::read(node, key, volume).await?;
-    let disks = vec![CaptureDisk { layers, size: original.size, base_bitmap: None }];
+    let disks =
+        vec![CaptureDisk { layers, size: original.size, base_bitmap: None, new_bitmap: None }];
     // The driver serves disks over NBD from a directory that is named after a VM. An archive has no
     // VM, so the volume's UID is used. There is no guest, and no dirty bitmap is created.
-    let capture =
-        Capture { vm: uid, handle: None, disks, new_bitmap: String::new(), scratch_limit: None };
+    let purpose = CapturePurpose::Backup;
+    let capture = Capture { vm: uid, purpose, handle: None, disks, scratch_limit: None };
     let exported = driver(node)?.export(&capture).await.and_then(|mut exports| {
         exports.pop().ok_or_else(|| Error::internal("the driver exported no disk"))
     });
@@ -353,8 +354,7 @@ async fn upload(
     {
         warn!(%error, "cannot remove the files of a failed export");
     }
-    let export = exported?;
-    let streams = disks::Exports { view: export.view, bitmap: None, current: export.current };
+    let (streams, close) = disks::Exports::split(exported?);
 
     let store = async {
         // `Rescan` reads the whole disk. Its text tells users why, but an archive does not store
@@ -372,7 +372,7 @@ async fn upload(
     let result = run_while(node, is_wanted, Box::pin(store)).await;
 
     // The export is removed whatever the result.
-    export.close.await;
+    close.await;
     node.config.hypervisor.forget(uid).await?;
     result.transpose()
 }

@@ -6,6 +6,7 @@
 mod attempt;
 
 use novacron_backup::{Manifest, Namespace};
+use novacron_driver::backup::CapturePurpose;
 use novacron_model::backup::{BackupData, DEFINITION, VmDefinition};
 use novacron_model::compute::vm::VmState;
 use novacron_model::monitoring::event::Level;
@@ -92,7 +93,7 @@ fn completion_txn(
 /// Removes what this backup has added to its guest, also under an earlier daemon.
 pub(super) async fn release_capture(node: &Node, backup: &Object<Backup>) -> Result<()> {
     match (node.config.hypervisor.backups(), &backup.status.source) {
-        (Some(driver), Some(source)) => driver.release(source.vm_uid).await,
+        (Some(driver), Some(source)) => driver.release(source.vm_uid, CapturePurpose::Backup).await,
         _ => Ok(()),
     }
 }

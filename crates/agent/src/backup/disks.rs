@@ -4,9 +4,10 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use futures::future::BoxFuture;
 use novacron_backup::nbd::NbdClient;
 use novacron_backup::{BlockSource, DiskInput, Incremental};
-use novacron_driver::backup::{DiskLayers, NbdExport};
+use novacron_driver::backup::{DiskExport, DiskLayers, NbdExport};
 use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::{Error, Name, Object, Result, Vm, Volume};
 use novacron_store::{Key, Snapshot};
@@ -71,36 +72,65 @@ pub(crate) async fn layers_of(
     Ok(DiskLayers { source, format, backing, key })
 }
 
-/// The fields of a [`DiskExport`](novacron_driver::backup::DiskExport) that its reader needs.
-pub(super) struct Exports {
-    pub view: NbdExport,
-    pub bitmap: Option<String>,
-    pub current: Option<NbdExport>,
+/// The fields of a [`DiskExport`] that its reader needs.
+pub(crate) struct Exports {
+    view: NbdExport,
+    bitmap: Option<String>,
+    changes: Option<NbdExport>,
+    current: Option<NbdExport>,
 }
 
-/// Connects to a disk's exports and reads its dirty bitmap.
+/// A disk at the instant of a capture.
+pub(crate) struct CapturedDisk {
+    pub source: Arc<dyn BlockSource>,
+    /// The ranges that the base bitmap marks, if there is one.
+    pub dirty: Option<Vec<Range<u64>>>,
+}
+
+impl Exports {
+    /// Also returns the future that closes the export.
+    pub fn split(export: DiskExport) -> (Self, BoxFuture<'static, ()>) {
+        let DiskExport { view, bitmap, changes, current, close } = export;
+        (Self { view, bitmap, changes, current }, close)
+    }
+
+    /// Connects to the exports and reads the dirty bitmap.
+    pub async fn connect(self) -> novacron_backup::Result<CapturedDisk> {
+        let Self { view, bitmap, changes, current } = self;
+        let view_bitmap = bitmap.as_deref().filter(|_| changes.is_none());
+        let view = NbdClient::connect(view.stream, &view.name, view_bitmap).await?;
+        let current = match current {
+            Some(export) => Some(NbdClient::connect(export.stream, &export.name, None).await?),
+            None => None,
+        };
+
+        let dirty = match (&bitmap, changes) {
+            (Some(bitmap), Some(export)) => {
+                Some(NbdClient::read_bitmap(export.stream, &export.name, bitmap).await?)
+            }
+            (Some(_), None) => Some(view.dirty_ranges().await?),
+            (None, _) => None,
+        };
+        Ok(CapturedDisk { source: Arc::new(View { view, current }), dirty })
+    }
+}
+
+/// Connects to a disk's exports as the input of a backup.
 pub(super) async fn connect(
     name: &Name,
     base: Base,
     exports: Exports,
 ) -> novacron_backup::Result<DiskInput> {
-    let Exports { view, bitmap, current } = exports;
-    let view = NbdClient::connect(view.stream, &view.name, bitmap.as_deref()).await?;
-    let current = match current {
-        Some(export) => Some(NbdClient::connect(export.stream, &export.name, None).await?),
-        None => None,
-    };
-
-    let incremental = match base {
-        Base::Bitmap(name) => {
-            Some(Incremental { parent: name.backup.to_string(), dirty: view.dirty_ranges().await? })
+    let CapturedDisk { source, dirty } = exports.connect().await?;
+    let incremental = match (base, dirty) {
+        (Base::Bitmap(name), Some(dirty)) => {
+            Some(Incremental { parent: name.backup.to_string(), dirty })
         }
-        Base::Rescan(_) => None,
+        _ => None,
     };
-    Ok(DiskInput { name: name.to_string(), source: Arc::new(View { view, current }), incremental })
+    Ok(DiskInput { name: name.to_string(), source, incremental })
 }
 
-/// A disk at the instant of the backup.
 struct View {
     view: NbdClient,
     current: Option<NbdClient>,

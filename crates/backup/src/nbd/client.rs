@@ -44,13 +44,36 @@ impl NbdClient {
     }
 
     /// Opens an export. Fails with [`Error::NotFound`] if it does not offer the dirty `bitmap`.
-    pub async fn connect<S>(mut stream: S, export: &str, bitmap: Option<&str>) -> Result<Self>
+    pub async fn connect<S>(stream: S, export: &str, bitmap: Option<&str>) -> Result<Self>
+    where
+        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
+        Self::open(stream, export, &[BASE_ALLOCATION, ALLOCATION_DEPTH], bitmap).await
+    }
+
+    /// Returns the byte ranges that are set in a dirty bitmap of an export.
+    ///
+    /// A server answers each query for all of the connection's contexts. This one has no others,
+    /// so the time does not depend on how much of the disk is allocated.
+    pub async fn read_bitmap<S>(stream: S, export: &str, bitmap: &str) -> Result<Vec<Range<u64>>>
+    where
+        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
+        Self::open(stream, export, &[], Some(bitmap)).await?.dirty_ranges().await
+    }
+
+    async fn open<S>(
+        mut stream: S,
+        export: &str,
+        contexts: &[&str],
+        bitmap: Option<&str>,
+    ) -> Result<Self>
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let name = export.to_owned();
         let bitmap_query = bitmap.map(|bitmap| format!("qemu:dirty-bitmap:{bitmap}"));
-        let mut contexts = vec![BASE_ALLOCATION.to_owned(), ALLOCATION_DEPTH.to_owned()];
+        let mut contexts: Vec<String> = contexts.iter().copied().map(str::to_owned).collect();
         contexts.extend(bitmap_query.clone());
 
         let export =

@@ -5,7 +5,7 @@
 //! ```
 //!
 //! A dirty bitmap records at least every write since its creation. The caller decides from its
-//! name which backup it continues. One VM has one capture at a time.
+//! name which copy it continues. One VM has one capture at a time for each [`CapturePurpose`].
 
 use async_trait::async_trait;
 use futures::future::BoxFuture;
@@ -21,16 +21,24 @@ pub struct DirtyBitmap {
     pub name: String,
     /// False if it may have missed writes, as after a crash.
     pub consistent: bool,
+    /// How much it marks as changed. It is known only while a guest has the disk open.
+    pub dirty: Option<Bytes>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum CapturePurpose {
+    Backup,
+    /// A cycle of continuous replication. It is short and frequent, so its bitmaps are finer.
+    Replication,
 }
 
 #[derive(Debug, Clone)]
 pub struct Capture {
     pub vm: Uuid,
+    pub purpose: CapturePurpose,
     /// The live guest, if there is one.
     pub handle: Option<Handle>,
     pub disks: Vec<CaptureDisk>,
-    /// The name of the bitmap to create on every disk.
-    pub new_bitmap: String,
     /// Per disk. When it is used up, the export fails and the guest continues.
     pub scratch_limit: Option<Bytes>,
 }
@@ -41,6 +49,8 @@ pub struct CaptureDisk {
     pub size: Bytes,
     /// The consistent bitmap to export with the disk.
     pub base_bitmap: Option<String>,
+    /// The name of the bitmap to create on the disk.
+    pub new_bitmap: Option<String>,
 }
 
 /// A connection to an NBD server, before the handshake.
@@ -54,6 +64,8 @@ pub struct DiskExport {
     pub view: NbdExport,
     /// The name under which `view` offers the base bitmap.
     pub bitmap: Option<String>,
+    /// A second connection to `view`, for reading the bitmap without the disk's allocation.
+    pub changes: Option<NbdExport>,
     /// The disk as the guest sees it now. If present, `view` cannot tell its holes from backing
     /// data: a range is empty if it is zero here and, when queried afterwards, a hole in `view`.
     /// A range that is trimmed in such a `view` needs no scratch space, and cannot be read again.
@@ -109,7 +121,7 @@ pub trait Backups: Send + Sync {
 
     /// Removes everything but the bitmaps of a capture in any stage, also one that an earlier
     /// daemon started. Idempotent.
-    async fn release(&self, vm: Uuid) -> Result<()>;
+    async fn release(&self, vm: Uuid, purpose: CapturePurpose) -> Result<()>;
 
     /// Starts to overwrite a disk that no guest uses. `is_empty` allows it to skip zeros.
     async fn write_disk(&self, disk: &DiskLayers, is_empty: bool) -> Result<DiskWriter>;

@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 #[async_trait]
 pub trait OfflineDisks: Send + Sync {
-    /// Opens a disk of the VM `vm`, which has at most one open in this way at a time.
+    /// Opens a disk of the VM `vm`. Calls for one VM must not overlap.
     async fn open(&self, vm: Uuid, disk: &DiskLayers, writable: bool) -> Result<Box<dyn OpenDisk>>;
 
     /// Adapts the guest of another hypervisor to virtio devices, in place. Dropping the future

@@ -1,8 +1,10 @@
 //! The `backups` capability. QEMU serves the disks that a guest has open (`live`), and QEMU's tools
 //! serve the others (`offline`).
 
+mod bitmaps;
 mod fill;
 pub(crate) mod live;
+mod nbd_server;
 pub(crate) mod offline;
 pub(crate) mod scratch;
 mod server;
@@ -12,7 +14,8 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use novacron_driver::Handle;
 use novacron_driver::backup::{
-    BackupServer, Backups, Capture, DirtyBitmap, DiskExport, DiskLayers, DiskWriter, Fill,
+    BackupServer, Backups, Capture, CaptureDisk, CapturePurpose, DirtyBitmap, DiskExport,
+    DiskLayers, DiskWriter, Fill,
 };
 use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::volume::DiskFormat;
@@ -48,6 +51,20 @@ impl QemuHypervisor {
         Ok(guest.node_at(&disk.source).await?.map(|node| (guest, node)))
     }
 
+    /// Creates the new bitmap of a disk that no guest has open, if the disk can store one.
+    async fn add_stored_bitmap(&self, purpose: CapturePurpose, disk: &CaptureDisk) -> Result<()> {
+        let Some(name) = &disk.new_bitmap else { return Ok(()) };
+        if !can_store_bitmap(&disk.layers) {
+            // The disk is raw, or its pool is full. The next capture just has to read more.
+            tracing::debug!(disk = %disk.layers.source, "cannot store a dirty bitmap");
+            return Ok(());
+        }
+
+        let path = disk.layers.source.require_path()?;
+        let granularity = bitmaps::granularity(purpose, disk.size);
+        self.image_tool().add_bitmap(path, disk.layers.key.as_ref(), name, granularity).await
+    }
+
     pub(super) fn image_tool(&self) -> QemuImg {
         QemuImg::new(self.qemu_img_binary())
     }
@@ -62,15 +79,18 @@ impl Backups for QemuHypervisor {
     ) -> Result<Vec<DirtyBitmap>> {
         if let Some((guest, node)) = self.open_node(handle, disk).await? {
             let all = guest.dirty_bitmaps().await?.into_iter();
-            return Ok(all.filter(|(owner, _)| *owner == node).map(|(_, bitmap)| bitmap).collect());
+            return Ok(all.filter(|bitmap| bitmap.node == node).map(Into::into).collect());
         }
         if disk.format == DiskFormat::Raw {
             return Ok(Vec::new());
         }
 
         let stored = self.image_tool().bitmaps(disk.source.require_path()?).await?.into_iter();
-        let bitmaps =
-            stored.map(|bitmap| DirtyBitmap { name: bitmap.name, consistent: bitmap.consistent });
+        let bitmaps = stored.map(|bitmap| DirtyBitmap {
+            name: bitmap.name,
+            consistent: bitmap.consistent,
+            dirty: None,
+        });
         Ok(bitmaps.collect())
     }
 
@@ -98,15 +118,7 @@ impl Backups for QemuHypervisor {
         for disk in &capture.disks {
             match self.open_node(capture.handle.as_ref(), &disk.layers).await? {
                 Some((_, node)) => open_disks.push((node, disk)),
-                None if can_store_bitmap(&disk.layers) => {
-                    let path = disk.layers.source.require_path()?;
-                    let key = disk.layers.key.as_ref();
-                    self.image_tool().add_bitmap(path, key, &capture.new_bitmap).await?;
-                }
-                // The disk is raw, or its pool is full. The next backup just has to read more.
-                None => {
-                    tracing::debug!(disk = %disk.layers.source, "cannot store a dirty bitmap");
-                }
+                None => self.add_stored_bitmap(capture.purpose, disk).await?,
             }
         }
 
@@ -118,16 +130,21 @@ impl Backups for QemuHypervisor {
         let guest = self.guest(handle)?;
         // A guest with I/O threads is refused in QEMU before 8.1, which a backup could crash.
         guest.check_io_threads().await?;
-        self.add_scratch_images(&guest, &open_disks, capture.scratch_limit).await?;
+        self.add_scratch_images(&guest, capture, &open_disks).await?;
+
+        // The captures of the two purposes share a switch node.
+        let lock = self.shared.guest_lock(capture.vm);
+        let _guard = lock.lock().await;
         for (node, disk) in &open_disks {
-            guest.prepare_capture(node, disk, &capture.new_bitmap).await?;
+            guest.add_bitmap(node, capture.purpose, disk).await?;
+            guest.prepare_capture(node, capture.purpose).await?;
         }
         Ok(())
     }
 
     async fn capture(&self, capture: &Capture) -> Result<()> {
         let Some(handle) = &capture.handle else { return Ok(()) };
-        self.guest(handle)?.start_capture().await
+        self.guest(handle)?.start_capture(capture.purpose).await
     }
 
     async fn export(&self, capture: &Capture) -> Result<Vec<DiskExport>> {
@@ -138,10 +155,11 @@ impl Backups for QemuHypervisor {
                     // A disk that is being filled stops an NBD server that has no export yet.
                     let lock = self.shared.guest_lock(capture.vm);
                     let _guard = lock.lock().await;
-                    guest.export_capture(&node, disk).await?
+                    guest.export_capture(&node, capture.purpose, disk).await?
                 }
                 None => {
-                    offline::export(self.qemu_img_binary(), &self.run_dir(capture.vm), disk).await?
+                    let run = self.run_dir(capture.vm);
+                    offline::export(self.qemu_img_binary(), &run, disk).await?
                 }
             };
             exports.push(export);
@@ -149,18 +167,17 @@ impl Backups for QemuHypervisor {
         Ok(exports)
     }
 
-    async fn release(&self, vm: Uuid) -> Result<()> {
+    async fn release(&self, vm: Uuid, purpose: CapturePurpose) -> Result<()> {
         let Some(guest) = self.shared.find(vm)? else {
-            return self.run_dir(vm).remove_socket(live::SOCKET);
+            return self.run_dir(vm).remove_socket(nbd_server::SOCKET);
         };
 
-        // A disk that is being filled must not get its export while the NBD server stops.
+        // Nothing else may get an export while the NBD server stops, or a switch node while the
+        // device returns to its disk.
         let lock = self.shared.guest_lock(vm);
-        let guard = lock.lock().await;
-        guest.remove_capture_exports().await?;
-        drop(guard);
-
-        guest.release_capture().await
+        let _guard = lock.lock().await;
+        guest.remove_exports(live::prefix(purpose)).await?;
+        guest.release_capture(purpose).await
     }
 
     async fn write_disk(&self, disk: &DiskLayers, is_empty: bool) -> Result<DiskWriter> {

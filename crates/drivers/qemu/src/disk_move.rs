@@ -253,13 +253,16 @@ impl Guest {
         let to = next_name(&from);
         let all = self.dirty_bitmaps().await?;
 
-        for (_, bitmap) in all.iter().filter(|(node, bitmap)| *node == from && bitmap.consistent) {
+        for bitmap in all.iter().filter(|bitmap| bitmap.node == from && bitmap.consistent) {
             let name = &bitmap.name;
             // An interrupted attempt may have added it already.
-            let is_added = all.iter().any(|(node, other)| *node == to && other.name == *name);
+            let is_added = all.iter().any(|other| other.node == to && other.name == *name);
             if !is_added {
                 let persistent = plan.to.format == DiskFormat::Qcow2;
-                let add = json!({"node": to, "name": name, "persistent": persistent});
+                let add = json!({
+                    "node": to, "name": name, "persistent": persistent,
+                    "granularity": bitmap.granularity.0,
+                });
                 self.call("block-dirty-bitmap-add", add).await?;
             }
 
@@ -298,11 +301,10 @@ impl Guest {
     /// The parameter that sends each dirty bitmap to the node of its disk in a migration's target.
     pub(crate) async fn bitmap_mapping(&self) -> Result<Value> {
         let all = self.dirty_bitmaps().await?;
-        let nodes = all.chunk_by(|(one, _), (other, _)| one == other).map(|bitmaps| {
-            let node = &bitmaps[0].0;
-            let aliases = bitmaps
-                .iter()
-                .map(|(_, bitmap)| json!({"name": bitmap.name, "alias": bitmap.name}));
+        let nodes = all.chunk_by(|one, other| one.node == other.node).map(|bitmaps| {
+            let node = &bitmaps[0].node;
+            let aliases =
+                bitmaps.iter().map(|bitmap| json!({"name": bitmap.name, "alias": bitmap.name}));
             let aliases: Vec<Value> = aliases.collect();
             json!({"node-name": node, "alias": initial_name(node), "bitmaps": aliases})
         });

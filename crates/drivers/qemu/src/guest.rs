@@ -4,6 +4,7 @@
 //! task, in the parent module, waits for the process to exit. Both stop with the driver, while the
 //! guest keeps running.
 
+use std::collections::BTreeMap;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -27,6 +28,7 @@ use super::qmp::{Event, Qmp, QmpError, items};
 use super::run_dir::{Marker, QMP, RunDir};
 use super::serial::SerialHub;
 use super::{migration, status};
+use novacron_driver::backup::CapturePurpose;
 use novacron_driver::{GuestEvent, Handle, Observed, Phase, not_running};
 
 /// How long a call waits for the QMP connection. QEMU serves it before the guest's first
@@ -60,8 +62,8 @@ pub(super) struct Guest {
     pub agent: Mutex<AgentCache>,
     /// Held while QEMU is queried for its counters.
     pub stats_query: Arc<tokio::sync::Mutex<()>>,
-    /// The scratch space of a running backup.
-    pub scratch_claim: Mutex<Option<ScratchClaim>>,
+    /// The scratch space of its captures.
+    pub scratch_claims: Mutex<BTreeMap<CapturePurpose, ScratchClaim>>,
 }
 
 /// The cached state of the guest agent.

@@ -732,7 +732,7 @@ impl Shared {
             link: tokio::sync::watch::channel(None).0,
             agent: Mutex::default(),
             stats_query: Arc::default(),
-            scratch_claim: Mutex::default(),
+            scratch_claims: Mutex::default(),
         });
 
         guests.insert(uid, Arc::clone(&guest));

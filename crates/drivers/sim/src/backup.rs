@@ -12,8 +12,8 @@ use novacron_backup::nbd::{DiskServerConfig, NbdClient, serve};
 use novacron_base::task::spawn;
 use novacron_driver::Handle;
 use novacron_driver::backup::{
-    BackupServer, Backups, Capture, CaptureDisk, DirtyBitmap, DiskExport, DiskLayers, DiskWriter,
-    Fill, NbdExport,
+    BackupServer, Backups, Capture, CaptureDisk, CapturePurpose, DirtyBitmap, DiskExport,
+    DiskLayers, DiskWriter, Fill, NbdExport,
 };
 use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::{Bytes, Error, Result};
@@ -81,6 +81,7 @@ impl Backups for SimHypervisor {
             DiskExport {
                 view: NbdExport { stream: Box::new(local), name: String::new() },
                 bitmap: None,
+                changes: None,
                 current: None,
                 close: async move { server.abort() }.boxed(),
             }
@@ -89,7 +90,7 @@ impl Backups for SimHypervisor {
         Ok(capture.disks.iter().map(export).collect())
     }
 
-    async fn release(&self, _: Uuid) -> Result<()> {
+    async fn release(&self, _: Uuid, _: CapturePurpose) -> Result<()> {
         Ok(())
     }
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use novacron_base::tool::{self, Kill, Limit};
 use novacron_model::storage::encryption::VolumeKey;
 use novacron_model::storage::volume::DiskFormat;
-use novacron_model::{Error, Result};
+use novacron_model::{Bytes, Error, Result};
 use serde_json::Value;
 use tokio::process::Command;
 
@@ -45,8 +45,18 @@ impl QemuImg {
         Ok(bitmaps)
     }
 
-    pub async fn add_bitmap(&self, path: &Path, key: Option<&VolumeKey>, name: &str) -> Result<()> {
-        self.run_on_top_layer(&["bitmap", "--add"], path, key, Some(name)).await.map(drop)
+    /// `granularity` is the size that one bit stands for. QEMU's default is at most 64 KiB.
+    pub async fn add_bitmap(
+        &self,
+        path: &Path,
+        key: Option<&VolumeKey>,
+        name: &str,
+        granularity: Option<Bytes>,
+    ) -> Result<()> {
+        let granularity = granularity.map(|bytes| format!("--granularity={}", bytes.0));
+        let mut args = vec!["bitmap", "--add"];
+        args.extend(granularity.as_deref());
+        self.run_on_top_layer(&args, path, key, Some(name)).await.map(drop)
     }
 
     pub async fn remove_bitmap(

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all, try_join_all};
 use novacron_backup::{BackupOutcome, BackupRequest, DiskInput, Namespace};
-use novacron_driver::backup::{Backups, Capture, CaptureDisk};
+use novacron_driver::backup::{Backups, Capture, CaptureDisk, CapturePurpose};
 use novacron_driver::{Boot, Handle, while_frozen};
 use novacron_model::backup::{BackupData, BackupDisk, VmDefinition};
 use novacron_model::storage::snapshot::Consistency;
@@ -106,7 +106,7 @@ impl Attempt<'_> {
         disks: &[SourceDisk],
         is_stored: bool,
     ) -> Result<()> {
-        self.driver.release(self.vm.meta.uid).await?;
+        self.driver.release(self.vm.meta.uid, CapturePurpose::Backup).await?;
         for disk in disks {
             bitmaps.remove_obsolete(disk, is_stored).await?;
         }
@@ -158,12 +158,9 @@ impl Attempt<'_> {
         // The driver exports in the order of the request, so `disks`, `bases` and `streams` match.
         let mut streams = Vec::new();
         for export in self.driver.export(&capture).await? {
-            closers.push(export.close);
-            streams.push(Exports {
-                view: export.view,
-                bitmap: export.bitmap,
-                current: export.current,
-            });
+            let (exports, close) = Exports::split(export);
+            closers.push(close);
+            streams.push(exports);
         }
 
         let upload = async {
@@ -189,13 +186,14 @@ impl Attempt<'_> {
                 Base::Bitmap(name) => Some(name.encode()),
                 Base::Rescan(_) => None,
             },
+            new_bitmap: Some(new.encode()),
         };
 
         Capture {
             vm: self.vm.meta.uid,
+            purpose: CapturePurpose::Backup,
             handle: self.handle.clone(),
             disks: disks.iter().zip(bases).map(disk).collect(),
-            new_bitmap: new.encode(),
             scratch_limit: self.backup.spec.scratch_limit,
         }
     }

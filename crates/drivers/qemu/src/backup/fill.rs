@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use novacron_backup::nbd::NbdClient;
 use novacron_backup::{BlockSink, BlockSource, Throttle};
-use novacron_driver::backup::{DiskLayers, NbdExport};
+use novacron_driver::backup::{CapturePurpose, DiskLayers, NbdExport};
 use novacron_model::storage::cluster_size;
 use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::{Bytes, Error, Result};
@@ -29,7 +29,7 @@ const WINDOW_BYTES: usize = 1 << 30;
 const REQUEST_BYTES: u64 = cluster_size::MAX.0;
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The start of the IDs of the exports and jobs that fill disks.
-pub(super) const FILL_PREFIX: &str = "fill-";
+const FILL_PREFIX: &str = "fill-";
 
 impl Guest {
     /// Exports a block node for [`copy_backing`].
@@ -64,11 +64,11 @@ impl Guest {
         // So before the job starts, the image's format node (`served`, above the `nbd` client node)
         // is shrunk to one sector. A guest that an older daemon has started lacks a node of this
         // name, and its job is running already.
-        let backing_node = helper("served", node);
+        let backing_node = helper(CapturePurpose::Backup, "served", node);
         let can_shrink = self.node_names().await?.contains(&backing_node);
         if can_shrink && self.fill_job(&id).await?.is_none() {
             let one_sector = json!({
-                "node-name": backing_node, "driver": "raw", "file": helper("nbd", node),
+                "node-name": backing_node, "driver": "raw", "file": helper(CapturePurpose::Backup, "nbd", node),
                 "size": 512, "read-only": true,
             });
             self.call("blockdev-reopen", json!({"options": [one_sector]})).await?;

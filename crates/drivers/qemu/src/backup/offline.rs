@@ -40,6 +40,7 @@ pub(super) async fn export(
     Ok(DiskExport {
         view: NbdExport { stream: Box::new(stream), name: String::new() },
         bitmap: disk.base_bitmap.clone(),
+        changes: None,
         current: None,
         // It only reads. Waiting for its exit ensures that the disk is unlocked.
         close: async move { drop(child.kill().await) }.boxed(),

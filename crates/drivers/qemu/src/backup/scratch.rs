@@ -14,14 +14,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use novacron_base::task::spawn;
-use novacron_driver::backup::CaptureDisk;
+use novacron_driver::backup::{Capture, CaptureDisk, CapturePurpose};
 use novacron_model::storage::encryption::VolumeKey;
 use novacron_model::{Bytes, Code, Error, Result};
 use novacron_storage::{keys, qcow2};
 use serde_json::{Value, json};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::live::helper;
+use super::live::{helper, prefix};
 use crate::QemuHypervisor;
 use crate::disk_keys::encrypt_option;
 use crate::guest::Guest;
@@ -43,6 +43,7 @@ pub(crate) struct ScratchClaim {
 
 /// The part of a disk's scratch file that QEMU may write.
 struct Window {
+    purpose: CapturePurpose,
     /// The disk's block node.
     disk: String,
     mib: u64,
@@ -51,17 +52,21 @@ struct Window {
 
 impl Window {
     /// A window for a copy of the whole disk with qcow2's tables, unless that exceeds `limit`.
-    fn new(disk: &str, disk_size: Bytes, limit: Option<Bytes>) -> Self {
+    fn new(purpose: CapturePurpose, disk: &str, disk_size: Bytes, limit: Option<Bytes>) -> Self {
         let whole = disk_size.0 + disk_size.0 / 1000 + Bytes::mib(64).0;
         let bytes = limit.map_or(whole, |limit| limit.0.min(whole));
         let mib = (bytes / Bytes::MIB).clamp(WINDOW_MIN_MIB, WINDOW_MAX_MIB);
-        Self { disk: disk.to_owned(), mib, max_mib: mib }
+        Self { purpose, disk: disk.to_owned(), mib, max_mib: mib }
+    }
+
+    fn node(&self, role: &str) -> String {
+        helper(self.purpose, role, &self.disk)
     }
 
     fn options(&self) -> Value {
         json!({
-            "driver": "raw", "node-name": helper("window", &self.disk),
-            "file": helper("file", &self.disk), "size": self.mib * Bytes::MIB,
+            "driver": "raw", "node-name": self.node("window"),
+            "file": self.node("file"), "size": self.mib * Bytes::MIB,
         })
     }
 }
@@ -94,8 +99,7 @@ fn fit_windows(windows: &mut [Window], available: u64) -> Result<u64> {
 
 impl QemuHypervisor {
     /// Adds a scratch image for each disk, which takes the old data that the guest overwrites
-    /// during a backup. `disks` has each disk with the name of its block node, and `limit` is per
-    /// disk.
+    /// during a backup. `disks` has each disk with the name of its block node.
     ///
     /// The files are sparse, so the backup claims the space that they may grow to, and other
     /// backups do not count it as free. The claim lasts until `release_capture`, also after an
@@ -103,9 +107,10 @@ impl QemuHypervisor {
     pub(super) async fn add_scratch_images(
         &self,
         guest: &Arc<Guest>,
+        capture: &Capture,
         disks: &[(String, &CaptureDisk)],
-        limit: Option<Bytes>,
     ) -> Result<()> {
+        let purpose = capture.purpose;
         let directory =
             self.shared.config.backup_scratch_dir.as_deref().unwrap_or(guest.run.path());
         let failed = |error| io_failed("use the scratch directory", directory, &error);
@@ -114,18 +119,21 @@ impl QemuHypervisor {
 
         // A window is the part of a scratch file that QEMU may write. There is one for each of
         // `disks`, in the same order.
-        let mut windows: Vec<_> =
-            disks.iter().map(|(node, disk)| Window::new(node, disk.size, limit)).collect();
+        let mut windows = Vec::new();
+        for (node, disk) in disks {
+            windows.push(Window::new(purpose, node, disk.size, capture.scratch_limit));
+        }
 
         // `claim_scratch_space` shrinks the windows to fit the claim, and stores the claim in
         // `guest`. Dropping it cancels `released`, which ends the task below.
         let released = self.shared.stop.child_token();
-        let claim_mib = self.claim_scratch_space(guest, &mut windows, free_mib, &released)?;
+        let claim_mib =
+            self.claim_scratch_space(guest, purpose, &mut windows, free_mib, &released)?;
         tracing::debug!(uid = %guest.handle.uid, claim_mib, free_mib, "claimed scratch space");
 
         // All disks use the same path, because each file is unlinked once QEMU has opened it.
-        let path = path::absolute(directory.join(format!("{}.scratch", guest.handle.uid)))
-            .map_err(failed)?;
+        let file_name = format!("{}{}.scratch", prefix(purpose), guest.handle.uid);
+        let path = path::absolute(directory.join(file_name)).map_err(failed)?;
         for (window, (_, disk)) in windows.iter_mut().zip(disks) {
             window.max_mib = window.max_mib.min(claim_mib);
             // The scratch image of an encrypted disk has a key that only QEMU keeps.
@@ -142,19 +150,22 @@ impl QemuHypervisor {
     fn claim_scratch_space(
         &self,
         guest: &Guest,
+        purpose: CapturePurpose,
         windows: &mut [Window],
         free_mib: u64,
         released: &CancellationToken,
     ) -> Result<u64> {
         // The lock orders the claims of backups that start together.
         let guests = self.shared.guests.lock();
-        let others = guests.values().filter(|other| other.handle.uid != guest.handle.uid);
-        let claimed_mib: u64 =
-            others.filter_map(|other| Some(other.scratch_claim.lock().as_ref()?.mib)).sum();
+        guest.scratch_claims.lock().remove(&purpose);
+        let mut claimed_mib = 0;
+        for other in guests.values() {
+            claimed_mib += other.scratch_claims.lock().values().map(|claim| claim.mib).sum::<u64>();
+        }
 
         let mib = fit_windows(windows, free_mib.saturating_sub(claimed_mib))?;
         let claim = ScratchClaim { mib, _growth: released.clone().drop_guard() };
-        *guest.scratch_claim.lock() = Some(claim);
+        guest.scratch_claims.lock().insert(purpose, claim);
         Ok(mib)
     }
 }
@@ -213,7 +224,7 @@ impl Guest {
         // The file is a separate node, so that QEMU does not open it again when the window grows.
         // It needs no flushes, because its data does not outlive QEMU.
         let file = json!({"driver": "file", "filename": path, "cache": {"no-flush": true}});
-        let file_node = json!({"driver": "raw", "node-name": helper("file", node), "file": file});
+        let file_node = json!({"driver": "raw", "node-name": window.node("file"), "file": file});
         let added = self.add_block(file_node).await;
 
         // Unlinked, the file frees its space when QEMU closes it, and its path for the next disk.
@@ -224,9 +235,9 @@ impl Guest {
 
         // The `discard` option is left out so that the image ignores the backup's trims. They would
         // make it allocate qcow2 tables for the whole disk.
-        let name = helper("scratch", node);
+        let name = window.node("scratch");
         let mut image = json!({
-            "driver": "qcow2", "node-name": name, "file": helper("window", node), "backing": null,
+            "driver": "qcow2", "node-name": name, "file": window.node("window"), "backing": null,
         });
         if let Some(key) = key {
             self.set_key(&name, key).await?;
@@ -245,7 +256,7 @@ impl Guest {
         let mut spare_mib = claim_mib - total_mib(windows);
         let nodes = self.call("query-blockstats", json!({"query-nodes": true})).await?;
         for window in windows {
-            let name = helper("window", &window.disk);
+            let name = window.node("window");
             let node = items(&nodes).find(|node| node["node-name"] == name);
             let used_bytes = node.and_then(|node| node["stats"]["wr_highest_offset"].as_u64());
 
@@ -277,7 +288,8 @@ mod tests {
     fn concurrent_backups_cannot_fill_the_file_system() {
         let mut available = 1024;
         loop {
-            let mut windows = ["a", "b"].map(|disk| Window::new(disk, Bytes::gib(4), None));
+            let mut windows = ["a", "b"]
+                .map(|disk| Window::new(CapturePurpose::Backup, disk, Bytes::gib(4), None));
             let Ok(claim) = fit_windows(&mut windows, available) else { break };
             assert!(total_mib(&windows) <= claim);
             available -= claim;

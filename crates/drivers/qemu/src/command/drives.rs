@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use super::{Args, SPARE_PORTS, SPARE_SLOT, root_port, text};
 use crate::backup::live::helper;
 use crate::disk_keys::{encrypt_option, secret_id};
+use novacron_driver::backup::CapturePurpose;
 use novacron_driver::{CdromDrive, Drive};
 
 /// Disks beyond this share one SCSI controller: each virtio-blk disk takes a PCI slot.
@@ -178,8 +179,10 @@ pub(in super::super) fn disk_block(node: &str, drive: &Drive) -> Result<Value> {
             // In an instant restore, the guest runs on top of a backup that is served over NBD.
             // `finish_fill` needs these names to detach the backup once its data is copied.
             if matches!(source, DiskSource::Nbd(_)) {
-                block["backing"]["node-name"] = json!(helper("served", node));
-                block["backing"]["file"]["node-name"] = json!(helper("nbd", node));
+                block["backing"]["node-name"] =
+                    json!(helper(CapturePurpose::Backup, "served", node));
+                block["backing"]["file"]["node-name"] =
+                    json!(helper(CapturePurpose::Backup, "nbd", node));
             }
         }
         // An explicit null keeps QEMU from opening a backing file that the header names. A

@@ -4,13 +4,17 @@ use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
-use novacron_driver::Drive;
-use novacron_driver::backup::{Capture, CaptureDisk, DiskLayers, Fill};
+use novacron_backup::BlockSource;
+use novacron_backup::nbd::NbdClient;
+use novacron_driver::backup::{Capture, CaptureDisk, CapturePurpose, DiskLayers, Fill};
 use novacron_driver::contract::{self, Fixture};
+use novacron_driver::{Drive, Handle};
 use novacron_model::Bytes;
 use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::volume::DiskFormat;
+use serde_json::json;
 
+use crate::monitor::Monitor;
 use crate::qemu::Qemu;
 
 const SIZE: Bytes = Bytes::mib(8);
@@ -26,6 +30,29 @@ fn empty_disk(qemu: &Qemu, name: &str) -> DiskLayers {
         format: DiskFormat::Qcow2,
         backing: None,
         key: None,
+    }
+}
+
+fn capture_of(
+    handle: &Handle,
+    purpose: CapturePurpose,
+    disk: &DiskLayers,
+    base_bitmap: Option<&str>,
+    new_bitmap: &str,
+) -> Capture {
+    let disk = CaptureDisk {
+        layers: disk.clone(),
+        size: SIZE,
+        base_bitmap: base_bitmap.map(str::to_owned),
+        new_bitmap: Some(new_bitmap.to_owned()),
+    };
+    let handle = handle.clone();
+    Capture {
+        vm: handle.uid,
+        purpose,
+        handle: Some(handle),
+        disks: vec![disk],
+        scratch_limit: None,
     }
 }
 
@@ -49,13 +76,7 @@ async fn the_end_of_a_backup_does_not_interrupt_the_fill_of_another_disk() {
     let handle = contract::start(&*driver, &machine).await;
 
     let backups = driver.backups().unwrap();
-    let capture = Capture {
-        vm: machine.uid,
-        handle: Some(handle.clone()),
-        disks: vec![CaptureDisk { layers: saved, size: SIZE, base_bitmap: None }],
-        new_bitmap: "new".to_owned(),
-        scratch_limit: None,
-    };
+    let capture = capture_of(&handle, CapturePurpose::Backup, &saved, None, "new");
     backups.prepare(&capture).await.unwrap();
     backups.capture(&capture).await.unwrap();
     drop(backups.export(&capture).await.unwrap());
@@ -64,11 +85,87 @@ async fn the_end_of_a_backup_does_not_interrupt_the_fill_of_another_disk() {
         while fs::metadata(filled.source.path().unwrap()).unwrap().len() < Bytes::MIB {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
-        backups.release(machine.uid).await
+        backups.release(machine.uid, CapturePurpose::Backup).await
     };
     let fill = backups.fill_live(&handle, &filled, Some(Bytes::mib(2)));
     let result = tokio::try_join!(fill, release_during_fill);
 
     contract::cleanup(&*driver, &handle).await;
     assert!(matches!(result.unwrap(), (Fill::Complete, ())));
+}
+
+/// Fills the 4 KiB at 1 MiB through the guest's second disk device, and returns the name of the
+/// block node that the device uses.
+fn write_as_guest(qemu: &Qemu, handle: &Handle, byte: u8) -> String {
+    let mut monitor = Monitor::connect(qemu, handle);
+    let blocks = monitor.call("query-block", &json!({}));
+    let block = &blocks[1];
+
+    let device = block["qdev"].as_str().unwrap();
+    let line = format!("qemu-io -d {device} \"write -P {byte} 1M 4k\"");
+    monitor.call("human-monitor-command", &json!({"command-line": line}));
+    block["inserted"]["node-name"].as_str().unwrap().to_owned()
+}
+
+// Multi-threaded, so that the driver can close its QMP connection while this test blocks.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_and_a_replication_capture_one_disk_in_any_order() {
+    use CapturePurpose::{Backup, Replication};
+
+    let qemu = Qemu::new();
+    let disk = empty_disk(&qemu, "data");
+    let mut machine = qemu.machine();
+    let first = machine.drives[0].clone();
+    let source = disk.source.clone();
+    machine.drives.push(Drive { serial: "data".into(), boot_index: 2, source, ..first });
+    let handle = contract::start(&*qemu.driver().await, &machine).await;
+
+    let mut byte = 1;
+    let disk_node = write_as_guest(&qemu, &handle, byte);
+    let orders = [[Backup, Replication], [Replication, Backup]];
+    for (starts, releases) in orders.iter().flat_map(|starts| orders.map(|ends| (starts, ends))) {
+        // Each step has a new driver, as after a restart of the daemon.
+        let mut views = Vec::new();
+        for &purpose in starts {
+            let driver = qemu.driver().await;
+            let backups = driver.backups().unwrap();
+            let capture = capture_of(&handle, purpose, &disk, None, &format!("bitmap-{byte}"));
+            backups.prepare(&capture).await.unwrap();
+            backups.capture(&capture).await.unwrap();
+            let view = backups.export(&capture).await.unwrap().remove(0).view;
+            let view = NbdClient::connect(view.stream, &view.name, None).await.unwrap();
+            views.push((purpose, view, byte));
+            drop(driver);
+
+            byte += 1;
+            write_as_guest(&qemu, &handle, byte);
+        }
+
+        let mut node = String::new();
+        for purpose in releases {
+            for (_, view, captured) in &views {
+                assert_eq!(view.read_at(Bytes::MIB, 4096).await.unwrap(), vec![*captured; 4096]);
+            }
+            views.retain(|(other, ..)| *other != purpose);
+            qemu.driver().await.backups().unwrap().release(handle.uid, purpose).await.unwrap();
+
+            byte += 1;
+            node = write_as_guest(&qemu, &handle, byte);
+        }
+
+        assert_eq!(node, disk_node);
+        let nodes = Monitor::connect(&qemu, &handle).call("query-named-block-nodes", &json!({}));
+        for node in nodes.as_array().unwrap() {
+            let name = node["node-name"].as_str().unwrap();
+            assert!(!name.starts_with("backup-") && !name.starts_with("replication-"), "{name}");
+        }
+    }
+
+    // The last capture, a backup, was followed by writes to one block.
+    let driver = qemu.driver().await;
+    let bitmaps = driver.backups().unwrap().bitmaps(Some(&handle), &disk).await.unwrap();
+    let dirty = |name: &str| bitmaps.iter().find(|bitmap| bitmap.name == name).unwrap().dirty;
+    assert_eq!(dirty("bitmap-13"), Some(Bytes(4096)));
+    assert_eq!(dirty("bitmap-14"), Some(Bytes(65536)));
+    contract::cleanup(&*driver, &handle).await;
 }

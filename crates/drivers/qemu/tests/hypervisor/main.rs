@@ -7,6 +7,7 @@ mod disk_sources;
 #[cfg(test)]
 mod doctor;
 #[cfg(test)]
+mod monitor;
 mod qemu;
 #[cfg(test)]
 mod qemu_devices;

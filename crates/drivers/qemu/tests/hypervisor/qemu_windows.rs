@@ -1,19 +1,16 @@
 //! Checks that real QEMU accepts the KVM command line of a Windows machine.
 
 use std::fs;
-use std::io::{BufRead, BufReader, Write};
 use std::os::unix::fs::PermissionsExt;
-use std::os::unix::net::UnixStream;
-use std::path::Path;
-use std::time::Duration;
 
 use novacron_driver::Machine;
 use novacron_driver::contract::{self, Fixture};
 use novacron_driver_qemu::QemuHypervisor;
 use novacron_host::hardware::Accelerator;
 use novacron_model::compute::vm::Preset;
-use serde_json::{Value, json};
+use serde_json::json;
 
+use super::monitor::Monitor;
 use super::qemu::Qemu;
 
 /// A wrapper that replaces the KVM accelerator and the `host` CPU, and keeps all other arguments.
@@ -21,32 +18,6 @@ const WITHOUT_KVM: &str = "#!/bin/bash\n\
     words=(\"${@/#host,/max,}\")\n\
     for n in \"${!words[@]}\"; do [ \"${words[n]}\" != kvm ] || words[n]=tcg; done\n\
     exec -a qemu-system-x86_64 qemu-system-x86_64 \"${words[@]}\"\n";
-
-struct Monitor(BufReader<UnixStream>);
-
-impl Monitor {
-    fn call(&mut self, command: &str, arguments: &Value) -> Value {
-        let line = json!({"execute": command, "arguments": arguments, "id": command});
-        writeln!(self.0.get_mut(), "{line}").unwrap();
-        loop {
-            let mut line = String::new();
-            assert!(self.0.read_line(&mut line).unwrap() > 0, "QEMU hung up at {command}");
-            let mut response: Value = serde_json::from_str(&line).unwrap();
-            if response["id"] == command {
-                assert!(response["error"].is_null(), "{command} {arguments}: {response}");
-                return response["return"].take();
-            }
-        }
-    }
-}
-
-fn monitor(socket: &Path) -> Monitor {
-    let stream = UnixStream::connect(socket).unwrap();
-    stream.set_read_timeout(Some(Duration::from_mins(1))).unwrap();
-    let mut monitor = Monitor(BufReader::new(stream));
-    monitor.call("qmp_capabilities", &json!({}));
-    monitor
-}
 
 /// The value of an option on the command line of a live process.
 fn option(pid: u32, option: &str) -> String {
@@ -76,8 +47,7 @@ async fn windows_guest_gets_hyper_v_enlightenments() {
         assert!(flags.contains(&wanted), "{cpu}");
     }
     drop(driver);
-    let run = qemu.data.join("run").join(machine.uid.to_string());
-    let mut monitor = monitor(&run.join("qmp.sock"));
+    let mut monitor = Monitor::connect(&qemu, &handle);
     let path = monitor.call("query-cpus-fast", &json!({}))[0]["qom-path"].clone();
     for flag in flags {
         let (property, value) = flag.split_once('=').unwrap();

@@ -1,0 +1,90 @@
+//! A guest's NBD server, which its captures and the fills of its disks share.
+
+use std::os::fd::AsFd;
+use std::time::Duration;
+
+use novacron_driver::backup::NbdExport;
+use novacron_model::Result;
+use serde_json::{Value, json};
+
+use crate::failure::is_nbd_server_gone;
+use crate::guest::Guest;
+use crate::qmp::items;
+use crate::run_dir::io_failed;
+
+pub(super) const SOCKET: &str = "backup.sock";
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+impl Guest {
+    /// Exports a block node over NBD, and connects to it. `options` are those of `block-export-add`.
+    pub(super) async fn export_node(
+        &self,
+        node: &str,
+        name: String,
+        mut options: Value,
+    ) -> Result<NbdExport> {
+        // The first export starts the NBD server for backups, and the socket file records that.
+        // `stop_backup_server` removes the file, also after a failed start.
+        if !self.run.has(SOCKET) {
+            // QEMU has only one NBD server. A guest that was migrated here while paused still runs
+            // the one that received its disks.
+            self.stop_nbd_server().await?;
+            let socket = self.run.listen(SOCKET)?;
+            let fd_name = self.pass_socket("backup", socket.as_fd()).await?;
+            let address = json!({"type": "fd", "data": {"str": fd_name}});
+            self.call_on_socket(&fd_name, "nbd-server-start", json!({"addr": address})).await?;
+        }
+
+        options["type"] = json!("nbd");
+        options["id"] = json!(name);
+        options["name"] = json!(name);
+        options["node-name"] = json!(node);
+        self.call("block-export-add", options).await?;
+        tracing::debug!(
+            uid = %self.handle.uid,
+            export = %name,
+            block_node = node,
+            "added an NBD export"
+        );
+        self.connect_export(name).await
+    }
+
+    pub(super) async fn connect_export(&self, name: String) -> Result<NbdExport> {
+        let stream = self.run.connect(SOCKET).await;
+        let stream = stream.map_err(|error| io_failed("connect in", self.run.path(), &error))?;
+        Ok(NbdExport { stream: Box::new(stream), name })
+    }
+
+    pub(super) async fn stop_backup_server(&self) -> Result<()> {
+        if self.run.has(SOCKET) {
+            match self.call("nbd-server-stop", Value::Null).await {
+                Err(error) if !is_nbd_server_gone(&error) => return Err(error),
+                _ => self.run.remove_socket(SOCKET)?,
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn export_ids(&self) -> Result<Vec<String>> {
+        let exports = self.call("query-block-exports", Value::Null).await?;
+        Ok(items(&exports).filter_map(|export| export["id"].as_str().map(str::to_owned)).collect())
+    }
+
+    /// Removes the exports whose IDs start with `prefix`, and stops the server if it has no others.
+    pub(super) async fn remove_exports(&self, prefix: &str) -> Result<()> {
+        let exports = self.export_ids().await?;
+        if exports.iter().all(|id| id.starts_with(prefix)) {
+            self.stop_backup_server().await?;
+        } else {
+            for id in exports.iter().filter(|id| id.starts_with(prefix)) {
+                self.call("block-export-del", json!({"id": id, "mode": "hard"})).await?;
+            }
+        }
+
+        // A removed export holds its node until its last request has ended.
+        while self.export_ids().await?.iter().any(|id| id.starts_with(prefix)) {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+}
