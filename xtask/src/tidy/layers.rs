@@ -31,6 +31,7 @@ const LAYERS: &[(&str, i8)] = &[
     ("novacron-control", 2),
     ("novacron-history", 2),
     ("novacron-raft", 2),
+    ("novacron-replication", 2),
     ("novacron-storage", 2),
     ("novacron-host", 2),
     ("novacron-network", 2),

@@ -1,0 +1,198 @@
+//! The messages between a sender and a receiver. Each is a frame: a 32-bit length, a type, and a
+//! body.
+
+use std::collections::BTreeMap;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use futures::{SinkExt, StreamExt};
+use novacron_driver::Duplex;
+use novacron_model::{Error, Result, Time};
+use serde::{Deserialize, Serialize};
+use tokio::io::{ReadHalf, WriteHalf};
+use tokio_util::codec::{FramedRead, FramedWrite, LengthDelimitedCodec};
+use uuid::Uuid;
+
+/// The largest archive of UEFI variables and TPM state.
+pub(crate) const FIRMWARE_BYTES_MAX: usize = 4 << 20;
+const FRAME_BYTES_MAX: usize = FIRMWARE_BYTES_MAX + 1;
+
+const CONTROL: u8 = 0;
+const EXTENTS: u8 = 1;
+const HASHES: u8 = 2;
+const FIRMWARE: u8 = 3;
+
+/// The content of all of a VM's disks at one instant.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Point {
+    /// The ID of the pass that completed it.
+    pub id: Uuid,
+    /// By the standby's clock, a time at which the source had written nothing newer.
+    pub captured_at: Time,
+    /// The size of each disk at the source, by name.
+    pub disks: BTreeMap<String, u64>,
+    /// See [`firmware_digest`].
+    pub firmware: Option<String>,
+}
+
+pub fn firmware_digest(archive: &[u8]) -> String {
+    blake3::hash(archive).to_string()
+}
+
+/// One transfer of the changes of all disks.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Pass {
+    pub id: Uuid,
+    /// The pass whose dirty bitmaps this one sends.
+    pub base: Option<Uuid>,
+    pub disks: Vec<PassDisk>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PassDisk {
+    pub name: String,
+    pub size: u64,
+    /// The disk's size in the base. `None` if it has no bitmap, and is compared by hashes.
+    pub base_size: Option<u64>,
+}
+
+impl PassDisk {
+    pub fn is_compared(&self) -> bool {
+        self.base_size.is_none()
+    }
+}
+
+/// The place before which a pass has sent all changes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Position {
+    /// An index into the disks of the pass.
+    pub disk: usize,
+    pub offset: u64,
+}
+
+impl Pass {
+    /// The position after the last disk.
+    pub(crate) fn end(&self) -> Position {
+        Position { disk: self.disks.len(), offset: 0 }
+    }
+
+    /// The disks that are not finished at a position, each with the position in it.
+    pub(crate) fn disks_from(&self, from: Position) -> Vec<(&PassDisk, Position)> {
+        let mut remaining = Vec::new();
+        for (index, disk) in self.disks.iter().enumerate().skip(from.disk) {
+            remaining.push((disk, from.max(Position { disk: index, offset: 0 })));
+        }
+        remaining
+    }
+}
+
+/// What a standby holds.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Status {
+    pub point: Option<Point>,
+    /// A pass that is not part of a point, and how far it has come.
+    pub staged: Option<(Pass, Position)>,
+}
+
+impl Status {
+    /// The passes whose dirty bitmaps the source must keep.
+    pub fn needed_bitmaps(&self) -> Vec<Uuid> {
+        let mut ids: Vec<Uuid> = self.point.iter().map(|point| point.id).collect();
+        if let Some((pass, _)) = &self.staged {
+            ids.push(pass.id);
+            ids.extend(pass.base);
+        }
+        ids
+    }
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Control {
+    Poll,
+    Status(Status),
+    /// The source still has the content of this point.
+    Unchanged(Uuid),
+    Begin(Pass),
+    /// Continues the staged pass.
+    Resume,
+    Commit,
+    Done,
+    Failed(Error),
+}
+
+#[derive(Debug)]
+pub(crate) enum Frame {
+    Control(Control),
+    /// See [`crate::extents`].
+    Extents(Bytes),
+    /// See [`crate::hashes`].
+    Hashes(Bytes),
+    Firmware(Bytes),
+}
+
+pub(crate) fn violation(what: &str) -> Error {
+    Error::unavailable(format!("the other site has sent {what}"))
+}
+
+fn link_error(error: &std::io::Error) -> Error {
+    Error::unavailable(format!("the connection to the other site has failed: {error}"))
+}
+
+/// Reading and writing frames can be cancelled without a loss of their boundaries.
+pub(crate) fn split(stream: Box<dyn Duplex>) -> (FrameReader, FrameWriter) {
+    let codec = || LengthDelimitedCodec::builder().max_frame_length(FRAME_BYTES_MAX).new_codec();
+    let (reader, writer) = tokio::io::split(stream);
+    (FrameReader(FramedRead::new(reader, codec())), FrameWriter(FramedWrite::new(writer, codec())))
+}
+
+pub(crate) struct FrameReader(FramedRead<ReadHalf<Box<dyn Duplex>>, LengthDelimitedCodec>);
+
+impl FrameReader {
+    /// Returns the peer's `Failed` as an error.
+    pub async fn read(&mut self) -> Result<Frame> {
+        let Some(frame) = self.0.next().await else {
+            return Err(Error::unavailable("the other site has closed the connection"));
+        };
+        let mut body = frame.map_err(|error| link_error(&error))?.freeze();
+        if body.is_empty() {
+            return Err(violation("an empty frame"));
+        }
+
+        match body.split_to(1)[0] {
+            CONTROL => match serde_json::from_slice(&body) {
+                Ok(Control::Failed(error)) => Err(error),
+                Ok(control) => Ok(Frame::Control(control)),
+                Err(error) => Err(violation(&format!("an unreadable message ({error})"))),
+            },
+            EXTENTS => Ok(Frame::Extents(body)),
+            HASHES => Ok(Frame::Hashes(body)),
+            FIRMWARE => Ok(Frame::Firmware(body)),
+            _ => Err(violation("a frame of an unknown type")),
+        }
+    }
+}
+
+pub(crate) struct FrameWriter(FramedWrite<WriteHalf<Box<dyn Duplex>>, LengthDelimitedCodec>);
+
+impl FrameWriter {
+    pub async fn write(&mut self, frame: Frame) -> Result<()> {
+        let (kind, body) = match frame {
+            Frame::Control(control) => {
+                let json = serde_json::to_vec(&control);
+                (CONTROL, json.map_err(|error| Error::internal(error.to_string()))?.into())
+            }
+            Frame::Extents(body) => (EXTENTS, body),
+            Frame::Hashes(body) => (HASHES, body),
+            Frame::Firmware(body) => (FIRMWARE, body),
+        };
+
+        let mut bytes = BytesMut::with_capacity(body.len() + 1);
+        bytes.put_u8(kind);
+        bytes.put(body);
+        self.0.send(bytes.freeze()).await.map_err(|error| link_error(&error))
+    }
+
+    pub async fn write_control(&mut self, control: Control) -> Result<()> {
+        self.write(Frame::Control(control)).await
+    }
+}
