@@ -69,6 +69,8 @@ pub enum KindId {
     BackupPolicy,
     BootTest,
     DrPlan,
+    Site,
+    Replication,
     BulkImport,
     Template,
     ScalingGroup,
@@ -122,6 +124,8 @@ impl KindId {
         Self::BackupPolicy,
         Self::BootTest,
         Self::DrPlan,
+        Self::Site,
+        Self::Replication,
         Self::BulkImport,
         Self::Template,
         Self::ScalingGroup,
@@ -176,6 +180,8 @@ impl KindId {
             Self::BackupPolicy => &const { KindInfo::of::<crate::BackupPolicy>() },
             Self::BootTest => &const { KindInfo::of::<crate::BootTest>() },
             Self::DrPlan => &const { KindInfo::of::<crate::DrPlan>() },
+            Self::Site => &const { KindInfo::of::<crate::Site>() },
+            Self::Replication => &const { KindInfo::of::<crate::Replication>() },
             Self::BulkImport => &const { KindInfo::of::<crate::BulkImport>() },
         }
     }

@@ -77,6 +77,26 @@ impl<'de> Deserialize<'de> for Name {
     }
 }
 
+/// Serializes an absent name as the empty string, for a field that every response has always had.
+pub(crate) mod or_empty {
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    use super::Name;
+
+    #[expect(clippy::ref_option, reason = "serde passes a reference to the field")]
+    pub fn serialize<S: Serializer>(name: &Option<Name>, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(name.as_ref().map_or("", Name::as_str))
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Name>, D::Error> {
+        let text = String::deserialize(from)?;
+        if text.is_empty() {
+            return Ok(None);
+        }
+        Name::deserialize(serde::de::value::StringDeserializer::new(text)).map(Some)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

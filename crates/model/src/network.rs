@@ -101,6 +101,7 @@ impl Kind for Network {
             FieldRule::immutable("vlan").hint(CHANGE_HINT),
             FieldRule::immutable("filter").hint(CHANGE_HINT),
             FieldRule::immutable("guest_addresses").hint(CHANGE_HINT),
+            FieldRule::immutable("isolated").hint(CHANGE_HINT),
             FieldRule::immutable("subnet6").hint(CHANGE_HINT),
         ],
         references: &[Reference::new("uplink", KindId::Uplink, OnDelete::Restrict)],
@@ -185,6 +186,9 @@ pub struct NetworkSpec {
     /// that have the same one, and their subnets must not overlap.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub router: Option<Name>,
+    /// For kind `managed`: guests reach only each other and the networks with the same `router`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub isolated: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -34,7 +34,7 @@ pub(crate) struct Extents {
     pub disk: String,
     /// The pass has no more changes of the disk before this offset.
     pub end: u64,
-    extents: Vec<Extent>,
+    list: Vec<Extent>,
     data: Vec<u8>,
 }
 
@@ -44,11 +44,11 @@ impl Extents {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.extents.is_empty()
+        self.list.is_empty()
     }
 
     pub fn is_full(&self) -> bool {
-        self.data.len() >= DATA_BYTES_FULL || self.extents.len() >= EXTENTS_FULL
+        self.data.len() >= DATA_BYTES_FULL || self.list.len() >= EXTENTS_FULL
     }
 
     /// Adds data that follows all earlier extents. Its blocks of zeros take no space.
@@ -70,20 +70,20 @@ impl Extents {
     }
 
     fn push(&mut self, extent: Extent) {
-        match self.extents.last_mut() {
+        match self.list.last_mut() {
             Some(last)
                 if last.is_zero == extent.is_zero && last.range.end == extent.range.start =>
             {
                 last.range.end = extent.range.end;
             }
-            _ => self.extents.push(extent),
+            _ => self.list.push(extent),
         }
     }
 
     pub fn encode(&self) -> Result<Bytes> {
-        let mut plain = Vec::with_capacity(self.data.len() + self.extents.len() * 17 + 4);
-        plain.put_u32(self.extents.len() as u32);
-        for extent in &self.extents {
+        let mut plain = Vec::with_capacity(self.data.len() + self.list.len() * 17 + 4);
+        plain.put_u32(self.list.len() as u32);
+        for extent in &self.list {
             plain.put_u64(extent.range.start);
             plain.put_u64(extent.range.end - extent.range.start);
             plain.put_u8(extent.is_zero.into());
@@ -130,14 +130,14 @@ impl Extents {
         }
 
         let is_valid = previous_end <= end && data_length == plain.len() as u64;
-        is_valid.then(|| Self { disk, end, extents, data: plain.to_vec() })
+        is_valid.then(|| Self { disk, end, list: extents, data: plain.to_vec() })
     }
 
     /// Writes the extents to a disk, and does not flush it.
     pub async fn apply(self, disk: &dyn OpenDisk) -> Result<()> {
         let mut data = Bytes::from(self.data);
         let mut writes = Vec::new();
-        for Extent { range, is_zero } in self.extents {
+        for Extent { range, is_zero } in self.list {
             writes.push(if is_zero {
                 disk.write_zeros(range)
             } else {

@@ -12,12 +12,13 @@ use std::collections::BTreeMap;
 
 use bytes::{Buf, BufMut, Bytes};
 use novacron_driver::offline::OpenDisk;
+use novacron_model::site::replicated_vm::ReplicationPoint;
 use novacron_model::{Code, Error, Result};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::BLOCK_BYTES;
-use crate::protocol::{FIRMWARE_BYTES_MAX, Pass, Point, Position};
+use crate::protocol::{FIRMWARE_BYTES_MAX, Pass, Position};
 
 const FORMAT: u32 = 1;
 const HEADER_SLOT_BYTES: u64 = 1 << 20;
@@ -34,7 +35,7 @@ pub(crate) struct Header {
     pub format: u32,
     /// Counts the writes of the header.
     pub sequence: u64,
-    pub point: Option<Point>,
+    pub point: Option<ReplicationPoint>,
     /// Which of the two slots has the point's firmware.
     pub firmware_slot: u64,
     /// The volume of each of the standby's disks. The point says nothing about another one.
@@ -74,7 +75,11 @@ pub(crate) struct Journal {
 
 impl Journal {
     /// A journal that was never written has the point `initial`.
-    pub async fn open(disk: Box<dyn OpenDisk>, id: Uuid, initial: Option<Point>) -> Result<Self> {
+    pub async fn open(
+        disk: Box<dyn OpenDisk>,
+        id: Uuid,
+        initial: Option<ReplicationPoint>,
+    ) -> Result<Self> {
         let header = Header { format: FORMAT, point: initial, ..Header::default() };
         let mut journal = Self { disk, id, header, written_end: 0 };
 

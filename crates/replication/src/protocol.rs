@@ -1,12 +1,11 @@
 //! The messages between a sender and a receiver. Each is a frame: a 32-bit length, a type, and a
 //! body.
 
-use std::collections::BTreeMap;
-
 use bytes::{BufMut, Bytes, BytesMut};
 use futures::{SinkExt, StreamExt};
 use novacron_driver::Duplex;
-use novacron_model::{Error, Result, Time};
+use novacron_model::site::replicated_vm::ReplicationPoint;
+use novacron_model::{Error, Result};
 use serde::{Deserialize, Serialize};
 use tokio::io::{ReadHalf, WriteHalf};
 use tokio_util::codec::{FramedRead, FramedWrite, LengthDelimitedCodec};
@@ -21,19 +20,7 @@ const EXTENTS: u8 = 1;
 const HASHES: u8 = 2;
 const FIRMWARE: u8 = 3;
 
-/// The content of all of a VM's disks at one instant.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Point {
-    /// The ID of the pass that completed it.
-    pub id: Uuid,
-    /// By the standby's clock, a time at which the source had written nothing newer.
-    pub captured_at: Time,
-    /// The size of each disk at the source, by name.
-    pub disks: BTreeMap<String, u64>,
-    /// See [`firmware_digest`].
-    pub firmware: Option<String>,
-}
-
+/// The value of [`ReplicationPoint::firmware`] for an archive.
 pub fn firmware_digest(archive: &[u8]) -> String {
     blake3::hash(archive).to_string()
 }
@@ -88,7 +75,7 @@ impl Pass {
 /// What a standby holds.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Status {
-    pub point: Option<Point>,
+    pub point: Option<ReplicationPoint>,
     /// A pass that is not part of a point, and how far it has come.
     pub staged: Option<(Pass, Position)>,
 }

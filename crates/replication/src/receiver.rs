@@ -6,13 +6,14 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use novacron_driver::Duplex;
 use novacron_driver::offline::OpenDisk;
+use novacron_model::site::replicated_vm::ReplicationPoint;
 use novacron_model::{Code, Error, Result, Time};
 use uuid::Uuid;
 
 use crate::extents::Extents;
 use crate::journal::{Damaged, Header, Journal, Staged};
 use crate::protocol::{
-    self, Control, Frame, FrameReader, FrameWriter, Pass, Point, Position, Status, firmware_digest,
+    self, Control, Frame, FrameReader, FrameWriter, Pass, Position, Status, firmware_digest,
     violation,
 };
 use crate::{compute, hashes};
@@ -62,7 +63,7 @@ impl Replica {
         journal: Box<dyn OpenDisk>,
         journal_id: Uuid,
         disks: BTreeMap<String, ReplicaDisk>,
-        initial: Option<Point>,
+        initial: Option<ReplicationPoint>,
     ) -> Result<Self> {
         let mut journal = Journal::open(journal, journal_id, initial).await?;
 
@@ -83,7 +84,7 @@ impl Replica {
     }
 
     /// The newest point. The disks hold it after [`Self::apply`].
-    pub fn point(&self) -> Option<&Point> {
+    pub fn point(&self) -> Option<&ReplicationPoint> {
         self.journal.header().point.as_ref()
     }
 
@@ -388,7 +389,7 @@ impl Staging<'_> {
 
         let Staged { pass, log_end, .. } = self.staged;
         let disks = pass.disks.into_iter().map(|disk| (disk.name, disk.size)).collect();
-        header.point = Some(Point { id: pass.id, captured_at, disks, firmware: digest });
+        header.point = Some(ReplicationPoint { id: pass.id, captured_at, disks, firmware: digest });
         header.committed_end = log_end;
 
         self.disks.flush().await?;

@@ -188,6 +188,10 @@ pub const SUSPEND_TO_DISK: u32 = 6;
 pub const USED_IMAGE_RENAME: u32 = 6;
 /// Added validations, and the routes by which members measure their links.
 pub const VALIDATIONS: u32 = 6;
+/// Added sites, and replications to them.
+pub const SITES: u32 = 6;
+/// Added isolated networks.
+pub const ISOLATED_NETWORKS: u32 = 6;
 
 /// Key of the record that holds the active version.
 pub const ACTIVE: &str = "version/active";

@@ -14,7 +14,7 @@ use crate::name::Name;
 use crate::storage::volume::Location;
 use crate::units::{Seconds, Time};
 
-/// The only label of a test's temporary VM. Its value is the backup's name.
+/// The only label of a test's temporary VM. Its value names the backup or the replication.
 pub const LABEL: &str = "novacron/boot-test";
 /// The most bytes of a screenshot, before base64.
 pub const SCREENSHOT_BYTES_MAX: usize = 48 << 10;
@@ -58,8 +58,10 @@ impl Kind for BootTest {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BootTestSpec {
-    /// The name of the backup to restore and boot.
-    pub backup: Name,
+    /// The name of the backup to restore and boot. Empty if a DR plan starts a replicated VM.
+    #[serde(with = "crate::name::or_empty")]
+    #[schema(value_type = String, required)]
+    pub backup: Option<Name>,
     /// How long the guest may take to boot, and the VM to find a node. Defaults to 5 minutes.
     #[serde(default = "default_timeout")]
     pub timeout: Seconds,

@@ -1,4 +1,5 @@
-//! Disaster recovery plans: the VMs to restore from a repository, their start order and networks.
+//! Disaster recovery plans: the VMs to restore from a repository or to take over from a replication,
+//! their start order and networks.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -30,9 +31,13 @@ impl Kind for DrPlan {
         redaction: Redaction::None,
         write_check: WriteCheck::None,
         project_deletion: ProjectDeletion::Blocks,
-        fields: &[FieldRule::mutable("keep_identity").server_default()],
+        fields: &[
+            FieldRule::mutable("keep_identity").server_default(),
+            FieldRule::immutable("replication").read_only(),
+        ],
         references: &[
             Reference::new("repository", KindId::Repository, OnDelete::ByAdmission),
+            Reference::new("replication", KindId::Replication, OnDelete::Keep),
             Reference::new("vms.name", KindId::Vm, OnDelete::Keep),
             Reference::new("pool", KindId::Pool, OnDelete::Restrict),
             Reference::new("networks.to", KindId::Network, OnDelete::Restrict),
@@ -42,7 +47,7 @@ impl Kind for DrPlan {
     type Spec = DrPlanSpec;
     type Status = DrPlanStatus;
 
-    fn summarize(_meta: &Meta, _spec: &DrPlanSpec, status: &mut DrPlanStatus) {
+    fn summarize(_meta: &Meta, spec: &DrPlanSpec, status: &mut DrPlanStatus) {
         let runs = || status.last_test.iter().chain(&status.last_failover);
         let last = runs().max_by_key(|run| run.started);
         let failure = last.and_then(|run| run.error.clone());
@@ -55,7 +60,10 @@ impl Kind for DrPlan {
             (Some(run), _) if run.mode == DrMode::Test => (DrPlanState::Testing, None),
             (Some(_), _) => (DrPlanState::FailingOver, None),
             (None, Some(failure)) => (DrPlanState::Failed, Some(failure)),
-            _ if is_failover => (DrPlanState::FailedOver, None),
+            _ if readiness.is_some_and(|readiness| readiness.is_source) => {
+                (DrPlanState::Active, None)
+            }
+            _ if is_failover && spec.replication.is_none() => (DrPlanState::FailedOver, None),
             _ if readiness.is_none() => (DrPlanState::Pending, None),
             _ if problem.is_some() => (DrPlanState::AtRisk, problem),
             _ => (DrPlanState::Ready, None),
@@ -66,13 +74,13 @@ impl Kind for DrPlan {
 const VERBS: &[Verb] = &[
     Verb::new(
         "test",
-        "Boots copies of the VMs without NICs in the plan's order, then deletes them.",
+        "Boots isolated copies of the VMs in the plan's order, then deletes them.",
         Some(Body::optional::<DrRequest>()),
         VerbResponse::Task,
     ),
     Verb::new(
         "failover",
-        "Restores the VMs under their own names and starts them in the plan's order.",
+        "Restores or takes over the VMs, and starts them in the plan's order.",
         Some(Body::optional::<DrRequest>()),
         VerbResponse::Task,
     ),
@@ -80,10 +88,16 @@ const VERBS: &[Verb] = &[
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DrPlanSpec {
-    /// The repository that receives the other cluster's backups.
-    pub repository: Name,
-    /// The VMs to restore, and their start order.
-    #[schema(min_items = 1, max_items = 256)]
+    /// The repository that receives the other cluster's backups. Empty in the plan of a replication.
+    #[serde(with = "crate::name::or_empty")]
+    #[schema(value_type = String, required)]
+    pub repository: Option<Name>,
+    /// The replication that the plan belongs to. Its VMs start in their `restart_order`, and the
+    /// plan's `networks` and `pool` take precedence over those of the site.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replication: Option<Name>,
+    /// The VMs to restore, and their start order. Empty in the plan of a replication.
+    #[schema(max_items = 256)]
     pub vms: Vec<DrVm>,
     /// Maps the networks of the other cluster to networks here. Others keep their names.
     #[serde(default)]
@@ -110,6 +124,23 @@ pub struct DrPlanSpec {
     pub scan_interval: Seconds,
 }
 
+impl DrPlanSpec {
+    pub fn for_replication(replication: Name) -> Self {
+        Self {
+            repository: None,
+            replication: Some(replication),
+            vms: Vec::new(),
+            networks: Vec::new(),
+            pool: None,
+            instant: false,
+            keep_identity: Some(true),
+            boot_timeout: super::boot_test::default_timeout(),
+            rpo_target: None,
+            scan_interval: default_scan_interval(),
+        }
+    }
+}
+
 fn default_scan_interval() -> Seconds {
     Seconds(900)
 }
@@ -130,6 +161,13 @@ pub struct DrRequest {
     /// Use the newest backups taken at or before this time, instead of the newest of all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub before: Option<Time>,
+    /// For the failover of a replication: the source shuts its guests down and sends their last
+    /// writes, so that none is lost.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub planned: bool,
+    /// With `planned`: power off the guests that do not shut down in time, instead of giving up.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
 }
 
 /// Writer of all sections: the DR plan controller. Admission of a verb creates `run`.
@@ -165,7 +203,9 @@ pub enum DrPlanState {
     #[default]
     Pending,
     Ready,
-    /// A VM has no backup, the RPO target is missed, or the repository cannot be read.
+    /// The VMs of the plan's replication run here.
+    Active,
+    /// A VM has no recovery point, the RPO target is missed, or the repository cannot be read.
     AtRisk,
     Testing,
     FailingOver,
@@ -195,11 +235,20 @@ pub struct DrReadiness {
     pub recovery_point: Option<Time>,
     /// Whether `recovery_point` is older than the plan's `rpo_target`.
     pub rpo_missed: bool,
+    /// The VMs of the plan's replication run here.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_source: bool,
+    /// Why the plan's replication is not current.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replication_error: Option<String>,
 }
 
 impl DrReadiness {
     /// Why a failover would be incomplete or lose too much data.
     pub fn problem(&self) -> Option<String> {
+        if self.replication_error.is_some() {
+            return self.replication_error.clone();
+        }
         if let Some(error) = &self.scan_error {
             return Some(format!("the last scan failed: {error}"));
         }
@@ -250,6 +299,18 @@ pub struct DrRun {
     /// of all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub before: Option<Time>,
+    /// The source of a replication hands its VMs over.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub planned: bool,
+    /// It powers off the guests that do not shut down in time.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
+    /// The isolated networks of a replication's test, each with the network that it stands for.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub networks: Vec<NetworkMapping>,
+    /// Why the copies of a replication's test have no NICs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub network_error: Option<String>,
     /// When the last VM came up or failed. A test deletes its VMs afterwards.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub finished: Option<Time>,
@@ -271,7 +332,7 @@ pub struct DrRunVm {
     /// The name of the backup that the VM is restored from.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<Name>,
-    /// The instant of the backup.
+    /// The instant of the backup, or of the replicated data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub taken: Option<Time>,
     /// The name of the restored VM.
@@ -301,7 +362,7 @@ pub enum DrVmState {
     Starting,
     Up,
     Failed,
-    /// An earlier failover of this plan restored the VM, so it is left as it is.
+    /// The VM is left as it is: an earlier failover restored it, or it was stopped at its source.
     Kept,
 }
 

@@ -1,5 +1,5 @@
 //! The join token string that an operator copies to a new node. It encodes a member's address, the
-//! CA fingerprint and the token's secret.
+//! CA fingerprint and the token's secret. A site's token has the same form with another prefix.
 //!
 //! ```text
 //!  novacron-join- base64url( version 1 | CA's SHA-256, 32 bytes | length of the secret, 1 byte |
@@ -24,6 +24,31 @@ const VERSION: u8 = 1;
 const CHECKSUM_BYTES: usize = 4;
 const HASH_BYTES: usize = 32;
 
+/// What a token is for.
+#[derive(Debug, Clone, Copy)]
+pub struct TokenKind {
+    prefix: &'static str,
+    noun: &'static str,
+    /// The command that prints such a token, and where it is run.
+    command: &'static str,
+    place: &'static str,
+}
+
+impl TokenKind {
+    pub const JOIN: Self = Self {
+        prefix: PREFIX,
+        noun: "join token",
+        command: "novacron cluster token create",
+        place: "on a member",
+    };
+    pub const SITE: Self = Self {
+        prefix: "novacron-site-",
+        noun: "site token",
+        command: "novacron site token create",
+        place: "at the other site",
+    };
+}
+
 #[derive(Clone, PartialEq, Eq)]
 pub struct JoinString {
     /// `HOST:PORT` of a member.
@@ -46,6 +71,50 @@ impl JoinString {
         }
         Ok(Self { address: address.to_owned(), fingerprint, secret: secret.to_owned() })
     }
+
+    /// Returns `None` if a field is not as [`Self::new`] requires.
+    pub fn encode(&self, kind: TokenKind) -> Option<String> {
+        let mut bytes = vec![VERSION];
+        bytes.extend(unhex(&self.fingerprint)?);
+        bytes.push(u8::try_from(self.secret.len()).ok()?);
+        bytes.extend(self.secret.as_bytes());
+        bytes.extend(self.address.as_bytes());
+        let sum = checksum(&bytes);
+        bytes.extend(sum);
+        Some(format!("{}{}", kind.prefix, URL_SAFE_NO_PAD.encode(bytes)))
+    }
+
+    pub fn decode(text: &str, kind: TokenKind) -> Result<Self> {
+        let TokenKind { prefix, noun, command, place } = kind;
+        let body = text.trim().strip_prefix(prefix).ok_or_else(|| {
+            Error::new(Code::Invalid, format!("a {noun} begins with {prefix}"))
+                .hint(format!("`{command}` {place} prints one"))
+        })?;
+        let damaged = || {
+            Error::new(Code::Invalid, format!("the {noun} is truncated or mistyped"))
+                .hint(format!("copy the whole line that `{command}` has printed"))
+        };
+
+        let bytes = URL_SAFE_NO_PAD.decode(body).map_err(|_| damaged())?;
+        let split = bytes.len().checked_sub(CHECKSUM_BYTES).ok_or_else(damaged)?;
+        let (content, sum) = bytes.split_at(split);
+        if checksum(content) != sum {
+            return Err(damaged());
+        }
+
+        let (version, content) = content.split_first().ok_or_else(damaged)?;
+        if *version != VERSION {
+            let message = format!("the {noun} has unsupported format version {version}");
+            return Err(Error::unsupported(message)
+                .hint("run the version of NovaCron that the cluster runs"));
+        }
+
+        let (fingerprint, content) = content.split_at_checked(HASH_BYTES).ok_or_else(damaged)?;
+        let (length, content) = content.split_first().ok_or_else(damaged)?;
+        let parts = content.split_at_checked(usize::from(*length)).ok_or_else(damaged)?;
+        let utf8 = |part| std::str::from_utf8(part).map_err(|_| damaged());
+        Self::new(utf8(parts.1)?, &hex(fingerprint), utf8(parts.0)?)
+    }
 }
 
 /// Never shows the secret.
@@ -60,14 +129,7 @@ impl fmt::Debug for JoinString {
 
 impl fmt::Display for JoinString {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut bytes = vec![VERSION];
-        bytes.extend(unhex(&self.fingerprint).ok_or(fmt::Error)?);
-        bytes.push(u8::try_from(self.secret.len()).map_err(|_| fmt::Error)?);
-        bytes.extend(self.secret.as_bytes());
-        bytes.extend(self.address.as_bytes());
-        let sum = checksum(&bytes);
-        bytes.extend(sum);
-        write!(f, "{PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes))
+        f.write_str(&self.encode(TokenKind::JOIN).ok_or(fmt::Error)?)
     }
 }
 
@@ -75,34 +137,7 @@ impl FromStr for JoinString {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self> {
-        let body = text.trim().strip_prefix(PREFIX).ok_or_else(|| {
-            Error::new(Code::Invalid, format!("a join token begins with {PREFIX}"))
-                .hint("`novacron cluster token create` on a member prints one")
-        })?;
-        let damaged = || {
-            Error::new(Code::Invalid, "the join token is truncated or mistyped")
-                .hint("copy the whole line that `novacron cluster token create` has printed")
-        };
-
-        let bytes = URL_SAFE_NO_PAD.decode(body).map_err(|_| damaged())?;
-        let split = bytes.len().checked_sub(CHECKSUM_BYTES).ok_or_else(damaged)?;
-        let (content, sum) = bytes.split_at(split);
-        if checksum(content) != sum {
-            return Err(damaged());
-        }
-
-        let (version, content) = content.split_first().ok_or_else(damaged)?;
-        if *version != VERSION {
-            let message = format!("the join token has unsupported format version {version}");
-            return Err(Error::unsupported(message)
-                .hint("run the version of NovaCron that the cluster runs"));
-        }
-
-        let (fingerprint, content) = content.split_at_checked(HASH_BYTES).ok_or_else(damaged)?;
-        let (length, content) = content.split_first().ok_or_else(damaged)?;
-        let parts = content.split_at_checked(usize::from(*length)).ok_or_else(damaged)?;
-        let utf8 = |part| std::str::from_utf8(part).map_err(|_| damaged());
-        Self::new(utf8(parts.1)?, &hex(fingerprint), utf8(parts.0)?)
+        Self::decode(text, TokenKind::JOIN)
     }
 }
 

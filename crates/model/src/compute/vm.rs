@@ -34,6 +34,7 @@ use crate::request::{
     StopRequest,
 };
 use crate::secret::Secret;
+use crate::site::replicated_vm::{VmReplication, VmReplicationReport};
 use crate::storage::catalogue::ImageName;
 use crate::units::{Bytes, MilliCpu, Seconds, Time};
 
@@ -155,6 +156,13 @@ impl Kind for Vm {
             status.runtime.as_ref().is_some_and(|runtime| status.loadable_state(runtime).is_some());
         if status.suspended && status.state == VmState::Stopped && status.reason.is_none() {
             status.reason = Some("suspended to disk".to_owned());
+        }
+
+        if let Some(replication) = &status.replication
+            && !replication.role.may_start()
+            && status.state == VmState::Stopped
+        {
+            status.reason.get_or_insert_with(|| format!("runs at site \"{}\"", replication.site));
         }
     }
 }
@@ -536,6 +544,13 @@ pub struct VmStatus {
     /// Set while an import plan controls the VM. Writer: the import controller.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub import: Option<ImportLock>,
+    /// Its part in a replication to or from another site. Writers: the replication's planner, and
+    /// the leader.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replication: Option<VmReplication>,
+    /// The progress of its replication. Writer: the agent of the VM's node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replication_report: Option<VmReplicationReport>,
     /// The MAC address of each NIC in `spec.nics`, also before the first start. Derived when read.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub mac_addresses: Vec<String>,

@@ -82,6 +82,7 @@ const TARGET: LabelNames = &["project", "scaling_group", "metric"];
 const BACKUP: LabelNames = &["project", "vm", "repository"];
 const POLICY: LabelNames = &["project", "policy"];
 const PLAN: LabelNames = &["project", "plan"];
+const REPLICATED_VM: LabelNames = &["project", "replication", "vm"];
 
 /// The metrics under the headings of the reference.
 pub const SECTIONS: &[(&str, &[Metric])] = &[
@@ -322,6 +323,12 @@ const BACKUPS: &[Metric] = &[
     ),
     gauge("novacron_dr_rpo_seconds", PLAN, "Age of the oldest backup that a failover would use."),
     gauge("novacron_dr_rto_seconds", PLAN, "Duration of the last complete test or failover."),
+    gauge("novacron_replication_lag_seconds", REPLICATED_VM, "Age of the standby's data."),
+    counter(
+        "novacron_replication_transferred_bytes_total",
+        REPLICATED_VM,
+        "Bytes that a source has exchanged with the standby in complete cycles.",
+    ),
 ];
 
 const MONITORING: &[Metric] = &[

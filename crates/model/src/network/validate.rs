@@ -24,6 +24,7 @@ impl NetworkSpec {
             ("dns_servers", !self.dns_servers.is_empty(), NetworkKind::Managed),
             ("search_domains", !self.search_domains.is_empty(), NetworkKind::Managed),
             ("router", self.router.is_some(), NetworkKind::Managed),
+            ("isolated", self.isolated, NetworkKind::Managed),
         ];
         let misplaced = fields.into_iter().find(|(_, is_set, kind)| *is_set && *kind != self.kind);
         if let Some((field, _, kind)) = misplaced {

@@ -2,6 +2,7 @@
 
 #![expect(clippy::cast_possible_truncation, reason = "the disks have a few megabytes")]
 
+#[cfg(test)]
 mod sites;
 
 use novacron_model::Code;

@@ -148,18 +148,18 @@ impl Sites {
         let needed = status.needed_bitmaps();
         self.history.retain(|id, _| needed.contains(id));
 
-        let mut states = Vec::new();
+        let mut disk_states = Vec::new();
         for (name, bitmaps) in &mut self.bitmaps {
             bitmaps.retain(|id, _| needed.contains(id));
             let bitmaps = bitmaps.iter().map(|(id, blocks)| (*id, blocks.is_empty())).collect();
             let size = self.disks[name].len() as u64;
-            states.push(DiskState { name: name.clone(), size, bitmaps });
+            disk_states.push(DiskState { name: name.clone(), size, bitmaps });
         }
 
         self.next_id += 1;
         let digest = self.firmware.as_deref().map(firmware_digest);
         let new_id = Uuid::from_u128(self.next_id);
-        let (pass, resume_at) = match plan(&status, &states, digest.as_deref(), new_id) {
+        let (pass, resume_at) = match plan(&status, &disk_states, digest.as_deref(), new_id) {
             Plan::Unchanged(id) => return sender.confirm_unchanged(id).await.map(|()| 0),
             Plan::Resume(pass, position) => (pass, Some(position)),
             Plan::Begin(pass) => {

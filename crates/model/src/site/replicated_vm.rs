@@ -1,0 +1,163 @@
+//! The sections of a VM that belongs to a replication.
+//!
+//! ```text
+//!  source ─▶ finishing ─▶ standby ─▶ promoting ─▶ source
+//!     └────▶ diverged ──────┘            └──────▶ ending: an ordinary VM again
+//! ```
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use uuid::Uuid;
+
+use crate::compute::vm::{Disk, VmSpec, VmStatus};
+use crate::name::Name;
+use crate::units::{Bytes, Seconds, Time};
+
+/// The section with the [`VmReplication`].
+pub const SECTION: &str = "replication";
+/// The section with the [`VmReplicationReport`].
+pub const REPORT: &str = "replication_report";
+/// The disk of a standby that holds changes until they are complete. No guest ever has it.
+pub const JOURNAL_DISK: &str = "novacron-journal";
+/// The annotation of a test's VM with the name of the standby that it was copied from.
+pub const TEST_OF: &str = "novacron/test-of";
+
+/// The index row by which a connection from a site finds its VM.
+pub fn index_row(site_uid: Uuid, replication_id: Uuid, vm_id: Uuid) -> (String, String) {
+    ("replicated-vm".to_owned(), format!("{site_uid}/{replication_id}/{vm_id}"))
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct VmReplication {
+    /// The replication's name.
+    pub replication: Name,
+    /// The replication's ID at both sites.
+    pub replication_id: Uuid,
+    /// The other site's name.
+    pub site: Name,
+    /// The UID of that site.
+    pub site_uid: Uuid,
+    /// Identifies the VM at both sites. It is the guest's SMBIOS UUID.
+    pub vm_id: Uuid,
+    /// What the VM's node does with it.
+    pub role: ReplicatedVmRole,
+    /// The replication's epoch. A standby refuses changes from an older one.
+    pub epoch: u64,
+    /// Rises when `role` or `is_held` changes.
+    pub generation: u64,
+    /// The replication's RPO.
+    pub rpo: Seconds,
+    /// The share of the replication's bandwidth that the VMs on this VM's node have together.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bandwidth: Option<Bytes>,
+    /// The standby's disks are left unchanged while a test copies them. Changes wait in its journal.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_held: bool,
+    /// The source no longer lists this standby. It is kept, but no failover starts it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_orphaned: bool,
+    /// The guest ran at the source, so a failover starts it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub was_running: bool,
+    /// The task that stops the guest for a planned failover.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stop_task: Option<Uuid>,
+    /// What the disks held at the last failover.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failover_point: Option<ReplicationPoint>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ReplicatedVmRole {
+    /// It sends its changes.
+    Source,
+    /// It stops, and sends its last changes.
+    Finishing,
+    /// It receives changes.
+    Standby,
+    /// Its journal is being written to its disks.
+    Promoting,
+    /// It is stopped, and neither sends nor receives.
+    Diverged,
+    /// Its dirty bitmaps are being removed.
+    Ending,
+}
+
+impl ReplicatedVmRole {
+    /// Whether a guest may start.
+    pub fn may_start(self) -> bool {
+        matches!(self, Self::Source | Self::Ending)
+    }
+}
+
+/// The content of all of a VM's disks at one instant.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ReplicationPoint {
+    /// The ID of the transfer that completed it.
+    pub id: Uuid,
+    /// By the standby's clock, a time at which the source had written nothing newer.
+    pub captured_at: Time,
+    /// The size of each disk at the source in bytes, by name.
+    pub disks: BTreeMap<String, u64>,
+    /// The digest of its UEFI variables and TPM state.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub firmware: Option<String>,
+}
+
+/// It is written when something other than the time of the point changes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct VmReplicationReport {
+    /// The generation of the VM's `replication` that the node has acted on.
+    pub generation: u64,
+    /// How far it has come.
+    pub state: ReplicationProgress,
+    /// Why it makes no progress.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+    /// The standby's point when this was written.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub point: Option<ReplicationPoint>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ReplicationProgress {
+    /// The standby has no point yet.
+    Syncing,
+    Current,
+    Behind,
+    /// The work of the role `finishing`, `promoting` or `ending` is done.
+    Done,
+}
+
+impl VmStatus {
+    pub fn replication_role(&self) -> Option<ReplicatedVmRole> {
+        self.replication.as_ref().map(|replication| replication.role)
+    }
+
+    /// Whether another site's changes are written to its disks.
+    pub fn is_standby(&self) -> bool {
+        use ReplicatedVmRole::{Promoting, Standby};
+        matches!(self.replication_role(), Some(Standby | Promoting))
+    }
+
+    /// The node's report, if it is about the VM's present role.
+    pub fn current_replication_report(&self) -> Option<&VmReplicationReport> {
+        let generation = self.replication.as_ref()?.generation;
+        self.replication_report.as_ref().filter(|report| report.generation == generation)
+    }
+}
+
+impl VmSpec {
+    pub fn journal_disk(&self) -> Option<&Disk> {
+        self.disks.iter().find(|disk| disk.name.as_str() == JOURNAL_DISK)
+    }
+
+    /// The disks without a standby's journal.
+    pub fn guest_disks(&self) -> impl Iterator<Item = &Disk> {
+        self.disks.iter().filter(|disk| disk.name.as_str() != JOURNAL_DISK)
+    }
+}

@@ -1,0 +1,221 @@
+//! Replications: a set of VMs that runs at one site, and has standby copies at another.
+//!
+//! Both sites have an object for it, and the same ID in its [`ReplicationOwnership`].
+//!
+//! ```text
+//!  planned failover:    source ─(e)─▶ standby (e + 1)        standby ─▶ source (e + 1)
+//!  unplanned failover:  standby ─▶ source (e + 2)            source ─on contact─▶ diverged
+//!  discard:             diverged ─▶ standby
+//! ```
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use uuid::Uuid;
+
+use crate::kind::{
+    AgentWork, Allows, Area, Descriptor, FieldRule, KindId, OnDelete, ProjectDeletion, Rbac,
+    Redaction, Reference, Verb, VerbResponse, Visibility, WriteCheck,
+};
+use crate::meta::{Kind, Meta, Scope};
+use crate::name::Name;
+use crate::units::{Bytes, Seconds, Time};
+
+/// The most VMs of a replication.
+pub const VMS_MAX: usize = 256;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Replication;
+
+impl Kind for Replication {
+    const KIND: &'static str = "replication";
+    const PLURAL: &'static str = "replications";
+    const SCOPE: Scope = Scope::Project;
+    const DESCRIPTOR: Descriptor = Descriptor {
+        id: KindId::Replication,
+        display_name: "replication",
+        allows: Allows::ALL,
+        verbs: &[Verb::new(
+            "discard",
+            "Discards the writes that a former source has not sent, and makes it the standby.",
+            None,
+            VerbResponse::Object,
+        )],
+        rbac: Rbac::of(Area::Workloads),
+        visibility: Visibility::ByPermission,
+        redaction: Redaction::None,
+        write_check: WriteCheck::None,
+        project_deletion: ProjectDeletion::Blocks,
+        fields: &[FieldRule::immutable("site").hint("create another replication")],
+        // A pairing can always be revoked. The ownership has the site's UID.
+        references: &[Reference::new("site", KindId::Site, OnDelete::Keep)],
+        agent: AgentWork::None,
+    };
+    type Spec = ReplicationSpec;
+    type Status = ReplicationStatus;
+
+    fn summarize(meta: &Meta, _spec: &ReplicationSpec, status: &mut ReplicationStatus) {
+        let health = status.health.as_ref();
+        status.reason = health.and_then(|health| health.reason.clone());
+        status.state = match health {
+            _ if meta.deleting.is_some() => ReplicationState::Deleting,
+            Some(health) => health.state,
+            None => ReplicationState::Pending,
+        };
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ReplicationSpec {
+    /// The other site.
+    pub site: Name,
+    /// The labels of the VMs to replicate; at least one.
+    pub selector: BTreeMap<String, String>,
+    /// The recovery point objective: the greatest age of a standby's data, from 5 seconds to a day.
+    /// Defaults to a minute.
+    #[serde(default = "default_rpo")]
+    pub rpo: Seconds,
+    /// The most bytes per second that all its VMs send, after compression. Unlimited by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bandwidth: Option<Bytes>,
+}
+
+fn default_rpo() -> Seconds {
+    Seconds(60)
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ReplicationStatus {
+    /// The overall state, derived from the other fields.
+    #[serde(default)]
+    pub state: ReplicationState,
+    /// Explains the state, if needed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    /// Which site runs the VMs. Writers: admission, the replication's planner, and the leader.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ownership: Option<ReplicationOwnership>,
+    /// What the last exchange with the other site has shown. Writer: the leader.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub peer: Option<ReplicationPeer>,
+    /// The state of each VM. Writer: the replication's planner.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub health: Option<ReplicationHealth>,
+}
+
+/// The state of a replication or of one of its VMs, from the best to the worst.
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema,
+)]
+#[serde(rename_all = "snake_case")]
+pub enum ReplicationState {
+    /// The standby's data is within the RPO.
+    Current,
+    #[default]
+    Pending,
+    /// The standby has no recovery point yet.
+    Syncing,
+    /// The RPO is missed.
+    Behind,
+    Failed,
+    /// The VMs are changing sites.
+    FailingOver,
+    /// The other site has taken the VMs over, and this one has writes that it never sent.
+    Diverged,
+    Deleting,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ReplicationRole {
+    /// The VMs run here.
+    Source,
+    Standby,
+    /// A former source. Its VMs are stopped, and their disks are left as they are.
+    Diverged,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ReplicationOwnership {
+    /// Identifies the replication at both sites.
+    pub id: Uuid,
+    /// The UID of the site.
+    pub site_uid: Uuid,
+    /// Rises with each failover. Of two sources, the one with the higher epoch keeps the VMs.
+    pub epoch: u64,
+    /// This site's role.
+    pub role: ReplicationRole,
+    /// The replication was created here. That decides between two sources with the same epoch.
+    pub is_origin: bool,
+    /// The planned failover that the other site has requested, until it has taken over or given up.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub handover: Option<Handover>,
+}
+
+impl ReplicationOwnership {
+    /// The handover for which this source is stopping its VMs.
+    pub fn active_handover(&self) -> Option<&Handover> {
+        let is_source = self.role == ReplicationRole::Source;
+        self.handover.as_ref().filter(|handover| is_source && handover.error.is_none())
+    }
+
+    /// Whether this site has given the VMs up, and has not yet seen the other one take them.
+    pub fn has_handed_over(&self) -> bool {
+        self.role == ReplicationRole::Standby && self.handover.is_some()
+    }
+}
+
+/// The source's part of a planned failover.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Handover {
+    /// The failover's task at the standby.
+    pub task: Uuid,
+    /// Guests that do not shut down in time are powered off.
+    pub force: bool,
+    /// Why the source keeps the VMs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ReplicationPeer {
+    /// The other site's role; absent if it does not have the replication.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub role: Option<ReplicationRole>,
+    /// Why it does not have the replication.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+    /// Its answer to this site's planned failover.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub handover: Option<Handover>,
+    /// Why the standby cannot create or update a VM, by the VM's name at the source.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub vm_errors: BTreeMap<String, String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ReplicationHealth {
+    /// The worst state of the replication itself and of its VMs.
+    pub state: ReplicationState,
+    /// Explains that state, if needed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    /// The VMs, by name.
+    pub vms: Vec<ReplicatedVmHealth>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ReplicatedVmHealth {
+    /// The VM's name.
+    pub name: String,
+    /// The state of its replication.
+    pub state: ReplicationState,
+    /// Explains the state, if needed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    /// While it is behind: the time of the standby's data. Otherwise the metric
+    /// `novacron_replication_lag_seconds` has its age.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub captured_at: Option<Time>,
+}

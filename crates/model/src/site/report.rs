@@ -1,0 +1,87 @@
+//! What two sites tell each other. Nothing in it is trusted: it passes admission like a user's
+//! request.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::replication::{Handover, ReplicationRole};
+use crate::compute::vm::{DiskBus, Nic, VmSpec};
+use crate::name::Name;
+use crate::units::{Bytes, Seconds};
+
+/// A site's side of all the replications that it shares with the site that asks.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SiteReport {
+    /// The addresses of its gateways.
+    pub addresses: Vec<String>,
+    pub replications: Vec<ReportedReplication>,
+    /// The latest replications that were deleted there. One that is merely absent may have been lost
+    /// in a restore of the cluster's state.
+    pub ended: Vec<EndedReplication>,
+    /// Why it has not created the standby of a replication, by ID.
+    pub refusals: BTreeMap<Uuid, String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReportedReplication {
+    pub id: Uuid,
+    pub name: Name,
+    pub epoch: u64,
+    pub role: ReplicationRole,
+    pub selector: BTreeMap<String, String>,
+    pub rpo: Seconds,
+    pub bandwidth: Option<Bytes>,
+    /// A standby's request for a planned failover.
+    pub takeover: Option<Handover>,
+    /// A source's answer to that.
+    pub handover: Option<Handover>,
+    /// From a source, and from a site that has just handed the VMs over.
+    pub vms: Option<Vec<ReportedVm>>,
+    /// From a standby; see [`super::replication::ReplicationPeer::vm_errors`].
+    pub vm_errors: BTreeMap<String, String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EndedReplication {
+    pub id: Uuid,
+    pub epoch: u64,
+    pub role: ReplicationRole,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReportedVm {
+    pub id: Uuid,
+    pub name: Name,
+    pub is_running: bool,
+    pub disks: Vec<ReportedDisk>,
+    pub definition: PortableDefinition,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReportedDisk {
+    pub name: Name,
+    pub size: Bytes,
+    pub bus: Option<DiskBus>,
+    pub is_encrypted: bool,
+}
+
+/// The parts of a VM's definition that mean the same at another site.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PortableDefinition {
+    pub labels: BTreeMap<String, String>,
+    /// The spec without disks and NICs.
+    pub settings: VmSpec,
+    /// By device index.
+    pub nics: BTreeMap<u16, Nic>,
+}
+
+/// Names the standby that a source opens a connection to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StreamTarget {
+    pub replication_id: Uuid,
+    pub vm_id: Uuid,
+    /// The source's epoch.
+    pub epoch: u64,
+}
