@@ -32,6 +32,7 @@
 //! | [`BACKUP_OF`] = VM uid | spec of backups | a VM's backups |
 //! | [`BACKUP_ID`] = `project uid/repository/id` | spec of backups | a stored backup |
 //! | [`BACKING_UP`] = VM uid | `backup#location` | the backup that is reading a VM |
+//! | [`REPLICATION`] = replication uid | `vm#replication` | a replication's VMs |
 //! | [`SMBIOS_UUID`] = `project uid/UUID` | spec of VMs that a restore gave an earlier identity | the VM that took it |
 //! | [`REFERS_TO`] = target uid, or its key until it exists | spec of objects with generic references | the objects that name a target |
 //! | [`VERSION_USES`] = target uid | scaling groups | the groups whose template versions name a target |
@@ -80,6 +81,7 @@ pub const BACKUP_KEY: &str = "backup-key";
 pub const BACKUP_OF: &str = "backup-of";
 pub const BACKUP_ID: &str = "backup-id";
 pub const BACKING_UP: &str = "backing-up";
+pub const REPLICATION: &str = "replication";
 
 /// The value of [`TASK`], [`PENDING`], [`LOST`] and [`MAINTENANCE`].
 pub const OPEN: &str = "open";

@@ -28,7 +28,7 @@ use novacron_model::network::{NetworkKind, NetworkSpec, addressing};
 use novacron_model::request::Draft;
 use novacron_model::tenancy::quota::{QuotaResource, QuotaSpec};
 use novacron_model::{Code, Error, Name, Network, Object, Project, Result, key, network};
-use novacron_store::version::{MANAGED_NETWORKS, NETWORK_SETTINGS};
+use novacron_store::version::{ISOLATED_NETWORKS, MANAGED_NETWORKS, NETWORK_SETTINGS};
 use novacron_store::{Key, Precondition, Snapshot, Txn, object};
 
 use crate::admission::{
@@ -74,6 +74,10 @@ impl Resource for Network {
         if !dns_servers.is_empty() || !search_domains.is_empty() || router.is_some() {
             let feature = "a network with a router or DNS settings";
             version::require(request.state, NETWORK_SETTINGS, feature)?;
+        }
+
+        if draft.spec.isolated {
+            version::require(request.state, ISOLATED_NETWORKS, "an isolated network")?;
         }
 
         let mut txn = Txn::new();

@@ -55,6 +55,7 @@ pub(crate) mod replicas;
 pub(crate) mod reservation;
 mod restore;
 mod snapshot_schedule;
+mod standby;
 pub(crate) mod static_address;
 mod storage_migration;
 pub(crate) mod suspend;
@@ -80,6 +81,10 @@ pub use project_move::move_to_project;
 pub(crate) use project_move::require_movable;
 pub(crate) use restore::renew_generation_id;
 pub use restore::restore;
+pub(crate) use standby::{
+    add_standby_disk, arrange_standby_disks, clone_for_test, create_standby, drop_disks,
+    grow_standby_disk, power_off, update_standby,
+};
 pub use suspend::{discard_saved_state, suspend};
 pub use update::revert;
 

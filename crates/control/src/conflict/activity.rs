@@ -4,6 +4,7 @@
 use novacron_model::backup::restore::RestoreMode;
 use novacron_model::compute::bulk_import::ImportLock;
 use novacron_model::compute::vm::VmState;
+use novacron_model::site::replicated_vm::{self, ReplicatedVmRole, VmReplication};
 use novacron_model::storage::archive::ARCHIVE;
 use novacron_model::storage::encryption::ROTATION;
 use novacron_model::storage::snapshot::SnapshotState;
@@ -34,6 +35,10 @@ super::described_enum! {
         Import => "import",
         VmDeletion => "VM deletion",
         HypervisorOutage => "hypervisor outage",
+        Standby => "standby",
+        StandbyWrites => "standby outside a test",
+        Handover => "planned failover",
+        Divergence => "takeover by another site",
         Migration => "migration",
         VolumeDeletion => "volume deletion",
         Search => "volume search",
@@ -53,6 +58,7 @@ super::described_enum! {
         SnapshotCreation => "snapshot",
         SnapshotDeletion => "snapshot deletion",
         KeyRotation => "key rotation",
+        Replication => "replication",
     }
 }
 
@@ -96,6 +102,11 @@ impl Activity {
             // operation, so a precondition at the commit would protect nothing.
             Self::HypervisorOutage => Vm(check_state_is_known, Marker::None),
             Self::Migration => Vm(check_no_migration, Section(MIGRATION)),
+            Self::Standby => Vm(check_no_standby, Section(replicated_vm::SECTION)),
+            Self::StandbyWrites => Vm(check_no_standby_writes, Section(replicated_vm::SECTION)),
+            Self::Handover => Vm(check_no_handover, Section(replicated_vm::SECTION)),
+            Self::Divergence => Vm(check_not_diverged, Section(replicated_vm::SECTION)),
+            Self::Replication => Vm(check_no_replication, Section(replicated_vm::SECTION)),
             // A running guest begins with a change of `spec.run`.
             Self::Guest => Vm(check_stopped, Spec),
             // The loading of memory begins with a change of `spec.run`, as does its saving.
@@ -162,6 +173,52 @@ fn check_no_migration(_: &Snapshot, vm: &Object<Vm>) -> Result<()> {
     let task = migration.task;
     Err(Error::conflict(format!("VM \"{name}\" is migrating to node \"{}\"", migration.to))
         .hint(format!("wait for the migration to finish, or run `novacron task cancel {task}`")))
+}
+
+fn check_no_standby(_: &Snapshot, vm: &Object<Vm>) -> Result<()> {
+    let Some(section) = vm.status.replication.as_ref().filter(|_| vm.status.is_standby()) else {
+        return Ok(());
+    };
+
+    let VmReplication { replication, site, .. } = section;
+    let message = format!("VM \"{}\" is the standby of one at site \"{site}\"", vm.name());
+    Err(Error::conflict(message).hint(format!(
+        "`novacron dr test {replication}` runs a copy of it, and `novacron dr failover \
+         {replication}` takes it over"
+    )))
+}
+
+fn check_no_standby_writes(state: &Snapshot, vm: &Object<Vm>) -> Result<()> {
+    let is_held = vm.status.replication.as_ref().is_some_and(|section| section.is_held);
+    let has_stopped_writing = is_held && vm.status.current_replication_report().is_some();
+    if has_stopped_writing { Ok(()) } else { check_no_standby(state, vm) }
+}
+
+fn check_no_handover(_: &Snapshot, vm: &Object<Vm>) -> Result<()> {
+    let Some(VmReplication { site, role: ReplicatedVmRole::Finishing, .. }) =
+        &vm.status.replication
+    else {
+        return Ok(());
+    };
+    Err(Error::conflict(format!("VM \"{}\" is failing over to site \"{site}\"", vm.name()))
+        .hint("wait for the failover, or cancel its task at that site"))
+}
+
+fn check_not_diverged(_: &Snapshot, vm: &Object<Vm>) -> Result<()> {
+    let Some(VmReplication { replication, site, role: ReplicatedVmRole::Diverged, .. }) =
+        &vm.status.replication
+    else {
+        return Ok(());
+    };
+    Err(Error::conflict(format!("site \"{site}\" has taken VM \"{}\" over", vm.name())).hint(
+        format!("clone it to keep its data, then run `novacron replication discard {replication}`"),
+    ))
+}
+
+fn check_no_replication(_: &Snapshot, vm: &Object<Vm>) -> Result<()> {
+    let Some(VmReplication { replication, .. }) = &vm.status.replication else { return Ok(()) };
+    Err(Error::conflict(format!("VM \"{}\" belongs to replication \"{replication}\"", vm.name()))
+        .hint("remove the labels that the replication selects first"))
 }
 
 fn check_stopped(_: &Snapshot, vm: &Object<Vm>) -> Result<()> {

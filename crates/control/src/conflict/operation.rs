@@ -35,5 +35,7 @@ super::described_enum! {
         Recall => "Recall a volume",
         RotateKey => "Rotate a volume's key",
         MoveReplica => "Move a volume's replica",
+        HandOver => "Hand a VM over to another site",
+        UpdateStandby => "Make a VM a standby, or add or grow a standby's disk",
     }
 }

@@ -1,10 +1,10 @@
 //! The conflict table. `docs/reference/conflicts.md` is generated from it.
 
 use super::Activity::{
-    self, Archive, Attachment, Backup, BackupRestore, BackupView, FailingRestore, Guest,
-    HypervisorOutage, Import, KeyRotation, MemoryTransfer, Migration, SavedState, Search,
-    SnapshotCreation, SnapshotDeletion, SnapshotRestore, TemplateCopy, VmDeletion, VolumeCopy,
-    VolumeDeletion, VolumeMove,
+    self, Archive, Attachment, Backup, BackupRestore, BackupView, Divergence, FailingRestore,
+    Guest, Handover, HypervisorOutage, Import, KeyRotation, MemoryTransfer, Migration, Replication,
+    SavedState, Search, SnapshotCreation, SnapshotDeletion, SnapshotRestore, Standby,
+    StandbyWrites, TemplateCopy, VmDeletion, VolumeCopy, VolumeDeletion, VolumeMove,
 };
 use super::Operation;
 
@@ -27,6 +27,8 @@ const NOT_IN_POOL: &[Activity] = &[Search, Archive, BackupView];
 const COPYING: &[Activity] = &[TemplateCopy, VolumeCopy];
 /// The VM's node has yet to change the snapshots in the volumes.
 const SNAPSHOT_WORK: &[Activity] = &[SnapshotCreation, SnapshotDeletion, SnapshotRestore];
+/// The VM's disks must stay the same as those at another site.
+const MIRRORED: &[Activity] = &[Standby, Handover];
 
 impl Operation {
     /// Whether the operation starts, waits or is refused during an activity.
@@ -56,6 +58,7 @@ impl Operation {
     /// - `WRITING`: a volume is being moved, or restored from a backup.
     /// - `COPYING`: a clone or template is being made.
     /// - `SNAPSHOT_WORK`: a snapshot is being created, deleted or restored.
+    /// - `MIRRORED`: the VM is a standby, or is being handed over to its standby.
     /// - `NOT_IN_POOL`: the pool may lack a volume's data, for one of the next three reasons.
     /// - `Search`: the nodes look for the data after a restore of the cluster's state.
     /// - `Archive`: the data is in a backup repository or on its way there; `Recall` returns it.
@@ -65,34 +68,40 @@ impl Operation {
     #[expect(clippy::too_many_lines, reason = "one table, with a row for each operation")]
     fn rule(self) -> Rule {
         match self {
-            Self::Start => refused_during(&[VM_BUSY]).waits_for(&[
+            Self::Start => refused_during(&[VM_BUSY, MIRRORED, &[Divergence]]).waits_for(&[
                 WRITING,
                 &[Search, Archive, VolumeCopy, SnapshotCreation, SnapshotRestore, KeyRotation],
             ]),
-            Self::ChangePower | Self::CreateTemplate => refused_during(&[VM_BUSY]),
+            Self::ChangePower => refused_during(&[VM_BUSY]),
+            Self::CreateTemplate => refused_during(&[VM_BUSY, MIRRORED]),
             Self::Suspend => refused_during(&[
                 VM_BUSY,
                 WRITING,
                 NOT_IN_POOL,
                 COPYING,
                 SNAPSHOT_WORK,
+                MIRRORED,
                 &[Backup, MemoryTransfer],
             ]),
-            Self::AddDisk => refused_during(&[VM_BUSY, &[SavedState]]),
+            Self::AddDisk => refused_during(&[VM_BUSY, MIRRORED, &[SavedState]]),
             // Some edits are allowed during an import; `lock::check_update` refuses the others.
-            Self::UpdateVm => refused_during(&[&[VmDeletion, HypervisorOutage, Migration]]),
-            Self::Rename => {
-                refused_during(&[VM_BUSY, SNAPSHOT_WORK, &[Backup, TemplateCopy, SavedState]])
+            Self::UpdateVm => {
+                refused_during(&[&[VmDeletion, HypervisorOutage, Migration, Handover]])
             }
+            Self::Rename => refused_during(&[
+                VM_BUSY,
+                SNAPSHOT_WORK,
+                &[Backup, TemplateCopy, SavedState, Handover],
+            ]),
             Self::MoveToProject => refused_during(&[
                 VM_BUSY,
                 WRITING,
                 NOT_IN_POOL,
                 COPYING,
                 SNAPSHOT_WORK,
-                &[Guest, SavedState, Backup, VolumeDeletion, KeyRotation],
+                &[Guest, SavedState, Backup, VolumeDeletion, KeyRotation, Replication],
             ]),
-            Self::DeleteVm => refused_during(&[COPYING, &[HypervisorOutage, Migration]]),
+            Self::DeleteVm => refused_during(&[COPYING, &[HypervisorOutage, Migration, Handover]]),
 
             Self::MigrateLive => {
                 refused_during(&[VM_BUSY, WRITING, NOT_IN_POOL, &[Backup, SavedState]])
@@ -109,45 +118,54 @@ impl Operation {
             Self::MigrateDisks => refused_during(&[COPYING]),
 
             // A migration, which is part of `VM_BUSY`, deletes the files that the clone reads.
-            Self::CloneVm => refused_during(&[VM_BUSY, WRITING, NOT_IN_POOL, &[MemoryTransfer]])
-                .waits_for(&[&[Backup]]),
+            Self::CloneVm => {
+                refused_during(&[VM_BUSY, WRITING, NOT_IN_POOL, MIRRORED, &[MemoryTransfer]])
+                    .waits_for(&[&[Backup]])
+            }
             // This row also applies to each disk when a stopped VM is cloned. `SnapshotRestore`
             // refuses it, because the restore could run between the copies of two disks.
             Self::CloneVolume => refused_during(&[
                 WRITING,
                 NOT_IN_POOL,
                 VM_BUSY,
-                &[VolumeDeletion, Guest, SnapshotRestore],
+                &[VolumeDeletion, Guest, SnapshotRestore, StandbyWrites, Handover],
             ])
             .waits_for(&[COPYING, &[Backup, KeyRotation]]),
             Self::CloneSnapshot => {
                 refused_during(&[WRITING, NOT_IN_POOL, &[VmDeletion, Migration, VolumeDeletion]])
             }
 
-            Self::Snapshot => refused_during(&[VM_BUSY, WRITING, NOT_IN_POOL, &[MemoryTransfer]])
-                .waits_for(&[COPYING, SNAPSHOT_WORK, &[Backup, KeyRotation]]),
+            Self::Snapshot => {
+                refused_during(&[VM_BUSY, WRITING, NOT_IN_POOL, MIRRORED, &[MemoryTransfer]])
+                    .waits_for(&[COPYING, SNAPSHOT_WORK, &[Backup, KeyRotation]])
+            }
             // The node runs a restore before a pending backup or snapshot, which would then save
             // the restored data instead of the data that the user asked to save.
             Self::RestoreSnapshot => refused_during(&[
                 VM_BUSY,
                 WRITING,
                 COPYING,
+                MIRRORED,
                 &[Backup, SnapshotCreation, SavedState],
             ])
             .waits_for(&[&[Search, Archive, KeyRotation]]),
 
             // `BackupView` is no conflict, because a backup skips a disk that is a view of another
             // backup.
-            Self::BackUp => {
-                refused_during(&[VM_BUSY, WRITING, &[Backup, Search, Archive, MemoryTransfer]])
-                    .waits_for(&[COPYING, SNAPSHOT_WORK, &[KeyRotation]])
-            }
+            Self::BackUp => refused_during(&[
+                VM_BUSY,
+                WRITING,
+                MIRRORED,
+                &[Backup, Search, Archive, MemoryTransfer],
+            ])
+            .waits_for(&[COPYING, SNAPSHOT_WORK, &[KeyRotation]]),
             // `FailingRestore` is no conflict, so that another backup can replace a restore that
             // keeps failing.
             Self::RestoreBackup => refused_during(&[
                 VM_BUSY,
                 NOT_IN_POOL,
                 COPYING,
+                MIRRORED,
                 &[Guest, SavedState],
                 &[Backup, SnapshotCreation, SnapshotRestore, VolumeMove, BackupRestore],
             ]),
@@ -160,13 +178,16 @@ impl Operation {
             // A new VM has no guest yet, so its first start can wait for the copy.
             Self::AttachToNewVm => refused_during(&[&[VolumeDeletion, VolumeMove, Attachment]])
                 .waits_for(&[WRITING, &[Search, Archive, VolumeCopy]]),
-            Self::Detach => refused_during(&[VM_BUSY, WRITING, &[SnapshotCreation, SavedState]])
-                .waits_for(&[&[Backup]]),
+            Self::Detach => {
+                refused_during(&[VM_BUSY, WRITING, MIRRORED, &[SnapshotCreation, SavedState]])
+                    .waits_for(&[&[Backup]])
+            }
 
             Self::SetLimits => refused_during(&[&[Import, Migration, VolumeDeletion]]),
             Self::Resize => refused_during(&[
                 WRITING,
                 NOT_IN_POOL,
+                MIRRORED,
                 &[Import, Migration, VolumeDeletion, VolumeCopy, SavedState],
             ])
             .waits_for(&[&[Backup, TemplateCopy]]),
@@ -187,7 +208,7 @@ impl Operation {
                 WRITING,
                 NOT_IN_POOL,
                 SNAPSHOT_WORK,
-                &[Guest, Backup, VolumeDeletion, VolumeCopy, SavedState],
+                &[Guest, Backup, VolumeDeletion, VolumeCopy, SavedState, Replication],
             ]),
             Self::Recall => refused_during(&[&[VolumeDeletion, Search]]),
 
@@ -202,6 +223,22 @@ impl Operation {
             ]])
             .waits_for(&[&[Migration, VolumeMove, Search, Backup, VolumeCopy]]),
             Self::MoveReplica => refused_during(&[&[Import, Migration, Search]]),
+
+            // Saved memory is not replicated, so a suspended guest would lose it.
+            Self::HandOver => refused_during(&[
+                VM_BUSY,
+                WRITING,
+                SNAPSHOT_WORK,
+                &[Search, Archive, MemoryTransfer, SavedState],
+            ]),
+            // Whatever reads a former source's disks must end before they are overwritten.
+            Self::UpdateStandby => refused_during(&[
+                VM_BUSY,
+                WRITING,
+                COPYING,
+                SNAPSHOT_WORK,
+                &[Search, Archive, Guest, Backup],
+            ]),
         }
     }
 }

@@ -229,7 +229,7 @@ fn whole_sectors(size: Bytes, path: &str) -> Result<Bytes> {
     Ok(rounded)
 }
 
-fn check_size(size: Bytes, path: &str) -> Result<()> {
+pub(crate) fn check_size(size: Bytes, path: &str) -> Result<()> {
     if size < SIZE_MIN || size > SIZE_MAX {
         let message = format!("the volume size must be between {SIZE_MIN} and {SIZE_MAX}");
         return Err(Error::invalid(format!("{path}.size"), message));

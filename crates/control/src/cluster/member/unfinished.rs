@@ -61,6 +61,11 @@ fn stop(txn: &mut Txn, state: &Snapshot, activity: Activity, now: Time) -> Resul
         // A search is started instead of stopped: volumes may have moved since, so the nodes must
         // report where their data is now.
         Activity::Search => volume_search::request_all(txn, state, now),
+        // The other site's next report corrects the role of each VM.
+        Activity::Replication => crate::site::forget_admitted_boots(txn, state),
+        Activity::Standby | Activity::StandbyWrites | Activity::Handover | Activity::Divergence => {
+            Ok(())
+        }
 
         // A node does nothing else with a volume until its search has found it, and the result of
         // the search replaces these operations.

@@ -6,7 +6,7 @@ use novacron_model::request::AddDiskRequest;
 use novacron_model::storage::volume::Location;
 use novacron_model::task::Action;
 use novacron_model::{Error, Name, Object, Pool, Result, Vm, Volume, key};
-use novacron_store::{Snapshot, object};
+use novacron_store::{Snapshot, Txn, object};
 
 use super::attach::start_volume_task;
 use super::{PLACEMENT, disks, ha, hardware, put_spec};
@@ -25,7 +25,17 @@ pub fn add_disk(
     body: &AddDiskRequest,
 ) -> Result<Admitted> {
     vm.spec.driver.require(Capability::AttachVolumes)?;
-    let mut txn = conflict::admit_vm(request.state, Operation::AddDisk, vm)?;
+    let txn = conflict::admit_vm(request.state, Operation::AddDisk, vm)?;
+    add_admitted(request, txn, vm, body)
+}
+
+/// `txn` has the preconditions of the conflict table.
+pub(super) fn add_admitted(
+    request: &mut Request<'_>,
+    mut txn: Txn,
+    vm: &Object<Vm>,
+    body: &AddDiskRequest,
+) -> Result<Admitted> {
     let state = request.state;
     let project = request.project_ref()?;
 

@@ -77,7 +77,10 @@ pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) ->
         hardware::resolve_references(request.state, &mut txn, &project, &mut spec, no_stored_vm)?;
     let mut disks = disks::Disks::default();
     for disk in &mut spec.disks {
-        disks.created.push(copy_disk(request, &mut txn, &project, body, temporary.as_ref(), disk)?);
+        let snapshot = body.snapshot.as_ref();
+        let temporary = temporary.as_ref();
+        let copy = copy_disk(request, &mut txn, &project, &body.name, snapshot, temporary, disk)?;
+        disks.created.push(copy);
     }
 
     let new = Object::<Vm> { meta, spec, status: VmStatus::default() };
@@ -124,16 +127,17 @@ fn spec_for_clone(vm: &Object<Vm>, run: Run) -> (VmSpec, Vec<String>) {
 /// Builds the volume for one disk of the clone, and points `disk` at it instead of the original's
 /// volume. The caller stores the new volume, which is deleted with the clone.
 ///
-/// The data comes from the snapshot that `body` names, or else from `temporary`, the snapshot that
+/// The data comes from the named `snapshot`, or else from `temporary`, the snapshot that
 /// this transaction takes for the clone, or else from the original volume itself.
 ///
 /// Fails if the original cannot be copied now, for example while it is being moved or restored.
 /// `txn` gets preconditions that no such activity begins before the commit.
-fn copy_disk(
+pub(super) fn copy_disk(
     request: &mut Request<'_>,
     txn: &mut Txn,
     project: &ProjectRef,
-    body: &CloneRequest,
+    clone_name: &Name,
+    snapshot: Option<&Name>,
     temporary: Option<&Object<Snapshot>>,
     disk: &mut Disk,
 ) -> Result<disks::NewVolume> {
@@ -144,15 +148,14 @@ fn copy_disk(
     // A snapshot is stored as `VM.SNAPSHOT`, and a volume's source has only the second part.
     let short_name =
         temporary.and_then(|temporary| Name::new(temporary.name().split_once('.')?.1).ok());
-    let snapshot = body.snapshot.clone().or(short_name);
-    let source = Some(VolumeSource { volume, snapshot });
+    let source = Some(VolumeSource { volume, snapshot: snapshot.cloned().or(short_name) });
     // Only an override gives the disk a size of its own.
     let size = disk.size.take().unwrap_or(original.spec.size);
     let mut spec = VolumeSpec { size, source, ..original.spec.clone() };
 
     // An error must name a field of the clone request, not of the volume. Its field is replaced, so
     // `resolve_source` gets an empty field path.
-    let field = body.snapshot.as_ref().map(|_| "snapshot".to_owned());
+    let field = snapshot.map(|_| "snapshot".to_owned());
     let copying = volume_copy::resolve_source(request, txn, project, &mut spec, "", temporary)
         .map_err(|error| match error.field.as_deref() {
             Some(".size") => error.at("overrides.disk_size"),
@@ -160,7 +163,7 @@ fn copy_disk(
         })?;
     let rows = volume::resolve_spec(request, txn, project, &mut spec, "spec")?;
 
-    let name = format!("{}-{}", body.name, disk.name);
+    let name = format!("{clone_name}-{}", disk.name);
     let draft =
         DraftMeta { name, labels: original.meta.labels, annotations: original.meta.annotations };
     let meta = request.new_meta::<Volume>(txn, draft).map_err(|error| error.at("name"))?;

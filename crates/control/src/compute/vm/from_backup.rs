@@ -270,7 +270,7 @@ fn follow_renames(
     Ok(replaced.map(|name| format!("{name} was replaced after the backup")).collect())
 }
 
-fn require_boot_image(
+pub(super) fn require_boot_image(
     state: &Snapshot,
     txn: &mut Txn,
     project: &ProjectRef,
@@ -364,7 +364,7 @@ fn drop_missing_references(
 }
 
 /// Drops the fixed addresses that another VM has, or that do not fit the NIC's network.
-fn drop_unavailable_addresses(
+pub(super) fn drop_unavailable_addresses(
     state: &Snapshot,
     project: &ProjectRef,
     spec: &mut VmSpec,
@@ -431,7 +431,7 @@ fn drop_unavailable_ports(
 
 /// Clears the MAC addresses of all NICs if any of them cannot be used, as when the original VM
 /// still has it. The NICs then get default addresses. Returns a log line if it has cleared them.
-fn drop_unavailable_macs(
+pub(super) fn drop_unavailable_macs(
     state: &Snapshot,
     project: &ProjectRef,
     spec: &mut VmSpec,

@@ -85,6 +85,9 @@ pub(super) fn plan(
     if node(vm).is_none() || vm.status.runtime.is_none() {
         return Ok(Plan::default());
     }
+    if vm.status.replication_role().is_some_and(|role| !role.may_start()) {
+        return Ok(Plan::default());
+    }
 
     let snapshots = object::indexed::<Snapshot>(state, index::VM, &vm.meta.uid.to_string());
     let project = ProjectRef::of(state, vm)?;

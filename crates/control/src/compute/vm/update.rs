@@ -11,7 +11,7 @@ use super::{ORDERS, check, ha, hardware, is_live, is_stopped, reservation, snaps
 use crate::admission::{Admitted, ProjectRef, Request, check_immutable};
 use crate::compute::capacity::cells::ResourceRequest;
 use crate::compute::import::{exclusive, lock};
-use crate::conflict::{self, Operation};
+use crate::conflict::{self, Activity, Operation, Subject};
 use crate::tenancy::quota;
 
 /// How an update treats `max_cpus` and `max_memory`.
@@ -253,6 +253,12 @@ pub(super) fn handle_run_change(
     old: &Object<Vm>,
     new: &Object<Vm>,
 ) -> Result<()> {
+    if new.spec.run != Run::Stopped {
+        let subject = Subject::vm(request.state, old)?;
+        for activity in [Activity::Standby, Activity::Handover, Activity::Divergence] {
+            subject.require_no(txn, activity).map_err(|error| error.at("spec.run"))?;
+        }
+    }
     if new.spec.run == Run::Paused && !is_live(old) {
         return Err(Error::invalid("spec.run", "only a running VM can be paused"));
     }
