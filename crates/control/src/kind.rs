@@ -10,6 +10,7 @@ mod hypervisor;
 mod identity;
 mod monitoring;
 mod network;
+mod site;
 pub(crate) mod storage;
 mod task;
 mod tenancy;
@@ -76,6 +77,8 @@ pub fn visit<V: Visitor>(kind: KindId) -> V::Output {
         KindId::BackupPolicy => V::visit::<model::BackupPolicy>(),
         KindId::BootTest => V::visit::<model::BootTest>(),
         KindId::DrPlan => V::visit::<model::DrPlan>(),
+        KindId::Site => V::visit::<model::Site>(),
+        KindId::Replication => V::visit::<model::Replication>(),
         KindId::BulkImport => V::visit::<model::BulkImport>(),
     }
 }

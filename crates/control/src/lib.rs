@@ -71,6 +71,7 @@ pub mod plan;
 mod planners;
 pub mod reference;
 pub mod rename;
+pub mod site;
 pub mod storage;
 pub mod task;
 pub mod tenancy;

@@ -48,7 +48,7 @@ impl Controlled for DrPlan {
     const HOOKS: Hooks = Hooks {
         since: Since::Version(BACKUPS, "a DR plan"),
         planner: Some(|state, key, now, _| dr_plan::plan(state, key, now)),
-        related: None,
+        related: Some(crate::site::replication::in_project_of),
         quota: QuotaUsage::None,
         tasks: Some(TaskHooks {
             goal: |state, project, task, _| dr_plan::goal(state, project, task),

@@ -5,7 +5,7 @@ use novacron_model::compute::vm::Placement;
 use novacron_model::compute::vm::migration::{ARRIVAL, DEPARTURE, LEFT};
 use novacron_model::storage::catalogue::ImageName;
 use novacron_model::tenancy::quota::{Amounts, QuotaResource};
-use novacron_model::{Bytes, Group, Image, Member, Name, Network, Vm, Volume, key, network};
+use novacron_model::{Bytes, Group, Image, Member, Name, Network, Site, Vm, Volume, key, network};
 use novacron_store::{Key, Snapshot, object};
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -41,6 +41,7 @@ impl Controlled for Vm {
                 (novacron_model::compute::vm::firmware_state::SECTION, Write::Assigned),
                 (novacron_model::compute::vm::firmware_state::CERTIFICATES, Write::Assigned),
                 (novacron_model::compute::vm::generation_id::ROLLED_BACK_AT, Write::Assigned),
+                (novacron_model::site::replicated_vm::REPORT, Write::Assigned),
                 (key::CLEANED, Write::Assigned),
                 (network::balancer::target::FORWARDS, Write::Assigned),
                 (DEPARTURE, Write::MigrationSource),
@@ -65,6 +66,7 @@ impl Controlled for Group {
 fn related_to_vm(state: &Snapshot, key: &str) -> Vec<Key> {
     let mut related = maintenance::affected_keys(state);
     related.extend(crate::network::balancer::in_project_of(state, key));
+    related.extend(crate::site::replication::in_project_of(state, key));
 
     let exists = state.get(key).is_some();
     if exists {
@@ -169,6 +171,10 @@ fn vm_references(state: &Snapshot, key: &str, references: &mut References) {
     let networks = nics.filter_map(|nic| nic.network.as_ref()).map(Name::as_str);
     for network in networks.chain([network::DEFAULT]) {
         references.add_with_references::<Network>(network);
+    }
+
+    if let Some(replication) = &vm.status.replication {
+        references.add::<Site>(replication.site.as_str());
     }
 
     // The source and the target of a migration find each other's address in these objects.

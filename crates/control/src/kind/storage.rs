@@ -193,11 +193,18 @@ fn waiting_vm(state: &Snapshot, object_key: &str) -> Option<Key> {
     Some(Key::from(key::object::<Vm>(Some(project.uid), attachment.vm.as_str())))
 }
 
-fn volume_usage(_owner: &str, spec: &RawValue) -> Option<Amounts> {
+/// The owner of standbys' journals. They are nearly empty, and count against no quota.
+pub(crate) const JOURNAL_OWNER: &str = "replication journal";
+
+fn volume_usage(owner: &str, spec: &RawValue) -> Option<Amounts> {
     #[derive(Deserialize)]
     struct Spec {
         #[serde(default)]
         size: Bytes,
+    }
+
+    if owner == JOURNAL_OWNER {
+        return None;
     }
     let Spec { size } = serde_json::from_str(spec.get()).ok()?;
     Some(Amounts::from([(QuotaResource::Volumes, 1), (QuotaResource::Storage, size.0)]))

@@ -13,6 +13,7 @@ use uuid::Uuid;
 use super::{Finding, checks, guests, host_health, interruptions, predictions};
 use crate::cluster::bmc;
 use crate::cluster::member::version::require;
+use crate::site;
 use crate::storage::replication::monitoring as replication;
 use crate::storage::san;
 
@@ -64,6 +65,8 @@ pub const ALL: &[BuiltIn] = &[
     crate::backup::alerts::OVERDUE,
     crate::backup::alerts::DAMAGED,
     crate::backup::alerts::PLAN_AT_RISK,
+    site::alerts::RPO_MISSED,
+    site::alerts::FAILED,
     crate::network::balancer::alerts::UNAVAILABLE,
     crate::network::balancer::alerts::DEGRADED,
     crate::network::balancer::alerts::CERTIFICATE_EXPIRY,
@@ -87,6 +90,8 @@ type FeatureTest = fn(&Snapshot) -> bool;
 const OPTIONAL: &[(&str, FeatureTest)] = &[
     (replication::DEGRADED.name, replication::has_pool),
     (san::DEGRADED.name, san::has_pool),
+    (site::alerts::RPO_MISSED.name, site::alerts::has_replication),
+    (site::alerts::FAILED.name, site::alerts::has_replication),
     (bmc::checks::UNREACHABLE.name, bmc::checks::has_bmc),
     (host_health::DISK_FAILING.name, host_health::is_supported),
     (host_health::RAID_DEGRADED.name, host_health::supports_disk_alerts),

@@ -11,6 +11,7 @@ mod compute;
 mod condition;
 mod network;
 mod scan;
+mod site;
 mod storage;
 mod tasks;
 
@@ -77,6 +78,9 @@ fn check_kind(scan: &mut ProblemScan<'_>, kind: KindId, now: Time) {
         KindId::BackupKey => scan.check(backup::key),
         KindId::BackupPolicy => scan.check(backup::policy),
         KindId::DrPlan => scan.check(backup::dr_plan),
+
+        KindId::Site => scan.check(site::site),
+        KindId::Replication => scan.check(site::replication),
 
         KindId::Node => scan.check(cluster::node),
         KindId::Bmc => scan.check(cluster::bmc),

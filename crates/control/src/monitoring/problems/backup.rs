@@ -71,10 +71,13 @@ pub(super) fn policy(policy: &Object<BackupPolicy>) -> Option<Condition> {
 
 pub(super) fn dr_plan(plan: &Object<DrPlan>) -> Option<Condition> {
     let condition = match plan.status.state {
+        // The replication has that problem itself.
+        DrPlanState::AtRisk if plan.spec.replication.is_some() => return None,
         DrPlanState::AtRisk => Condition::warning(AtRisk, "is at risk"),
         DrPlanState::Failed => Condition::warning(Failed, "has failed"),
         DrPlanState::Pending
         | DrPlanState::Ready
+        | DrPlanState::Active
         | DrPlanState::Testing
         | DrPlanState::FailingOver
         | DrPlanState::FailedOver => return None,

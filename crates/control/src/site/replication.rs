@@ -1,0 +1,344 @@
+//! Replications: their admission, the changes of ownership that a person makes, and what their
+//! planner and the exchange with the other site share.
+
+mod handover;
+mod health;
+mod members;
+mod planner;
+
+use novacron_model::backup::dr_plan::{DrPlanSpec, DrPlanStatus};
+use novacron_model::meta::check_labels;
+use novacron_model::request::{Draft, DraftMeta};
+use novacron_model::site::replicated_vm::{self, ReplicatedVmRole, VmReplication};
+use novacron_model::site::replication::{
+    ReplicationOwnership, ReplicationRole, ReplicationSpec, ReplicationStatus,
+};
+use novacron_model::site::{SiteLink, SiteState};
+use novacron_model::task::Action;
+use novacron_model::{
+    Bytes, DrPlan, Error, Name, Object, Replication, Result, Seconds, Site, Time, Vm, key,
+};
+use novacron_store::{Key, Snapshot, Txn, object};
+
+pub(super) use self::handover::check_can_hand_over;
+pub(super) use self::members::is_settled;
+pub(crate) use self::planner::plan;
+use crate::admission::{
+    Admitted, DeleteOptions, ProjectRef, Request, Resource, check_immutable, check_not_deleting,
+    require_unchanged, require_unchanged_record,
+};
+use crate::backup::dr_plan;
+use crate::controller::check_count;
+use crate::index::{self, row};
+use crate::storage::storage_placement;
+use crate::{reference, task};
+
+pub(super) const OWNERSHIP: &str = "ownership";
+const RPO_MIN: Seconds = Seconds(5);
+const RPO_MAX: Seconds = Seconds(24 * 3600);
+const BANDWIDTH_MIN: Bytes = Bytes(64 << 10);
+/// How long a planned failover waits for a site that does not answer.
+const LINK_TIMEOUT: Seconds = Seconds(60);
+
+impl Resource for Replication {
+    fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
+        let mut txn = Txn::new();
+        let scope = request.scope::<Site>();
+        let site_name = draft.spec.site.as_str();
+        let site = reference::find::<Site>(request.state, &mut txn, scope, site_name, "spec.site")?;
+        if matches!(site.status.state, SiteState::Invited | SiteState::Connecting) {
+            return Err(Error::conflict(format!("site \"{site_name}\" has not answered yet"))
+                .at("spec.site")
+                .hint(format!("see `novacron site show {site_name}`")));
+        }
+
+        let ownership = ReplicationOwnership {
+            id: (request.fresh_uid)(),
+            site_uid: site.meta.uid,
+            epoch: 1,
+            role: ReplicationRole::Source,
+            is_origin: true,
+            handover: None,
+        };
+        txn.merge(create_with_plan(request, draft, &ownership)?);
+        Ok(Admitted::done(txn))
+    }
+
+    fn check_change(old: &Object<Self>, new: &Object<Self>) -> Result<()> {
+        check_not_deleting(old)?;
+        check_immutable(old, new)?;
+        check_spec(&new.spec)?;
+
+        if old.spec != new.spec && ownership(old)?.role != ReplicationRole::Source {
+            let message = format!("the VMs of replication \"{}\" do not run here", old.name());
+            return Err(
+                Error::conflict(message).hint(format!("change it at site \"{}\"", old.spec.site))
+            );
+        }
+        Ok(())
+    }
+
+    /// The VMs stay at both sites, as ordinary ones.
+    fn delete(
+        request: &mut Request<'_>,
+        old: &Object<Self>,
+        _options: DeleteOptions,
+    ) -> Result<Admitted> {
+        if old.meta.deleting.is_some() {
+            return task::find_or_start(request, old, Action::Delete);
+        }
+
+        let mut txn = Txn::new();
+        if let Some(plan) = plan_of(request.state, old)? {
+            dr_plan::require_idle(request, &mut txn, &plan)?;
+        }
+        let task = storage_placement::start_deletion(request, &mut txn, old)?;
+        Ok(Admitted::task(txn, task))
+    }
+}
+
+/// Creates a replication, and the DR plan of the same name that tests it and fails it over.
+pub(super) fn create_with_plan(
+    request: &mut Request<'_>,
+    draft: Draft<Replication>,
+    ownership: &ReplicationOwnership,
+) -> Result<Txn> {
+    let mut txn = Txn::new();
+    let meta = request.new_meta::<Replication>(&mut txn, draft.meta)?;
+    check_count::<Replication>(request)?;
+    check_spec(&draft.spec)?;
+
+    let plan_draft = DraftMeta { name: meta.name.clone(), ..DraftMeta::default() };
+    let plan = Object::<DrPlan> {
+        meta: request.new_meta::<DrPlan>(&mut txn, plan_draft)?,
+        spec: DrPlanSpec::for_replication(Name::new(meta.name.as_str())?),
+        status: DrPlanStatus::default(),
+    };
+    let replication_key = key::object::<Replication>(request.scope::<Replication>(), &meta.name);
+    request.put_new(&mut txn, &plan, Vec::new())?;
+
+    let status = ReplicationStatus::default();
+    let replication = Object::<Replication> { meta, spec: draft.spec, status };
+    request.put_new(&mut txn, &replication, Vec::new())?;
+    object::put_section(&mut txn, request.state, &replication_key, OWNERSHIP, ownership, vec![])?;
+    Ok(txn)
+}
+
+pub(super) fn check_spec(spec: &ReplicationSpec) -> Result<()> {
+    if spec.selector.is_empty() {
+        return Err(Error::invalid("spec.selector", "a replication needs a selector")
+            .hint("label the VMs, and select them (CLI: --selector app=shop)"));
+    }
+    check_labels(&spec.selector).map_err(|error| error.at("spec.selector"))?;
+
+    if !(RPO_MIN..=RPO_MAX).contains(&spec.rpo) {
+        return Err(Error::invalid("spec.rpo", "the RPO must be between 5 seconds and a day"));
+    }
+    if spec.bandwidth.is_some_and(|bandwidth| bandwidth < BANDWIDTH_MIN) {
+        let message = format!("the bandwidth must be at least {BANDWIDTH_MIN} per second");
+        return Err(Error::invalid("spec.bandwidth", message));
+    }
+    Ok(())
+}
+
+/// Makes a former source the standby. The next cycles overwrite what it has not sent.
+pub fn discard(request: &mut Request<'_>, replication: &Object<Replication>) -> Result<Admitted> {
+    check_not_deleting(replication)?;
+    let name = replication.name();
+    let old = ownership(replication)?;
+    if old.role != ReplicationRole::Diverged {
+        return Err(Error::conflict(format!("replication \"{name}\" has no writes to discard")));
+    }
+
+    let mut txn = Txn::new();
+    let new = ReplicationOwnership { role: ReplicationRole::Standby, ..old.clone() };
+    put_ownership(&mut txn, request.state, replication, &new)?;
+
+    let text = format!("the unsent writes of replication \"{name}\" were discarded");
+    request.record_event(&mut txn, "replication.discarded", &replication.reference(), text)?;
+    Ok(Admitted::done(txn))
+}
+
+/// Takes the VMs over without the other site's consent.
+pub(crate) fn take_over(state: &Snapshot, replication: &Object<Replication>) -> Result<Txn> {
+    let old = ownership(replication)?;
+    // The other site may have handed over with the next epoch in the meantime.
+    let epoch = old.epoch + 2;
+    let new = ReplicationOwnership {
+        epoch,
+        role: ReplicationRole::Source,
+        handover: None,
+        ..old.clone()
+    };
+
+    let mut txn = Txn::new();
+    put_ownership(&mut txn, state, replication, &new)?;
+    if let Some(site) = site_of(state, replication)? {
+        txn.merge(super::admit_boots(state, &site)?);
+    }
+    Ok(txn)
+}
+
+pub(crate) fn ownership(replication: &Object<Replication>) -> Result<&ReplicationOwnership> {
+    let missing =
+        || Error::internal(format!("replication \"{}\" has no owner", replication.name()));
+    replication.status.ownership.as_ref().ok_or_else(missing)
+}
+
+/// The commit fails if the ownership has changed, or the replication is gone.
+pub(super) fn put_ownership(
+    txn: &mut Txn,
+    state: &Snapshot,
+    replication: &Object<Replication>,
+    ownership: &ReplicationOwnership,
+) -> Result<()> {
+    let replication_key = require_same_ownership(txn, state, replication)?;
+    object::put_section(txn, state, &replication_key, OWNERSHIP, ownership, Vec::new())
+}
+
+/// Returns the replication's key.
+pub(super) fn require_same_ownership(
+    txn: &mut Txn,
+    state: &Snapshot,
+    replication: &Object<Replication>,
+) -> Result<String> {
+    let scope = Some(ProjectRef::of(state, replication)?.uid);
+    let replication_key = key::object::<Replication>(scope, replication.name());
+    require_unchanged(txn, scope, replication);
+    require_unchanged_record(txn, state, &key::section(&replication_key, OWNERSHIP));
+    Ok(replication_key)
+}
+
+/// `None` after the pairing was revoked here.
+pub(crate) fn site_of(
+    state: &Snapshot,
+    replication: &Object<Replication>,
+) -> Result<Option<Object<Site>>> {
+    let scope = Some(ProjectRef::of(state, replication)?.uid);
+    let site = object::get::<Site>(state, scope, replication.spec.site.as_str())?;
+    let uid = ownership(replication)?.site_uid;
+    Ok(site.filter(|site| site.meta.uid == uid))
+}
+
+pub(super) fn of_site(state: &Snapshot, site: &Object<Site>) -> Result<Vec<Object<Replication>>> {
+    let mut found = object::list::<Replication>(state, Some(ProjectRef::of(state, site)?.uid));
+    found.retain(|replication| {
+        ownership(replication).is_ok_and(|ownership| ownership.site_uid == site.meta.uid)
+    });
+    Ok(found)
+}
+
+pub(super) fn plan_of(
+    state: &Snapshot,
+    replication: &Object<Replication>,
+) -> Result<Option<Object<DrPlan>>> {
+    let scope = Some(ProjectRef::of(state, replication)?.uid);
+    let plan = object::get::<DrPlan>(state, scope, replication.name())?;
+    Ok(plan.filter(|plan| plan.spec.replication.is_some()))
+}
+
+/// Fails if a planned failover must give up on the other site.
+pub(crate) fn check_link(
+    state: &Snapshot,
+    replication: &Object<Replication>,
+    now: Time,
+) -> Result<()> {
+    let name = &replication.spec.site;
+    let Some(site) = site_of(state, replication)? else {
+        return Err(Error::conflict(format!("site \"{name}\" was deleted")));
+    };
+
+    match site.status.link {
+        Some(SiteLink { changed_at, error: Some(error) })
+            if now >= changed_at.plus(LINK_TIMEOUT) || now < changed_at =>
+        {
+            Err(Error::unavailable(format!("site \"{name}\" does not answer: {error}")))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// A VM of a replication, with its section.
+#[derive(Debug, Clone)]
+pub(crate) struct ReplicatedVm {
+    pub vm: Object<Vm>,
+    pub section: VmReplication,
+}
+
+impl ReplicatedVm {
+    /// Whether a test or a failover starts it.
+    pub fn is_recoverable(&self) -> bool {
+        let has_role = self.section.role != ReplicatedVmRole::Ending;
+        has_role && !self.section.is_orphaned && self.vm.meta.deleting.is_none()
+    }
+}
+
+/// The VMs of a replication, by name.
+pub(crate) fn vms_of(state: &Snapshot, replication: &Object<Replication>) -> Vec<ReplicatedVm> {
+    let vms = object::indexed::<Vm>(state, index::REPLICATION, &replication.meta.uid.to_string());
+    let with_section = |vm: Object<Vm>| {
+        let section = vm.status.replication.clone()?;
+        Some(ReplicatedVm { vm, section })
+    };
+    vms.into_iter().filter_map(with_section).collect()
+}
+
+/// The section of a VM that joins a replication.
+pub(super) fn new_section(
+    replication: &Object<Replication>,
+    vm_id: uuid::Uuid,
+    role: ReplicatedVmRole,
+) -> Result<VmReplication> {
+    let ownership = ownership(replication)?;
+    Ok(VmReplication {
+        replication: Name::new(replication.name())?,
+        replication_id: ownership.id,
+        site: replication.spec.site.clone(),
+        site_uid: ownership.site_uid,
+        vm_id,
+        role,
+        epoch: ownership.epoch,
+        generation: 1,
+        rpo: replication.spec.rpo,
+        bandwidth: None,
+        is_held: false,
+        is_orphaned: false,
+        was_running: false,
+        stop_task: None,
+        failover_point: None,
+    })
+}
+
+/// Writes a VM's section. The commit fails if that or the VM has changed.
+pub(super) fn put_vm_section(
+    txn: &mut Txn,
+    state: &Snapshot,
+    replication: &Object<Replication>,
+    vm_name: &str,
+    section: &VmReplication,
+) -> Result<()> {
+    let vm_key = key::object::<Vm>(Some(ProjectRef::of(state, replication)?.uid), vm_name);
+    require_unchanged_record(txn, state, &vm_key);
+    require_unchanged_record(txn, state, &key::section(&vm_key, replicated_vm::SECTION));
+
+    let rows = vec![
+        row(index::REPLICATION, &replication.meta.uid),
+        replicated_vm::index_row(section.site_uid, section.replication_id, section.vm_id),
+    ];
+    object::put_section(txn, state, &vm_key, replicated_vm::SECTION, section, rows)
+}
+
+/// The replications in the project of an object, and their DR plans.
+pub(crate) fn in_project_of(state: &Snapshot, object_key: &str) -> Vec<Key> {
+    let project = object_key.split('/').nth(1).and_then(|uid| uid.parse().ok());
+    let prefix = key::prefix::<Replication>(project);
+
+    let mut keys = Vec::new();
+    for record in state.scan(&prefix, &prefix).filter(|record| record.key.section().is_none()) {
+        let name = &record.key.as_str()[prefix.len()..];
+        keys.push(Key::from(key::object::<DrPlan>(project, name)));
+        keys.push(record.key.clone());
+    }
+    keys.retain(|found| found.as_str() != object_key);
+    keys
+}

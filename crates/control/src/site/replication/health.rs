@@ -1,0 +1,96 @@
+//! Derives the state of a replication from those of its VMs and its site.
+
+use std::collections::BTreeMap;
+
+use novacron_model::Result;
+use novacron_model::backup::dr_plan::DrMode;
+use novacron_model::site::replicated_vm::{ReplicatedVmRole, ReplicationProgress};
+use novacron_model::site::replication::{
+    ReplicatedVmHealth, ReplicationHealth, ReplicationRole, ReplicationState as State,
+};
+
+use super::planner::ReplicationPass;
+use super::{ReplicatedVm, site_of};
+
+impl ReplicationPass<'_> {
+    pub(super) fn update_health(&mut self) -> Result<()> {
+        let mut vms = BTreeMap::new();
+        for member in self.vms.iter().filter(|member| member.is_recoverable()) {
+            vms.insert(member.vm.name().to_owned(), self.vm_health(member));
+        }
+
+        let peer_errors = self.replication.status.peer.iter().flat_map(|peer| &peer.vm_errors);
+        for (name, error) in peer_errors.chain(&self.errors) {
+            let captured_at = vms.get(name).and_then(|vm| vm.captured_at);
+            let reason = Some(error.clone());
+            let vm = ReplicatedVmHealth {
+                name: name.clone(),
+                state: State::Failed,
+                reason,
+                captured_at,
+            };
+            vms.insert(name.clone(), vm);
+        }
+
+        let vms: Vec<ReplicatedVmHealth> = vms.into_values().collect();
+        let (state, reason) = self.overall_state(&vms)?;
+        let health = ReplicationHealth { state, reason, vms };
+        self.controller.store("health", Some(&health), Vec::new())
+    }
+
+    fn overall_state(&self, vms: &[ReplicatedVmHealth]) -> Result<(State, Option<String>)> {
+        let site = &self.replication.spec.site;
+        let peer = self.replication.status.peer.as_ref();
+        let is_failing_over = self.ownership.active_handover().is_some()
+            || self.ownership.has_handed_over()
+            || self.run().is_some_and(|run| run.mode == DrMode::Failover);
+
+        let (state, reason) = if self.ownership.role == ReplicationRole::Diverged {
+            (State::Diverged, format!("site \"{site}\" has taken over; unsent writes are kept"))
+        } else if site_of(self.controller.state, self.replication)?.is_none() {
+            (State::Failed, format!("site \"{site}\" was deleted"))
+        } else if is_failing_over {
+            return Ok((State::FailingOver, None));
+        } else if let Some(error) = peer.and_then(|peer| peer.error.as_ref()) {
+            (State::Failed, format!("site \"{site}\" refuses it: {error}"))
+        } else if peer.is_some_and(|peer| peer.role == Some(ReplicationRole::Diverged)) {
+            (State::Behind, format!("site \"{site}\" has not discarded its unsent writes"))
+        } else if let Some(worst) = vms.iter().rev().max_by_key(|vm| vm.state) {
+            let reason = worst.reason.as_ref();
+            return Ok((worst.state, reason.map(|why| format!("VM \"{}\": {why}", worst.name))));
+        } else {
+            (State::Pending, "it has no VMs".to_owned())
+        };
+        Ok((state, Some(reason)))
+    }
+
+    fn vm_health(&self, member: &ReplicatedVm) -> ReplicatedVmHealth {
+        let vm = &member.vm;
+        let report = vm.status.replication_report.as_ref();
+        let error = report.and_then(|report| report.error.clone());
+
+        let progress = report.map(|report| report.state);
+        let (state, reason) = match (member.section.role, progress, self.controller.check_node(vm))
+        {
+            (ReplicatedVmRole::Diverged, ..) => (State::Diverged, None),
+            (.., Err(error)) => (State::Behind, Some(error.message)),
+            (ReplicatedVmRole::Finishing | ReplicatedVmRole::Promoting, ..) if error.is_none() => {
+                (State::FailingOver, None)
+            }
+            (_, Some(ReplicationProgress::Behind), _) => (State::Behind, error),
+            _ if error.is_some() => (State::Failed, error),
+            (_, Some(ReplicationProgress::Syncing), _) => (State::Syncing, None),
+            (_, Some(ReplicationProgress::Current), _) => (State::Current, None),
+            (_, Some(ReplicationProgress::Done), _) => (State::Pending, None),
+            (_, None, _) => (
+                State::Pending,
+                vm.status.placement.as_ref().and_then(|placement| placement.reason.clone()),
+            ),
+        };
+
+        let is_behind = progress == Some(ReplicationProgress::Behind);
+        let point = report.and_then(|report| report.point.as_ref()).filter(|_| is_behind);
+        let captured_at = point.map(|point| point.captured_at);
+        ReplicatedVmHealth { name: vm.name().to_owned(), state, reason, captured_at }
+    }
+}

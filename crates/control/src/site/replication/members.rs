@@ -1,0 +1,317 @@
+//! Adds VMs to a replication, moves each from role to role, and releases it.
+
+use std::collections::BTreeSet;
+
+use novacron_model::backup::boot_test;
+use novacron_model::backup::dr_plan::{DrMode, DrVmState};
+use novacron_model::compute::vm::Run;
+use novacron_model::site::replicated_vm::{
+    self, JOURNAL_DISK, ReplicatedVmRole as VmRole, ReplicationProgress, VmReplication,
+};
+use novacron_model::site::replication::{ReplicationRole, VMS_MAX};
+use novacron_model::{Bytes, Error, Object, Replication, Result, Vm, key};
+use novacron_store::{Key, Snapshot, Txn, object};
+
+use super::planner::ReplicationPass;
+use super::{ReplicatedVm, new_section, ownership, put_vm_section, vms_of};
+use crate::admission::{require_unchanged_record, rewrite};
+use crate::compute::vm;
+use crate::conflict::{self, Activity, Operation, Subject};
+use crate::site::{definition, standby};
+
+/// Whether no VM is left that could start although this site is not the source.
+pub(in crate::site) fn is_settled(state: &Snapshot, replication: &Object<Replication>) -> bool {
+    ownership(replication).is_ok_and(|ownership| ownership.role == ReplicationRole::Source)
+        || vms_of(state, replication).iter().all(|member| member.section.role != VmRole::Source)
+}
+
+impl ReplicationPass<'_> {
+    /// Takes the next step for the first VM that has one.
+    pub(super) fn update_members(&mut self) {
+        for member in self.vms.clone() {
+            if member.vm.meta.deleting.is_some() {
+                continue;
+            }
+            if let Err(error) = self.update_member(&member) {
+                self.controller.txn = Txn::new();
+                self.errors.insert(member.vm.name().to_owned(), error.message);
+            }
+            if !self.controller.txn.is_empty() {
+                break;
+            }
+        }
+    }
+
+    fn update_member(&mut self, member: &ReplicatedVm) -> Result<()> {
+        let ReplicatedVm { vm, section } = member;
+        let is_elsewhere = matches!(section.role, VmRole::Standby | VmRole::Diverged);
+        if is_elsewhere && vm.spec.run != Run::Stopped {
+            return self.controller.submit(|request| Ok((vm::power_off(request, vm)?, ())));
+        }
+
+        let mut new = VmReplication {
+            epoch: self.ownership.epoch,
+            rpo: self.replication.spec.rpo,
+            bandwidth: self.bandwidth_per_node(),
+            ..section.clone()
+        };
+        match section.role {
+            VmRole::Source => self.update_source(vm, &mut new),
+            VmRole::Finishing => self.update_finishing(vm, &mut new)?,
+            VmRole::Standby => self.update_standby(vm, &mut new)?,
+            VmRole::Promoting => self.update_promoting(vm, &mut new)?,
+            VmRole::Diverged => self.update_diverged(vm, &mut new)?,
+            VmRole::Ending if is_done(vm) || !self.has_live_node(vm) => return self.release(vm),
+            VmRole::Ending => {}
+        }
+
+        if new.role != section.role || new.is_held != section.is_held {
+            new.generation += 1;
+        }
+        if new != *section {
+            let state = self.controller.state;
+            put_vm_section(&mut self.controller.txn, state, self.replication, vm.name(), &new)?;
+            return Ok(());
+        }
+
+        if section.role == VmRole::Standby {
+            standby::update_journal(&mut self.controller, vm)?;
+        }
+        self.start_if_left_stopped(member)
+    }
+
+    fn update_source(&self, vm: &Object<Vm>, new: &mut VmReplication) {
+        if self.ownership.role != ReplicationRole::Source {
+            new.role = VmRole::Diverged;
+            new.was_running |= vm.spec.run != Run::Stopped;
+        } else if self.is_deleting() || !self.selects(vm) {
+            new.role = VmRole::Ending;
+        } else if self.ownership.active_handover().is_some() {
+            new.role = VmRole::Finishing;
+            new.was_running = vm.spec.run != Run::Stopped;
+        }
+    }
+
+    fn update_finishing(&mut self, vm: &Object<Vm>, new: &mut VmReplication) -> Result<()> {
+        if self.ownership.active_handover().is_some() {
+            return Ok(());
+        }
+
+        new.stop_task = None;
+        match self.ownership.role {
+            ReplicationRole::Source => new.role = VmRole::Source,
+            // The source commits the handover only after all VMs have sent their last changes.
+            ReplicationRole::Standby if is_done(vm) => {
+                new.role = VmRole::Standby;
+                new.failover_point = reported_point(vm);
+                definition::record_demotion(&mut self.controller, self.replication, vm)?;
+            }
+            ReplicationRole::Standby | ReplicationRole::Diverged => new.role = VmRole::Diverged,
+        }
+        Ok(())
+    }
+
+    fn update_standby(&self, vm: &Object<Vm>, new: &mut VmReplication) -> Result<()> {
+        if self.ownership.role == ReplicationRole::Source || self.is_deleting() {
+            new.role = VmRole::Promoting;
+            new.is_held = false;
+            return Ok(());
+        }
+
+        let test = self.run().filter(|run| run.mode == DrMode::Test && run.finished.is_none());
+        let awaits_copy = test.iter().flat_map(|run| &run.vms).any(|entry| {
+            entry.name.as_str() == vm.name()
+                && entry.state == DrVmState::Waiting
+                && entry.uid.is_none()
+        });
+        let subject = Subject::vm(self.controller.state, vm)?;
+        new.is_held = awaits_copy || (new.is_held && subject.has_any(&[Activity::VolumeCopy]));
+        Ok(())
+    }
+
+    /// Once the node has applied the journal, removes it and the disks that are not in the point.
+    fn update_promoting(&mut self, vm: &Object<Vm>, new: &mut VmReplication) -> Result<()> {
+        if vm.spec.journal_disk().is_some() {
+            // A restored state may list a journal that was applied and deleted long ago.
+            let is_lost = self.is_deleting() && standby::is_journal_lost(&self.controller, vm)?;
+            if !is_done(vm) && vm::node(vm).is_some() && !is_lost {
+                return Ok(());
+            }
+
+            let point = reported_point(vm).filter(|_| is_done(vm));
+            let is_dropped = |disk: &str| match &point {
+                Some(point) => !point.disks.contains_key(disk),
+                None => disk == JOURNAL_DISK,
+            };
+            self.controller.submit(|request| Ok((vm::drop_disks(request, vm, is_dropped)?, ())))?;
+            new.failover_point = point;
+        }
+
+        if new.failover_point.is_none() || new.is_orphaned || self.is_deleting() {
+            new.role = VmRole::Ending;
+            new.is_orphaned = true;
+        } else {
+            new.role = VmRole::Source;
+            definition::record_promotion(&mut self.controller, vm)?;
+        }
+        Ok(())
+    }
+
+    fn update_diverged(&mut self, vm: &Object<Vm>, new: &mut VmReplication) -> Result<()> {
+        match self.ownership.role {
+            ReplicationRole::Source => {
+                new.role = VmRole::Source;
+                new.is_orphaned = false;
+                new.failover_point = None;
+            }
+            _ if self.is_deleting() => new.role = VmRole::Ending,
+            ReplicationRole::Diverged => {}
+            // The other site does not have this VM, so nothing replaces its data.
+            ReplicationRole::Standby if new.is_orphaned => new.role = VmRole::Ending,
+            ReplicationRole::Standby => {
+                let state = self.controller.state;
+                let txn = &mut self.controller.txn;
+                txn.merge(conflict::admit_vm(state, Operation::UpdateStandby, vm)?);
+                vm::suspend::discard_outdated(state, txn, vm, self.controller.now)?;
+
+                new.role = VmRole::Standby;
+                new.failover_point = None;
+                definition::record_demotion(&mut self.controller, self.replication, vm)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Starts a guest that ran before a failover, if no run of the DR plan is left to do that: the
+    /// failover was given up, or was cancelled too late.
+    fn start_if_left_stopped(&mut self, member: &ReplicatedVm) -> Result<()> {
+        let ReplicatedVm { vm, section } = member;
+        if section.role != VmRole::Source || !section.was_running {
+            return Ok(());
+        }
+
+        if vm.spec.run == Run::Stopped {
+            if self.run().is_some() {
+                return Ok(());
+            }
+            self.controller.submit(|request| Ok((vm::start(request, vm)?.txn, ())))?;
+        }
+
+        let started = VmReplication { was_running: false, ..section.clone() };
+        let state = self.controller.state;
+        put_vm_section(&mut self.controller.txn, state, self.replication, vm.name(), &started)
+    }
+
+    /// Makes the VM an ordinary one.
+    fn release(&mut self, vm: &Object<Vm>) -> Result<()> {
+        let state = self.controller.state;
+        let scope = Some(self.controller.scope());
+        let txn = &mut self.controller.txn;
+        let vm_key = key::object::<Vm>(scope, vm.name());
+        require_unchanged_record(txn, state, &key::section(&vm_key, replicated_vm::SECTION));
+        for section in [replicated_vm::SECTION, replicated_vm::REPORT, definition::SECTION] {
+            txn.deletes.push(Key::from(key::section(&vm_key, section)));
+        }
+
+        // An outdated or incomplete copy must not be selected, and sent to the other site.
+        let is_orphaned = vm.status.replication.as_ref().is_some_and(|section| section.is_orphaned);
+        if is_orphaned && self.replication.meta.deleting.is_none() {
+            let mut new = vm.clone();
+            new.meta.labels.retain(|label, _| !self.replication.spec.selector.contains_key(label));
+            rewrite(txn, state, scope, vm, &new, None)?;
+        }
+        Ok(())
+    }
+
+    /// Adds the VMs that the selector matches.
+    pub(super) fn add_members(&mut self) -> Result<()> {
+        let is_source = self.ownership.role == ReplicationRole::Source;
+        if !is_source || self.is_deleting() || self.ownership.active_handover().is_some() {
+            return Ok(());
+        }
+
+        let mut ids: BTreeSet<_> = self.vms.iter().map(|member| member.section.vm_id).collect();
+        for vm in self.candidates() {
+            let id = vm.spec.smbios_uuid.unwrap_or(vm.meta.uid);
+            if let Err(error) = check_can_join(&vm, ids.contains(&id), ids.len()) {
+                self.errors.insert(vm.name().to_owned(), error.message);
+                continue;
+            }
+
+            ids.insert(id);
+            let state = self.controller.state;
+            let mut section = new_section(self.replication, id, VmRole::Source)?;
+            // The report of an earlier replication may have been written after its end.
+            let earlier = vm.status.replication_report.as_ref();
+            section.generation += earlier.map_or(0, |report| report.generation);
+            put_vm_section(&mut self.controller.txn, state, self.replication, vm.name(), &section)?;
+        }
+        Ok(())
+    }
+
+    /// The selected VMs that are not members.
+    fn candidates(&self) -> Vec<Object<Vm>> {
+        let state = self.controller.state;
+        let Some((label, value)) = self.replication.spec.selector.first_key_value() else {
+            return Vec::new();
+        };
+
+        let prefix = key::prefix::<Vm>(Some(self.controller.scope()));
+        let members: BTreeSet<&str> = self.vms.iter().map(|member| member.vm.name()).collect();
+        let mut labelled = state.indexed(&key::label_index(label), value, "");
+        labelled.retain(|found| {
+            found.as_str().strip_prefix(&prefix).is_some_and(|name| !members.contains(name))
+        });
+
+        let read = |found: &Key| object::by_key::<Vm>(state, found.as_str()).ok()?;
+        let is_wanted = |vm: &Object<Vm>| {
+            self.selects(vm) && vm.meta.deleting.is_none() && vm.status.import.is_none()
+        };
+        labelled.iter().filter_map(read).filter(is_wanted).collect()
+    }
+
+    fn selects(&self, vm: &Object<Vm>) -> bool {
+        let labels = &vm.meta.labels;
+        let selector = &self.replication.spec.selector;
+        selector.iter().all(|(label, value)| labels.get(label) == Some(value))
+            && !labels.contains_key(boot_test::LABEL)
+    }
+
+    fn bandwidth_per_node(&self) -> Option<Bytes> {
+        let total = self.replication.spec.bandwidth?;
+        let nodes: BTreeSet<_> =
+            self.vms.iter().filter_map(|member| vm::node(&member.vm)).collect();
+        Some(Bytes(total.0 / nodes.len().max(1) as u64))
+    }
+
+    fn has_live_node(&self, vm: &Object<Vm>) -> bool {
+        vm::node(vm).is_some() && self.controller.check_node(vm).is_ok()
+    }
+}
+
+fn check_can_join(vm: &Object<Vm>, is_id_taken: bool, member_count: usize) -> Result<()> {
+    let message = if let Some(other) = &vm.status.replication {
+        format!("it belongs to replication \"{}\"", other.replication)
+    } else if !vm.spec.driver.is_qemu() {
+        format!("driver {} does not support replication", vm.spec.driver)
+    } else if vm.spec.journal_disk().is_some() {
+        format!("the disk name \"{JOURNAL_DISK}\" is reserved")
+    } else if is_id_taken {
+        "another VM of the replication has the same SMBIOS UUID".to_owned()
+    } else if member_count >= VMS_MAX {
+        format!("a replication has at most {VMS_MAX} VMs")
+    } else {
+        return Ok(());
+    };
+    Err(Error::conflict(message))
+}
+
+/// Whether the VM's node has done the work of its role.
+pub(super) fn is_done(vm: &Object<Vm>) -> bool {
+    let report = vm.status.current_replication_report();
+    report.is_some_and(|report| report.state == ReplicationProgress::Done)
+}
+
+fn reported_point(vm: &Object<Vm>) -> Option<replicated_vm::ReplicationPoint> {
+    vm.status.current_replication_report()?.point.clone()
+}

@@ -1,0 +1,227 @@
+//! Creates the standby of a VM that another site reports, and keeps its definition and disks in step.
+
+use novacron_model::compute::vm::{Disk, VmSpec};
+use novacron_model::request::{AddDiskRequest, Draft, DraftMeta};
+use novacron_model::site::replicated_vm::{JOURNAL_DISK, ReplicatedVmRole, VmReplication};
+use novacron_model::site::report::{ReportedDisk, ReportedVm};
+use novacron_model::storage::volume::VolumeState;
+use novacron_model::{Bytes, Error, Name, Object, Replication, Result, Vm, Volume};
+use novacron_store::{Txn, object};
+
+use super::definition::{self, Mappings, SharedDefinition};
+use super::replication::{ReplicatedVm, new_section, put_vm_section};
+use super::report::disks_of;
+use crate::compute::vm;
+use crate::controller::Controller;
+use crate::kind::storage::JOURNAL_OWNER;
+use crate::storage::volume::SIZE_MAX;
+
+/// The owner of standbys. It has a space, so no user has this name.
+const OWNER: &str = "site replication";
+
+pub(super) fn create(
+    controller: &mut Controller<'_>,
+    replication: &Object<Replication>,
+    source: &ReportedVm,
+    mappings: &Mappings,
+) -> Result<()> {
+    check_disk_names(source)?;
+    if controller.get::<Vm>(&source.name).is_some() {
+        return Err(Error::conflict("the standby site has another VM of this name"));
+    }
+
+    let local = mappings.to_local(&source.definition);
+    let new_disk = |disk: &ReportedDisk| Disk {
+        name: disk.name.clone(),
+        volume: None,
+        size: Some(disk.size),
+        pool: mappings.pool.clone(),
+        image: None,
+        encrypted: disk.is_encrypted.then_some(true),
+        owned: true,
+        bus: disk.bus,
+    };
+    let spec = VmSpec {
+        smbios_uuid: Some(source.id),
+        disks: source.disks.iter().map(new_disk).collect(),
+        nics: Some(definition::nic_list(local.nics)),
+        ..local.settings
+    };
+    let meta =
+        DraftMeta { name: source.name.to_string(), labels: local.labels, ..DraftMeta::default() };
+
+    let project = controller.scope();
+    controller.submit_as(OWNER, |request| {
+        let mut txn = vm::create_standby(request, Draft { meta, spec })?;
+        let mut section = new_section(replication, source.id, ReplicatedVmRole::Standby)?;
+        section.was_running = source.is_running;
+        put_vm_section(&mut txn, request.state, replication, source.name.as_str(), &section)?;
+
+        let shared = SharedDefinition { shared: source.definition.clone(), promoted: None };
+        definition::store(&mut txn, request.state, project, source.name.as_str(), &shared)?;
+        Ok((txn, ()))
+    })
+}
+
+fn check_disk_names(source: &ReportedVm) -> Result<()> {
+    if source.disks.iter().any(|disk| disk.name.as_str() == JOURNAL_DISK) {
+        return Err(Error::conflict(format!("the disk name \"{JOURNAL_DISK}\" is reserved")));
+    }
+    Ok(())
+}
+
+/// Makes the next change that the standby lacks.
+pub(super) fn update(
+    controller: &mut Controller<'_>,
+    replication: &Object<Replication>,
+    member: &ReplicatedVm,
+    source: &ReportedVm,
+    mappings: &Mappings,
+) -> Result<()> {
+    let ReplicatedVm { vm, section } = member;
+    if section.was_running != source.is_running {
+        let new = VmReplication { was_running: source.is_running, ..section.clone() };
+        return put_vm_section(&mut controller.txn, controller.state, replication, vm.name(), &new);
+    }
+
+    // The boot order may name a new disk, so the disks come first.
+    check_disk_names(source)?;
+    update_disks(controller, vm, source, mappings)?;
+    if controller.txn.is_empty() {
+        update_definition(controller, vm, source, mappings)?;
+    }
+    Ok(())
+}
+
+fn update_disks(
+    controller: &mut Controller<'_>,
+    vm: &Object<Vm>,
+    source: &ReportedVm,
+    mappings: &Mappings,
+) -> Result<()> {
+    let own_disks = disks_of(controller.state, controller.scope(), vm)?;
+    for disk in &source.disks {
+        let own = own_disks.iter().find(|own| own.name == disk.name);
+        let Some(own) = own else {
+            let body = AddDiskRequest {
+                size: disk.size,
+                name: Some(disk.name.clone()),
+                pool: mappings.pool.clone(),
+                encrypted: disk.is_encrypted.then_some(true),
+                bus: disk.bus,
+            };
+            return submit(controller, OWNER, |request| vm::add_standby_disk(request, vm, &body));
+        };
+
+        // The source has replaced the disk. Its new data must not be stored in plain text.
+        if disk.is_encrypted && !own.is_encrypted {
+            let is_replaced = |name: &str| name == disk.name.as_str();
+            return submit(controller, OWNER, |request| vm::drop_disks(request, vm, is_replaced));
+        }
+        if own.size < disk.size {
+            return submit(controller, OWNER, |request| {
+                vm::grow_standby_disk(request, vm, &disk.name, disk.size)
+            });
+        }
+    }
+
+    // A disk that the source has removed stays for as long as the recovery point needs it.
+    let point = vm.status.current_replication_report().map(|report| report.point.as_ref());
+    let is_obsolete = |name: &str| {
+        name != JOURNAL_DISK
+            && source.disks.iter().all(|disk| disk.name.as_str() != name)
+            && point.is_some_and(|point| point.is_none_or(|point| !point.disks.contains_key(name)))
+    };
+    if vm.spec.disks.iter().any(|disk| is_obsolete(disk.name.as_str())) {
+        return submit(controller, OWNER, |request| vm::drop_disks(request, vm, is_obsolete));
+    }
+
+    // The order of the disks is the boot order.
+    let mut disks = vm.spec.disks.clone();
+    let position = |own: &Disk| source.disks.iter().position(|disk| disk.name == own.name);
+    disks.sort_by_key(|own| position(own).unwrap_or(usize::MAX));
+    for (own, disk) in disks.iter_mut().zip(&source.disks) {
+        own.bus = disk.bus;
+    }
+    if disks == vm.spec.disks {
+        return Ok(());
+    }
+    submit(controller, OWNER, |request| vm::arrange_standby_disks(request, vm, disks))
+}
+
+fn update_definition(
+    controller: &mut Controller<'_>,
+    vm: &Object<Vm>,
+    source: &ReportedVm,
+    mappings: &Mappings,
+) -> Result<()> {
+    let before = definition::stored(controller.state, vm)?.map(|stored| stored.shared);
+    let before = before.ok_or_else(|| Error::internal("the standby has no shared definition"))?;
+    if before == source.definition {
+        return Ok(());
+    }
+
+    let after = mappings.to_local(&source.definition);
+    let new = definition::apply_changes(vm, &mappings.to_local(&before), &after)?;
+    let project = controller.scope();
+    submit(controller, OWNER, |request| {
+        let mut txn = vm::update_standby(request, vm, new)?;
+        let shared = SharedDefinition { shared: source.definition.clone(), promoted: None };
+        definition::store(&mut txn, request.state, project, vm.name(), &shared)?;
+        Ok(txn)
+    })
+}
+
+/// Gives a standby a journal that can hold a change of every block.
+pub(super) fn update_journal(controller: &mut Controller<'_>, vm: &Object<Vm>) -> Result<()> {
+    let disks = disks_of(controller.state, controller.scope(), vm)?;
+    let size = journal_size(disks.iter().map(|disk| disk.size.0).sum());
+    let is_encrypted = disks.iter().any(|disk| disk.is_encrypted);
+    let name = Name::new(JOURNAL_DISK)?;
+
+    let Some(journal) = journal_volume(controller, vm)? else {
+        // By default, the journal is in the first disk's pool, and encrypted if any disk is.
+        let body =
+            AddDiskRequest { size, name: Some(name), pool: None, encrypted: None, bus: None };
+        return submit(controller, JOURNAL_OWNER, |request| {
+            vm::add_standby_disk(request, vm, &body)
+        });
+    };
+
+    if is_encrypted && !journal.spec.is_encrypted() {
+        return Err(Error::conflict(
+            "it has gained its first encrypted disk; delete its standby to have it copied again",
+        ));
+    }
+    if journal.spec.size < size {
+        return submit(controller, OWNER, |request| {
+            vm::grow_standby_disk(request, vm, &name, size)
+        });
+    }
+    Ok(())
+}
+
+fn journal_size(disk_bytes: u64) -> Bytes {
+    let with_headers = disk_bytes + disk_bytes / 64 + Bytes::mib(64).0;
+    Bytes(with_headers.next_multiple_of(Bytes::mib(4).0)).min(SIZE_MAX)
+}
+
+fn journal_volume(controller: &Controller<'_>, vm: &Object<Vm>) -> Result<Option<Object<Volume>>> {
+    let Some(name) = vm.spec.journal_disk().and_then(|disk| disk.volume.as_ref()) else {
+        return Ok(None);
+    };
+    object::get::<Volume>(controller.state, Some(controller.scope()), name.as_str())
+}
+
+pub(super) fn is_journal_lost(controller: &Controller<'_>, vm: &Object<Vm>) -> Result<bool> {
+    let journal = journal_volume(controller, vm)?;
+    Ok(journal.is_none_or(|volume| volume.status.state == VolumeState::Failed))
+}
+
+fn submit(
+    controller: &mut Controller<'_>,
+    owner: &'static str,
+    admit: impl FnOnce(&mut crate::Request<'_>) -> Result<Txn>,
+) -> Result<()> {
+    controller.submit_as(owner, |request| Ok((admit(request)?, ())))
+}
