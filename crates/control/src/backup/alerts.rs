@@ -131,7 +131,11 @@ fn damaged_archives(state: &Snapshot) -> Vec<Finding> {
 
 fn plan_at_risk(state: &Snapshot, _now: Time) -> Vec<Finding> {
     let mut plans = object::list::<DrPlan>(state, None);
-    plans.retain(|plan| matches!(plan.status.state, DrPlanState::AtRisk | DrPlanState::Failed));
+    // A replication has alerts of its own.
+    plans.retain(|plan| match plan.status.state {
+        DrPlanState::AtRisk => plan.spec.replication.is_none(),
+        state => state == DrPlanState::Failed,
+    });
 
     let findings = plans.iter().filter_map(|plan| {
         let summary = format!("DR plan \"{}\": {}", plan.name(), plan.status.reason.as_ref()?);

@@ -150,8 +150,9 @@ pub(super) fn start(
     let mut txn = Txn::new();
     let meta = request.new_meta::<BootTest>(&mut txn, draft)?;
     check_timeout(spec.timeout, "spec.timeout")?;
-    let backup =
-        reference::find::<Backup>(state, &mut txn, scope, spec.backup.as_str(), "spec.backup")?;
+    let unnamed = || Error::invalid("spec.backup", "a boot test needs the name of a backup");
+    let backup_name = spec.backup.as_ref().ok_or_else(unnamed)?.as_str();
+    let backup = reference::find::<Backup>(state, &mut txn, scope, backup_name, "spec.backup")?;
 
     // The VM of a failover stays, so it gets the name of the original.
     let name = match body.purpose {
@@ -172,15 +173,45 @@ pub(super) fn start(
     let test = Object::<BootTest> { meta, spec, status: BootTestStatus::default() };
     request.put_new(&mut txn, &test, vec![row(index::BACKUP_OF, &vm_uid)])?;
 
-    // The rows wake the test's planner when the backup, the VM or the restore changes.
+    // The row wakes the test's planner when the backup changes.
     let test_key = key::object::<BootTest>(scope, test.name());
     let backup_row = row(index::WAITS_ON, &key::object::<Backup>(scope, backup.name()));
     object::put_section(&mut txn, state, &test_key, "source", &source, vec![backup_row])?;
-    let task_key = key::object::<Task>(scope, &restore_task.to_string());
-    let rows = vec![row(index::WAITS_ON, &vm_key), row(index::WAITS_ON, &task_key)];
-    object::put_section(&mut txn, state, &test_key, GUEST, &guest, rows)?;
+    watch(request, txn, &test, guest)
+}
 
-    let task = task::start(request, &mut txn, Action::Run, &test, task::NO_ORDER)?;
+/// Starts a replicated VM, or a test's copy of one, with a boot test that learns when it is up.
+pub(super) fn start_existing(
+    request: &mut Request<'_>,
+    draft: DraftMeta,
+    spec: BootTestSpec,
+    existing: &Object<Vm>,
+) -> Result<(Txn, StartedTest)> {
+    let (mut txn, task) = with_task(vm::start(request, existing)?)?;
+    let meta = request.new_meta::<BootTest>(&mut txn, draft)?;
+    let test = Object::<BootTest> { meta, spec, status: BootTestStatus::default() };
+    request.put_new(&mut txn, &test, Vec::new())?;
+
+    let guest = BootTestGuest { vm: Name::new(existing.name())?, task, uid: existing.meta.uid };
+    watch(request, txn, &test, guest)
+}
+
+/// Gives a new test its guest and its task.
+fn watch(
+    request: &mut Request<'_>,
+    mut txn: Txn,
+    test: &Object<BootTest>,
+    guest: BootTestGuest,
+) -> Result<(Txn, StartedTest)> {
+    let scope = request.scope::<BootTest>();
+    let rows = vec![
+        row(index::WAITS_ON, &key::object::<Vm>(scope, guest.vm.as_str())),
+        row(index::WAITS_ON, &key::object::<Task>(scope, &guest.task.to_string())),
+    ];
+    let test_key = key::object::<BootTest>(scope, test.name());
+    object::put_section(&mut txn, request.state, &test_key, GUEST, &guest, rows)?;
+
+    let task = task::start(request, &mut txn, Action::Run, test, task::NO_ORDER)?;
     Ok((txn, StartedTest { task, guest }))
 }
 
@@ -327,7 +358,7 @@ fn record_result(
 
 fn tested_backup(controller: &Controller<'_>, test: &Object<BootTest>) -> Option<Object<Backup>> {
     let uid = test.status.source.as_ref()?.backup_uid;
-    controller.get::<Backup>(&test.spec.backup).filter(|backup| backup.meta.uid == uid)
+    controller.get::<Backup>(test.spec.backup.as_ref()?).filter(|backup| backup.meta.uid == uid)
 }
 
 /// Cleans up after a test that has released its VM: removes the earlier tests of the same original
@@ -372,7 +403,9 @@ pub(crate) fn goal(state: &Snapshot, project: &ProjectRef, task: &Object<Task>) 
         let Some(result) = &test.status.result else { return Verdict::Wait };
         let Some(reason) = &result.reason else { return Verdict::Done };
 
-        let backup = &test.spec.backup;
+        let Some(backup) = &test.spec.backup else {
+            return Verdict::Failed(Error::conflict(reason));
+        };
         let error = if result.state == BootTestState::Inconclusive {
             Error::unavailable(format!("backup \"{backup}\" could not be booted: {reason}"))
         } else {

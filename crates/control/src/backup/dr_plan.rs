@@ -1,23 +1,28 @@
 //! DR plans: admission, and the controller that tracks their recovery points and runs them.
 
 mod readiness;
+mod replicated;
 mod run;
+mod test_networks;
 
 use std::collections::BTreeSet;
 
 use novacron_model::backup::dr_plan::{
     DrMode, DrPlanSpec, DrPlanStatus, DrRequest, DrRun, DrRunVm, DrVm, DrVmState,
 };
+use novacron_model::backup::restore::NetworkMapping;
 use novacron_model::compute::vm::VmState;
 use novacron_model::request::Draft;
 use novacron_model::task::Action;
-use novacron_model::{DrPlan, Error, Object, Repository, Result, Seconds, Task, Time, Vm, key};
+use novacron_model::{
+    DrPlan, Error, Name, Object, Repository, Result, Seconds, Task, Time, Vm, key,
+};
 use novacron_store::version::DR_IDENTITY;
 use novacron_store::{Snapshot, Txn, object};
 
 use super::boot_test;
 use crate::admission::{
-    Admitted, DeleteOptions, ProjectRef, Request, Resource, require_unchanged,
+    Admitted, DeleteOptions, ProjectRef, Request, Resource, check_immutable, require_unchanged,
     require_unchanged_record,
 };
 use crate::cluster::member::version;
@@ -37,6 +42,11 @@ const POLL_INTERVAL: Seconds = Seconds(60);
 
 impl Resource for DrPlan {
     fn create(request: &mut Request<'_>, mut draft: Draft<Self>) -> Result<Admitted> {
+        if draft.spec.replication.is_some() {
+            let message = "a replication creates its own DR plan";
+            return Err(Error::invalid("spec.replication", message));
+        }
+
         let default = version::is_active(request.state, DR_IDENTITY).then_some(true);
         fill_keep_identity(request, &mut draft.spec, default)?;
 
@@ -55,6 +65,7 @@ impl Resource for DrPlan {
         mut new: Object<Self>,
     ) -> Result<Admitted> {
         fill_keep_identity(request, &mut new.spec, old.spec.keep_identity)?;
+        check_immutable(old, &new)?;
 
         let mut txn = Txn::new();
         if old.spec != new.spec {
@@ -71,6 +82,11 @@ impl Resource for DrPlan {
         old: &Object<Self>,
         _options: DeleteOptions,
     ) -> Result<Admitted> {
+        if let Some(replication) = &old.spec.replication {
+            return Err(Error::conflict(format!("DR plan \"{}\" has a replication", old.name()))
+                .hint(format!("`novacron replication delete {replication}` deletes both")));
+        }
+
         let mut txn = Txn::new();
         require_idle(request, &mut txn, old)?;
         request.remove(&mut txn, old)?;
@@ -91,7 +107,11 @@ fn fill_keep_identity(
         .map_err(|error| error.at("spec.keep_identity"))
 }
 
-fn require_idle(request: &Request<'_>, txn: &mut Txn, plan: &Object<DrPlan>) -> Result<()> {
+pub(crate) fn require_idle(
+    request: &Request<'_>,
+    txn: &mut Txn,
+    plan: &Object<DrPlan>,
+) -> Result<()> {
     if let Some(run) = &plan.status.run {
         return Err(Error::conflict(format!("DR plan \"{}\" is running", plan.name()))
             .hint(format!("wait for it, or stop it with `novacron task cancel {}`", run.task)));
@@ -103,25 +123,17 @@ fn require_idle(request: &Request<'_>, txn: &mut Txn, plan: &Object<DrPlan>) -> 
 
 /// Validates a spec without its references.
 fn check_spec(spec: &DrPlanSpec) -> Result<()> {
-    if !(1..=VMS_MAX).contains(&spec.vms.len()) {
+    if spec.replication.is_some() {
+        replicated::check_spec(spec)?;
+    } else if spec.repository.is_none() {
+        return Err(Error::invalid("spec.repository", "a DR plan needs a repository"));
+    } else if !(1..=VMS_MAX).contains(&spec.vms.len()) {
         return Err(Error::invalid("spec.vms", format!("a DR plan has 1 to {VMS_MAX} VMs")));
-    }
-    if spec.networks.len() > NETWORKS_MAX {
-        let message = format!("a DR plan maps at most {NETWORKS_MAX} networks");
-        return Err(Error::invalid("spec.networks", message));
     }
 
     let mut vms = BTreeSet::new();
     if let Some(vm) = spec.vms.iter().find(|vm| !vms.insert(vm.name.clone())) {
         return Err(Error::invalid("spec.vms", format!("VM \"{}\" is listed twice", vm.name)));
-    }
-
-    let mut networks = BTreeSet::new();
-    if let Some(mapping) =
-        spec.networks.iter().find(|mapping| !networks.insert(mapping.from.clone()))
-    {
-        let message = format!("network \"{}\" is mapped twice", mapping.from);
-        return Err(Error::invalid("spec.networks", message));
     }
 
     let intervals = [("scan_interval", Some(spec.scan_interval)), ("rpo_target", spec.rpo_target)];
@@ -137,16 +149,43 @@ fn check_spec(spec: &DrPlanSpec) -> Result<()> {
 fn resolve_spec(request: &Request<'_>, txn: &mut Txn, spec: &DrPlanSpec) -> Result<Vec<Row>> {
     check_spec(spec)?;
 
+    let mut rows = Vec::new();
+    if let Some(repository) = &spec.repository {
+        let name = repository.as_str();
+        reference::find::<Repository>(request.state, txn, None, name, "spec.repository")?;
+        rows.push(row(index::REPOSITORY, repository));
+    }
+    resolve_mappings(request, txn, spec.pool.as_ref(), &spec.networks)?;
+    Ok(rows)
+}
+
+/// Resolves the `pool` and `networks` of a DR plan or a site.
+pub(crate) fn resolve_mappings(
+    request: &Request<'_>,
+    txn: &mut Txn,
+    pool: Option<&Name>,
+    networks: &[NetworkMapping],
+) -> Result<()> {
+    if networks.len() > NETWORKS_MAX {
+        let message = format!("at most {NETWORKS_MAX} networks can be mapped");
+        return Err(Error::invalid("spec.networks", message));
+    }
+
+    let mut mapped = BTreeSet::new();
+    if let Some(mapping) = networks.iter().find(|mapping| !mapped.insert(&mapping.from)) {
+        let message = format!("network \"{}\" is mapped twice", mapping.from);
+        return Err(Error::invalid("spec.networks", message));
+    }
+
     let state = request.state;
-    let project = request.project_ref()?;
-    reference::find::<Repository>(state, txn, None, spec.repository.as_str(), "spec.repository")?;
-    if let Some(pool) = &spec.pool {
+    if let Some(pool) = pool {
         reference::pool(state, txn, pool, "spec.pool")?;
     }
-    for (n, mapping) in spec.networks.iter().enumerate() {
+    let project = request.project_ref()?;
+    for (n, mapping) in networks.iter().enumerate() {
         reference::network(state, txn, &project, &mapping.to, &format!("spec.networks[{n}].to"))?;
     }
-    Ok(vec![row(index::REPOSITORY, &spec.repository)])
+    Ok(())
 }
 
 /// Starts a test or a failover of a DR plan, and fails if one is already running. This only stores
@@ -163,19 +202,17 @@ pub fn start(
     require_idle(request, &mut txn, plan)?;
     require_unchanged(&mut txn, scope, plan);
 
-    // A failover never replaces a VM. If the name is taken, `kept_entry` keeps a VM that the plan's
-    // last failover has restored, and refuses any other. A test restores under temporary names.
-    let mut vms = Vec::new();
-    for vm in &plan.spec.vms {
-        let existing = object::get::<Vm>(state, scope, vm.name.as_str())?;
-        let entry = match existing {
-            Some(existing) if mode == DrMode::Failover => {
-                DrRunVm { order: vm.order, ..kept_entry(plan, &existing)? }
-            }
-            _ => waiting_entry(vm),
-        };
-        vms.push(entry);
+    if body.force && !body.planned {
+        return Err(Error::invalid("force", "only a planned failover can be forced"));
     }
+    if body.planned && (mode == DrMode::Test || plan.spec.replication.is_none()) {
+        return Err(Error::invalid("planned", "only the failover of a replication can be planned"));
+    }
+
+    let mut vms = match &plan.spec.replication {
+        Some(replication) => replicated::admit(request, &mut txn, replication, mode, body)?,
+        None => entries_for_restore(request, plan, mode)?,
+    };
     vms.sort_by_key(|vm| vm.order);
 
     let (action, noun) = match mode {
@@ -189,6 +226,10 @@ pub fn start(
         task,
         started: request.now,
         before: body.before,
+        planned: body.planned,
+        force: body.force,
+        networks: Vec::new(),
+        network_error: None,
         finished: None,
         vms,
         error: None,
@@ -201,6 +242,26 @@ pub fn start(
     let text = format!("a {noun} of DR plan \"{}\" was started", plan.name());
     request.record_event(&mut txn, &format!("dr-plan.{noun}"), &plan.reference(), text)?;
     Ok(Admitted::task(txn, task))
+}
+
+/// A failover never replaces a VM. If the name is taken, `kept_entry` keeps a VM that the plan's last
+/// failover has restored, and refuses any other. A test restores under temporary names.
+fn entries_for_restore(
+    request: &Request<'_>,
+    plan: &Object<DrPlan>,
+    mode: DrMode,
+) -> Result<Vec<DrRunVm>> {
+    let mut entries = Vec::new();
+    for vm in &plan.spec.vms {
+        let existing = object::get::<Vm>(request.state, request.scope::<Vm>(), vm.name.as_str())?;
+        entries.push(match existing {
+            Some(existing) if mode == DrMode::Failover => {
+                DrRunVm { order: vm.order, ..kept_entry(plan, &existing)? }
+            }
+            _ => waiting_entry(vm),
+        });
+    }
+    Ok(entries)
 }
 
 fn waiting_entry(vm: &DrVm) -> DrRunVm {
@@ -247,7 +308,10 @@ pub(crate) fn plan(state: &Snapshot, plan_key: &str, now: Time) -> Result<Plan> 
     };
 
     let mut controller = Controller::new(state, &plan, now)?;
-    let readiness = readiness::update(&mut controller, &plan)?;
+    let readiness = match &plan.spec.replication {
+        Some(replication) => replicated::readiness(&controller, replication),
+        None => readiness::update(&mut controller, &plan)?,
+    };
     let rows = readiness.scan_task.iter().map(|task| controller.waits_on::<Task>(task)).collect();
     controller.store(READINESS, Some(&readiness), rows)?;
 

@@ -110,7 +110,7 @@ fn foreign_backups(
     let scope = Some(project.uid);
     let has_records = has_integrity_records(state);
     let plans = object::list::<DrPlan>(state, scope);
-    let has_plan = plans.iter().any(|plan| plan.spec.repository == *repository);
+    let has_plan = plans.iter().any(|plan| plan.spec.repository.as_ref() == Some(repository));
 
     let backups = object::list::<Backup>(state, scope);
     let backed_up = backups.iter().filter_map(|backup| Some(backup.status.source.as_ref()?.vm_uid));

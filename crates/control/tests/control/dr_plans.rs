@@ -191,7 +191,7 @@ fn a_run_can_use_the_backups_from_before_an_incident() {
     site.world.create::<Backup>("infected", json!({"vm": "db", "repository": "vault"})).unwrap();
     site.settle();
     for (before, expected) in [(before, "db"), (None, "infected")] {
-        start(&mut site, DrMode::Test, DrRequest { before }).unwrap();
+        start(&mut site, DrMode::Test, DrRequest { before, ..DrRequest::default() }).unwrap();
         site.settle();
         let used = status(&site).last_test.unwrap().vms.remove(0).backup.unwrap();
         assert_eq!(used.as_str(), expected);

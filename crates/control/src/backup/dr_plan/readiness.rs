@@ -23,7 +23,8 @@ pub(super) fn newest_backups(
 ) -> BTreeMap<Name, Object<Backup>> {
     let backups = object::list::<Backup>(controller.state, Some(controller.scope()));
     let mut by_uid: BTreeMap<Uuid, Vec<&Object<Backup>>> = BTreeMap::new();
-    for backup in backups.iter().filter(|backup| backup.spec.repository == plan.spec.repository) {
+    let repository = plan.spec.repository.as_ref();
+    for backup in backups.iter().filter(|backup| Some(&backup.spec.repository) == repository) {
         let Some(data) = &backup.status.data else { continue };
         if !data.is_archive && before.is_none_or(|limit| data.taken <= limit) {
             by_uid.entry(data.vm_uid).or_default().push(backup);
@@ -116,6 +117,7 @@ fn advance_scan(
     readiness: &mut DrReadiness,
 ) {
     let spec = &plan.spec;
+    let Some(repository_name) = &spec.repository else { return };
     let now = controller.now;
     if let Some(task) = readiness.scan_task {
         if let Some(result) = controller.outcome(task) {
@@ -138,7 +140,7 @@ fn advance_scan(
         && readiness.scanned.is_some_and(|scanned| now < scanned.plus(spec.scan_interval));
 
     // Until a node has checked the repository, a scan would be refused and count as failed.
-    let repository = controller.get::<Repository>(&spec.repository);
+    let repository = controller.get::<Repository>(repository_name);
     let is_repository_pending =
         repository.is_some_and(|repository| repository.status.state == RepositoryState::Pending);
 
@@ -150,7 +152,7 @@ fn advance_scan(
     }
 
     readiness.generation = plan.meta.generation;
-    let job = BackupJobSpec::new(BackupOperation::Scan, spec.repository.clone());
+    let job = BackupJobSpec::new(BackupOperation::Scan, repository_name.clone());
     match controller.create::<BackupJob>(plan.name(), BTreeMap::new(), job) {
         Ok((_, task)) => readiness.scan_task = Some(task),
         Err(error) => {

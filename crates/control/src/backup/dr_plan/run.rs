@@ -11,10 +11,12 @@ use novacron_model::backup::restore::BackupRestoreRequest;
 use novacron_model::backup::{DEFINITION, VmDefinition};
 use novacron_model::request::DraftMeta;
 use novacron_model::{Backup, DrPlan, Error, Level, Name, Object, Result, Task, Vm, key, network};
-use novacron_store::object;
+use novacron_store::{Txn, object};
 
-use super::RUN;
 use super::readiness::newest_backups;
+use super::{RUN, replicated, test_networks};
+use crate::admission::Request;
+use crate::backup::boot_test::StartedTest;
 use crate::backup::usable::taken_at_if_usable;
 use crate::backup::{boot_test, restore};
 use crate::controller::Controller;
@@ -31,7 +33,9 @@ pub(super) fn advance(
 ) -> Result<()> {
     if run.finished.is_none() {
         recover_vms(controller, plan, readiness, &mut run);
-    } else if run.mode == DrMode::Failover || delete_test_vms(controller, &run) {
+    } else if run.mode == DrMode::Failover
+        || (delete_test_vms(controller, &run) && test_networks::delete(controller, &run))
+    {
         return finish(controller, plan, &run);
     }
 
@@ -57,6 +61,11 @@ fn recover_vms(
     }
     record_boot_results(controller, run);
 
+    // A replication's VMs exist already, and must all be ready before the first one starts.
+    if plan.spec.replication.is_some() && !replicated::prepare(controller, plan, run) {
+        return;
+    }
+
     // The entries are sorted by order. A higher one waits until the VMs before it are up or failed.
     let Some(order) = run.vms.iter().find(|entry| is_open(entry)).map(|entry| entry.order) else {
         run.error = summarize_failures(run);
@@ -66,6 +75,10 @@ fn recover_vms(
     let is_next = |entry: &DrRunVm| entry.state == DrVmState::Waiting && entry.order == order;
     // If all remaining VMs of this order are already starting, the run waits for them.
     let Some(next) = run.vms.iter().position(is_next) else { return };
+
+    if plan.spec.replication.is_some() {
+        return replicated::start_next(controller, plan, run, order);
+    }
 
     // A scan from before the run may lack the newest backups. `advance_scan` starts a new one.
     if readiness.scanned < Some(run.started) {
@@ -102,11 +115,11 @@ fn record_boot_results(controller: &Controller<'_>, run: &mut DrRun) {
     }
 }
 
-fn is_open(entry: &DrRunVm) -> bool {
+pub(super) fn is_open(entry: &DrRunVm) -> bool {
     matches!(entry.state, DrVmState::Waiting | DrVmState::Starting)
 }
 
-fn fail(entry: &mut DrRunVm, error: Error) {
+pub(super) fn fail(entry: &mut DrRunVm, error: Error) {
     entry.state = DrVmState::Failed;
     entry.error = Some(error.message);
 }
@@ -135,9 +148,10 @@ fn start_vm(
     let backup = backup.ok_or_else(|| {
         let scan_error =
             plan.status.readiness.as_ref().and_then(|readiness| readiness.scan_error.as_ref());
+        let repository = plan.spec.repository.as_ref().map_or("", Name::as_str);
         Error::conflict(match scan_error {
             Some(error) => format!("no backup of it is known, and the scan failed: {error}"),
-            None => format!("repository \"{}\" has no backup of it", plan.spec.repository),
+            None => format!("repository \"{repository}\" has no backup of it"),
         })
     })?;
 
@@ -157,15 +171,26 @@ fn start_vm(
         body.keep_identity = false;
     }
 
+    start_boot_test(controller, plan, entry, |request, draft, spec| {
+        boot_test::start(request, draft, spec, body)
+    })
+}
+
+/// Submits the boot test of an entry, and records it there.
+pub(super) fn start_boot_test(
+    controller: &mut Controller<'_>,
+    plan: &Object<DrPlan>,
+    entry: &mut DrRunVm,
+    start: impl FnOnce(&mut Request<'_>, DraftMeta, BootTestSpec) -> Result<(Txn, StartedTest)>,
+) -> Result<()> {
     let name = controller.unique_name(entry.name.as_str())?;
     let draft = DraftMeta { name: name.to_string(), ..DraftMeta::default() };
     let spec = BootTestSpec {
-        backup: Name::new(backup.name())?,
+        backup: entry.backup.clone(),
         timeout: plan.spec.boot_timeout,
         plan: Some(Name::new(plan.name())?),
     };
-    let boot_test::StartedTest { task, guest } =
-        controller.submit(|request| boot_test::start(request, draft, spec, body))?;
+    let StartedTest { task, guest } = controller.submit(|request| start(request, draft, spec))?;
 
     entry.state = DrVmState::Starting;
     entry.boot_test = Some(name);
@@ -247,7 +272,7 @@ fn finish(controller: &mut Controller<'_>, plan: &Object<DrPlan>, run: &DrRun) -
     // kept VMs of an earlier one has not measured a full recovery.
     let measured = run.finished.unwrap_or(controller.now);
     let duration_ms = measured.since(run.started);
-    if run.vms.iter().all(|vm| vm.state == DrVmState::Up) {
+    if plan.spec.replication.is_some() || run.vms.iter().all(|vm| vm.state == DrVmState::Up) {
         let rto = MeasuredRto { mode: run.mode, measured, duration_ms };
         controller.store("rto", Some(&rto), Vec::new())?;
     }

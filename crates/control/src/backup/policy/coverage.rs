@@ -23,6 +23,7 @@ impl PolicyPass<'_> {
             && vm.spec.disks.iter().any(|disk| !spec.exclude_disks.contains(&disk.name))
             && vm.meta.deleting.is_none()
             && vm.status.import.is_none()
+            && !vm.status.is_standby()
     }
 
     /// The VMs that the policy selects, with the times of their newest backups and replicas. The

@@ -256,7 +256,7 @@ impl PolicyPass<'_> {
         // Even if the clock has stepped back, this step must not choose the VM again.
         vm.last_boot_test = Some(self.controller.now.max(run.step_started));
         let stem = vm.name.to_string();
-        let test = BootTestSpec { backup, timeout: spec.boot_timeout, plan: None };
+        let test = BootTestSpec { backup: Some(backup), timeout: spec.boot_timeout, plan: None };
         // A refused test is recorded as an error of the run, and the next pass takes the next VM.
         match self.controller.create::<BootTest>(&stem, BTreeMap::new(), test) {
             Ok((_, task)) => run.step_task = Some(task),
