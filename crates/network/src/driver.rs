@@ -306,6 +306,8 @@ pub struct Overlay {
     pub peers: BTreeMap<Ipv4Addr, Ipv4Addr>,
     /// This node's underlay address; `None` while it has no peers to advertise one to.
     pub underlay: Option<Ipv4Addr>,
+    /// Guests cannot open connections to the outside.
+    pub is_isolated: bool,
     /// The DNS servers that guests are told to use instead of the router.
     pub dns_servers: Vec<IpAddr>,
     /// The guests' DNS search list.

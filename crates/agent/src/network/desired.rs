@@ -359,6 +359,7 @@ impl Builder<'_> {
             gateway: gateway.filter(|gateway| *gateway != self.node).and_then(link_address),
             peers: peers.collect(),
             underlay: own.and_then(|own| self.resolved.get(&own.address).copied()),
+            is_isolated: network.spec.isolated,
             dns_servers: network.spec.dns_servers.clone(),
             search: network.spec.search_list(network.name()),
             routed: routed.to_vec(),

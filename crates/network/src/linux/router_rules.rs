@@ -45,6 +45,10 @@ pub(super) fn routing(network: &NetworkConfig, overlay: &Overlay) -> Vec<Definit
          oifname up0 udp dport {VXLAN_PORT} drop"
     ));
 
+    if overlay.is_isolated {
+        forward.push("oifname { up0, \"rt0\" } drop".to_owned());
+    }
+
     // The node's table blocks these too, but a reload of the host's firewall may flush that table.
     let mut chains = Vec::new();
     let nodes: BTreeSet<_> = overlay.peers.values().chain(&overlay.underlay).collect();
