@@ -168,6 +168,10 @@ fn work_for(object_key: &Key) -> AgentWork {
 fn wake_if_needed(node: &Arc<Node>, object_key: &Key, records: &[&Record]) {
     let result = match work_for(object_key) {
         AgentWork::VmActor => object::assemble::<Vm>(records).map(|vm| {
+            if vm.as_ref().is_some_and(|vm| vm.status.replication.is_some()) {
+                crate::site::wake(node, object_key);
+            }
+
             if vm.is_some_and(|vm| !vm::is_idle(&vm)) {
                 wake(node, object_key);
             } else {

@@ -177,7 +177,7 @@ async fn commit(node: &Node, state: &Snapshot, key: &Key, mut txn: Txn) -> Resul
     node.commit(txn).await.map_err(|error| Error::unavailable(error.to_string()))
 }
 
-fn driver(node: &Node) -> Result<&dyn Backups> {
+pub(crate) fn driver(node: &Node) -> Result<&dyn Backups> {
     let missing = || Error::unsupported("this node's driver cannot back up or restore disks");
     node.config.hypervisor.backups().ok_or_else(missing)
 }

@@ -14,6 +14,7 @@ use novacron_model::cluster::node::Cell;
 use novacron_model::compute::vm::CloudInit;
 use novacron_model::network::Cidr;
 use novacron_model::network::host_ports::HostPortPolicy;
+use novacron_model::site::report::StreamTarget;
 use novacron_model::{Bytes, Error, Keyring, Member, Name, Result, Secret, Time};
 use novacron_network::driver::NetworkDriver;
 use novacron_store::{Key, Snapshot, object, version};
@@ -36,6 +37,8 @@ pub struct AgentConfig {
     pub peers: Arc<dyn PeerClient>,
     /// For imports; absent on a worker.
     pub remote_connector: Option<Arc<dyn RemoteConnector>>,
+    /// Absent on a worker, which reaches other sites through a replica.
+    pub sites: Option<Arc<dyn SiteClient>>,
     pub cidata: Arc<dyn Cidata>,
     pub secrets: Arc<dyn Secrets>,
     pub clock: Arc<dyn Clock>,
@@ -104,6 +107,13 @@ pub trait PeerClient: Send + Sync + 'static {
     async fn cleartext_pipe(&self, _node: &Name, _trusted: Cidr) -> Result<Option<TcpStream>> {
         Ok(None)
     }
+}
+
+/// Connections to the clusters that this one is paired with.
+#[async_trait]
+pub trait SiteClient: Send + Sync + 'static {
+    /// Opens a connection to a standby, whose agent [accepts](crate::AgentHandle::accept_site) it.
+    async fn connect(&self, site_uid: Uuid, target: StreamTarget) -> Result<Box<dyn Duplex>>;
 }
 
 /// Encrypts and decrypts secrets that are sealed in the store.

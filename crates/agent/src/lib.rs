@@ -25,6 +25,7 @@ mod network;
 mod node;
 mod progress;
 mod report;
+mod site;
 pub mod storage;
 mod trace;
 
@@ -32,6 +33,7 @@ use std::fs::File;
 use std::sync::Arc;
 
 use novacron_model::backup::files::FileListing;
+use novacron_model::site::report::StreamTarget;
 use novacron_model::storage::image::Uploaded;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::task::Live;
@@ -40,9 +42,10 @@ use novacron_store::Store;
 use tokio::sync::watch;
 use uuid::Uuid;
 
+pub use cluster::rpc::frame;
 pub use compute::access::Duplex;
 pub use config::{
-    AgentConfig, Cidata, CidataRequest, Clock, HostFacts, PeerClient, Secrets, Timing,
+    AgentConfig, Cidata, CidataRequest, Clock, HostFacts, PeerClient, Secrets, SiteClient, Timing,
 };
 pub use log_span::object_path;
 pub use network::balancer::proxies::ProxySettings;
@@ -107,6 +110,17 @@ impl AgentHandle {
     /// node's authenticated name.
     pub fn accept_peer(&self, from: Name, connection: Box<dyn Duplex>) {
         self.node.spawn(cluster::rpc::handle_connection(self.node.clone(), from, connection));
+    }
+
+    /// Passes a connection from a site's source to the node of its standby. The site must be
+    /// authenticated.
+    pub fn accept_site(&self, site_uid: Uuid, target: StreamTarget, connection: Box<dyn Duplex>) {
+        self.node.spawn(site::streams::accept(self.node.clone(), site_uid, target, connection));
+    }
+
+    /// The ID of its host's current boot.
+    pub fn boot_id(&self) -> &str {
+        &self.node.config.host.boot_id
     }
 
     /// Whether both ends of a connection are in the subnet that this node trusts.

@@ -132,8 +132,11 @@ async fn create(
         }
 
         let locked = run_while(node, is_wanted, Box::pin(lock_disks(node, &vm_key, backup))).await;
-        let Some((_locks, vm)) = locked.transpose()? else { return Ok(None) };
+        let Some((mut locks, vm)) = locked.transpose()? else { return Ok(None) };
         let handle = node.config.hypervisor.find(vm.meta.uid).await?;
+        if handle.is_none() {
+            locks.exclude_replication().await;
+        }
         let attempt = Attempt {
             node,
             driver: driver(node)?,
@@ -192,7 +195,7 @@ async fn lock_disks(
 ) -> Result<(VolumeLockGuard, Object<Vm>)> {
     loop {
         if let Some((_, volumes)) = read_settled_vm(node, vm_key, backup)? {
-            let locks = node.volume_locks.lock(volumes.clone()).await;
+            let locks = node.volume_locks.lock_beside_replication(volumes.clone()).await;
 
             // The VM may have changed during the wait for the locks.
             if let Some((vm, current_volumes)) = read_settled_vm(node, vm_key, backup)?

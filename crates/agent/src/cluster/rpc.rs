@@ -1,20 +1,23 @@
 //! Agent-to-agent RPC: the first frame on each connection is the request.
 
-pub(crate) mod frame;
+pub mod frame;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use novacron_model::Name;
+use novacron_model::site::report::StreamTarget;
 use serde::{Deserialize, Serialize};
 use tokio::io;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
+use uuid::Uuid;
 
 use crate::compute::access::Duplex;
 use crate::compute::migration_transport::{self, StreamRequest};
 use crate::node::Node;
 use crate::progress::remote;
+use crate::site::streams;
 
 /// Timeout for the caller to send its request.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -28,6 +31,10 @@ pub(crate) enum PeerRequest {
     /// A subscription to the node's task progress.
     #[serde(rename = "board")]
     Progress,
+    /// A worker's connection to a standby at another site.
+    ToSite { site_uid: Uuid, target: StreamTarget },
+    /// Another site's connection to a standby on this node.
+    FromSite { site_uid: Uuid, target: StreamTarget },
 }
 
 pub(crate) async fn handle_connection(node: Arc<Node>, from: Name, connection: Box<dyn Duplex>) {
@@ -68,6 +75,12 @@ async fn serve(node: &Node, from: &Name, mut connection: Box<dyn Duplex>) -> io:
             migration_transport::accept_stream(node, from, request, connection).await?;
         }
         PeerRequest::Progress => remote::stream_progress(node, from, connection).await,
+        PeerRequest::ToSite { site_uid, target } => {
+            streams::relay_to_site(node, from, site_uid, target, connection).await?;
+        }
+        PeerRequest::FromSite { site_uid, target } => {
+            streams::accept_relayed(node, from, site_uid, target, connection).await;
+        }
     }
     Ok(())
 }

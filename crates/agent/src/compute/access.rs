@@ -7,13 +7,14 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures::StreamExt;
+pub use novacron_driver::Duplex;
 use novacron_driver::Handle;
 use novacron_driver::{Agent as GuestAgentCapability, Exec, Serial};
 use novacron_model::compute::driver::Capability;
 use novacron_model::compute::guest_access::{ExecItem, ExecStart, GuestListing};
 use novacron_model::request::{ExecRequest, ExecResult, LogSource};
 use novacron_model::{Error, FileMode, Object, Result, Vm};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::mpsc::Receiver;
 use tokio_util::io::{ReaderStream, StreamReader};
 
@@ -22,11 +23,6 @@ use crate::compute::directories;
 use crate::compute::file_mode::GuestFile;
 use crate::compute::vm::handle_of;
 use crate::storage::pool::ByteStream;
-
-/// A byte stream into a guest.
-pub trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 
 const EXEC_TIMEOUT: Duration = Duration::from_mins(1);
 const PIPE_BYTES: usize = 64 << 10;

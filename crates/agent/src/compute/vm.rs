@@ -6,7 +6,7 @@
 pub(crate) mod actor;
 mod boot_loader;
 pub(crate) mod bridges;
-mod claim;
+pub(crate) mod claim;
 mod container;
 mod cpu;
 pub mod decide;

@@ -53,6 +53,7 @@ impl MetricSource for AgentHandle {
     async fn collect(&self, out: &mut Scrape) {
         write_node(&self.node, out);
         write_pools(&self.node, out);
+        self.node.site_replication.write_metrics(self.node.now(), out);
         vm::write_all(&self.node, out).await;
     }
 }

@@ -41,7 +41,7 @@ pub(crate) async fn volume(
     let staged = async {
         // Wait for the slot first, because the volume lock keeps guests from starting.
         let permit = acquire_permit(node).await?;
-        let _locks = node.volume_locks.lock(vec![volume.meta.uid]).await;
+        let _locks = node.volume_locks.lock_for_reading(vec![volume.meta.uid]).await;
 
         // The volume may have been deleted during the wait, or its VM started.
         let state = node.store.snapshot();

@@ -44,8 +44,8 @@ pub(crate) async fn clone_volume(
     // Nothing may write to the source during the copy. Its lock keeps a guest from starting, and
     // one that still runs is found below. A snapshot cannot change anyway.
     let _locks = match snapshot {
-        None => node.volume_locks.lock(vec![source_uid]).await,
-        Some(_) => Vec::new(),
+        None => Some(node.volume_locks.lock_for_reading(vec![source_uid]).await),
+        Some(_) => None,
     };
     let source = source_of(node, slot.object_key(), source, copying)?;
     if snapshot.is_none() && is_in_use(node, &source).await? {
@@ -135,7 +135,19 @@ async fn copy_driver_state(
     if !is_owned(node, key, to, copy)? {
         return Ok(());
     }
-    node.config.hypervisor.inherit(from.vm_uid, to.vm_uid).await
+    let hypervisor = &node.config.hypervisor;
+    hypervisor.inherit(from.vm_uid, to.vm_uid).await?;
+
+    // Unlike a clone, a test's copy of a standby is the same machine, so it needs the TPM too.
+    let state = node.store.snapshot();
+    let original = object::get::<Vm>(&state, Some(project_of(key)?), from.vm.as_str())?;
+    if original.is_some_and(|vm| vm.status.is_standby())
+        && let Some(driver) = hypervisor.firmware_state()
+        && let Some(archive) = driver.read(from.vm_uid).await?
+    {
+        driver.write(to.vm_uid, &archive).await?;
+    }
+    Ok(())
 }
 
 /// Whether the copy was created with its VM. A copy that was attached later inherits nothing.

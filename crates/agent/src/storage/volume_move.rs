@@ -78,7 +78,7 @@ pub(super) async fn run(
 
     // `copy_to_target` puts the volume's lock here. It is kept across the commit, so that no guest
     // starts on the source meanwhile.
-    let mut locks = VolumeLockGuard::new();
+    let mut locks = VolumeLockGuard::default();
     if mover.last_report().state == MoveState::Copying {
         // The outer error has the caller try again; the inner one aborts the move.
         let decided = match mover.copy_to_target(&mut locks).await? {

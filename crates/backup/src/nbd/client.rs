@@ -25,6 +25,11 @@ use crate::{BlockSink, BlockSource, Error, Result};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
 const STATUS_LENGTH_MAX: u64 = 1 << 30;
+/// A dirty bitmap is read in parts of this size.
+const DIRTY_WINDOW_BYTES: usize = 16 << 30;
+/// With more dirty ranges, those that are at least this close to each other are merged.
+const DIRTY_RANGES_MAX: usize = 4 << 20;
+const DIRTY_GAP_MIN: u64 = 4096;
 
 /// A connection to one export. Concurrent reads are pipelined. Dropping it disconnects.
 pub struct NbdClient {
@@ -103,7 +108,33 @@ impl NbdClient {
         let context = self
             .bitmap_context
             .ok_or_else(|| Error::Invalid("the NBD connection has no dirty bitmap".into()))?;
-        self.select_ranges(context, 0..self.export.size, |flags| flags & STATE_DIRTY != 0).await
+
+        let mut ranges: Vec<Range<u64>> = Vec::new();
+        let mut gap_bytes = DIRTY_GAP_MIN;
+        for start in (0..self.export.size).step_by(DIRTY_WINDOW_BYTES) {
+            let window = start..self.export.size.min(start + DIRTY_WINDOW_BYTES as u64);
+            for range in
+                self.select_ranges(context, window, |flags| flags & STATE_DIRTY != 0).await?
+            {
+                push_merged(&mut ranges, range);
+            }
+
+            // Scattered writes to a large disk could take gigabytes to list. It is safe to list
+            // more than has changed.
+            while ranges.len() > DIRTY_RANGES_MAX {
+                ranges.dedup_by(|next, kept| {
+                    let is_close = next.start - kept.end <= gap_bytes;
+                    if is_close {
+                        kept.end = next.end;
+                    }
+                    is_close
+                });
+                if ranges.len() > DIRTY_RANGES_MAX / 2 {
+                    gap_bytes *= 2;
+                }
+            }
+        }
+        Ok(ranges)
     }
 
     /// The parts of `range` that are neither zeros nor holes. A hole may still hold data.

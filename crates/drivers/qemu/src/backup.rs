@@ -150,19 +150,17 @@ impl Backups for QemuHypervisor {
     async fn export(&self, capture: &Capture) -> Result<Vec<DiskExport>> {
         let mut exports = Vec::new();
         for disk in &capture.disks {
-            let export = match self.open_node(capture.handle.as_ref(), &disk.layers).await? {
-                Some((guest, node)) => {
-                    // A disk that is being filled stops an NBD server that has no export yet.
-                    let lock = self.shared.guest_lock(capture.vm);
-                    let _guard = lock.lock().await;
-                    guest.export_capture(&node, capture.purpose, disk).await?
-                }
-                None => {
-                    let run = self.run_dir(capture.vm);
-                    offline::export(self.qemu_img_binary(), &run, disk).await?
-                }
+            let open = self.open_node(capture.handle.as_ref(), &disk.layers).await?;
+            let Some((guest, node)) = open else {
+                let run = self.run_dir(capture.vm);
+                exports.push(offline::export(self.qemu_img_binary(), &run, disk).await?);
+                continue;
             };
-            exports.push(export);
+
+            // A disk that is being filled stops an NBD server that has no export yet.
+            let lock = self.shared.guest_lock(capture.vm);
+            let _guard = lock.lock().await;
+            exports.push(guest.export_capture(&node, capture.purpose, disk).await?);
         }
         Ok(exports)
     }

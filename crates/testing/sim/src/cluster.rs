@@ -126,6 +126,7 @@ impl SimNode {
             load: Arc::new(self.world.clone()),
             peers: self.options.peers.of(&self.name),
             remote_connector: self.options.remote_connector.clone(),
+            sites: None,
             leasing: None,
             timing: self.options.timing,
         }

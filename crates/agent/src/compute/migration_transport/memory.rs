@@ -64,7 +64,8 @@ pub(crate) fn send_memory(
 ) {
     let sender = GuestSender::start(node, key, migration, handle);
     let send = async move {
-        sender.guard.run(sender.target.task, sender.send_guest(&params, &disks, seeded)).await;
+        Box::pin(sender.guard.run(sender.target.task, sender.send_guest(&params, &disks, seeded)))
+            .await;
     };
     node.spawn(send.in_current_span());
 }

@@ -6,7 +6,9 @@ use std::time::Duration;
 use novacron_base::Backoff;
 use novacron_driver::{Handle, Phase};
 use novacron_model::compute::vm::migration::SWITCH;
-use novacron_model::compute::vm::{CloudInit, Cpu, Ha, LiveChange, Platform, Runtime, VmState};
+use novacron_model::compute::vm::{
+    CloudInit, Cpu, Ha, LiveChange, Platform, Run, Runtime, VmState,
+};
 use novacron_model::task::step;
 use novacron_model::{Code, Error, Name, Object, Result, Vm, key};
 use novacron_store::{CommitError, Key, Precondition, Snapshot, Txn, object, version};
@@ -39,9 +41,9 @@ use crate::cluster::rejoin;
 use crate::cluster::stop_guests;
 use crate::compute::affinity::guest_node_count;
 use crate::node::Node;
-use crate::report;
 use crate::storage::image::replicate;
 use crate::storage::pool::IoRecovery;
+use crate::{report, site};
 
 const BACKOFF_MIN: Duration = Duration::from_millis(200);
 const BACKOFF_MAX: Duration = Duration::from_secs(15);
@@ -231,6 +233,9 @@ impl Actor {
         // While the node starts or stops all its guests in order, this VM may wait for another.
         let predecessor = self.start_order.predecessor(&state, &key, &view);
         view.predecessor = predecessor.as_deref();
+        let may_start = observations.handle().is_none() && vm.spec.run != Run::Stopped;
+        let site_blocker = site::start_blocker(&node, &state, &key, &vm)?.filter(|_| may_start);
+        view.site_blocker = site_blocker.as_deref();
 
         // A step that disrupts the guest waits until its load balancers have drained it.
         if let Some(time) = self.drain.remaining(&state, &key, &view) {
@@ -264,7 +269,8 @@ impl Actor {
                 self.is_claim_due = false;
                 claim::record_after_migration(&node, &state, &key, &vm).await;
             }
-            return Ok(self.next_without_effect(&then, predecessor.is_some(), has_guest));
+            let must_poll = predecessor.is_some() || site_blocker.is_some();
+            return Ok(self.next_without_effect(&then, must_poll, has_guest));
         };
         let context = EffectContext {
             node: &node,
@@ -302,12 +308,12 @@ impl Actor {
         self.next_after_effect(effect, error)
     }
 
-    fn next_without_effect(&self, step: &Step, has_predecessor: bool, has_guest: bool) -> Next {
+    fn next_without_effect(&self, step: &Step, must_poll: bool, has_guest: bool) -> Next {
         // Guests and transfers wake a running actor. Only a change in the store starts a new one.
         let awaits_local_event = has_guest || self.local_state.migration.transferring;
 
         match step {
-            Step::Wait(_) if has_predecessor => Next::Wait(Some(POLL_INTERVAL)),
+            Step::Wait(_) if must_poll => Next::Wait(Some(POLL_INTERVAL)),
             // Keep the progress entry: a later actor continues from it.
             Step::Wait(None) if !awaits_local_event => Next::Exit,
             Step::Wait(time) => Next::Wait(*time),
@@ -513,7 +519,7 @@ impl Actor {
             && tuning::record(node, vm, guest, runtime).await;
     }
 
-    /// The inputs of a decision, without `hold` and `predecessor`, which the caller sets.
+    /// The inputs of a decision, without `hold`, `predecessor` and `site_blocker`, which the caller sets.
     fn view<'a>(
         node: &'a Node,
         uptime: Duration,
@@ -538,6 +544,7 @@ impl Actor {
             nics: &observations.nics,
             hold: None,
             predecessor: None,
+            site_blocker: None,
             lease: observations.lease,
             lease_expired: observations.lease_expired,
             io_recovery: observations.io_recovery,

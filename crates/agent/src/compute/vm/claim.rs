@@ -18,7 +18,7 @@ use crate::storage::pool::Claim;
 const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Records the VM's epoch next to these disks; fails if a later epoch is recorded.
-pub(super) async fn record(
+pub(crate) async fn record(
     node: &Node,
     state: &Snapshot,
     key: &Key,
@@ -53,7 +53,7 @@ pub(super) async fn record_after_migration(
 }
 
 /// Cuts off the VM's earlier guests from its disks, where the storage can do that.
-pub(super) async fn evict_earlier_guests(
+pub(crate) async fn evict_earlier_guests(
     node: &Node,
     state: &Snapshot,
     key: &Key,

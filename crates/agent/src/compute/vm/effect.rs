@@ -73,6 +73,13 @@ async fn perform(context: EffectContext<'_>, effect: &Effect) -> Result<EffectOu
         None => volume_locks.lock(volumes).await,
     };
 
+    // A replication cycle changes the guest's block graph. None begins during a migration.
+    let reads_disks =
+        matches!(effect, Effect::MeasureMigration | Effect::SendGuest | Effect::SendDiskFiles);
+    if reads_disks && context.vm.status.replication.is_some() {
+        volume_locks.interrupt_replication(&volume_uids(context, &context.vm.spec.disks)?).await;
+    }
+
     let result = match effect {
         Effect::Start { paused } => {
             let mode = if *paused { StartMode::Paused } else { StartMode::Running };

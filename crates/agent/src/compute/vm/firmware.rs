@@ -229,6 +229,18 @@ pub(crate) async fn for_export(
     }
 }
 
+/// Gives a stopped VM the state that another site has sent.
+pub(crate) async fn replace(node: &Node, key: &Key, vm: &Object<Vm>, archive: &[u8]) -> Result<()> {
+    let missing = || Error::unsupported("this node's driver has no UEFI variables or TPM");
+    node.config
+        .hypervisor
+        .firmware_state()
+        .ok_or_else(missing)?
+        .write(vm.meta.uid, archive)
+        .await?;
+    Firmware { node, state: &node.store.snapshot(), key, vm }.save().await.map(drop)
+}
+
 fn digest(archive: &[u8]) -> String {
     BASE64.encode(Sha256::digest(archive))
 }

@@ -229,9 +229,9 @@ fn start(view: &View<'_>, mut runtime: Runtime) -> Decision {
     runtime.retry_at = None;
 
     // A hold is a numbered request to keep all guests of the node stopped. `held` records that only
-    // a hold or the start order delays this start, so that the restart policy does not keep the VM
-    // down afterwards.
-    runtime.held = view.hold.is_some() || view.predecessor.is_some();
+    // a hold, another site or the start order delays this start, so that the restart policy does not
+    // keep the VM down afterwards.
+    runtime.held = view.hold.is_some() || view.site_blocker.is_some() || view.predecessor.is_some();
 
     if let Some(node_shutdown) = view.hold {
         // The guest is down as its node has requested, even if its shutdown had failed before.
@@ -239,6 +239,10 @@ fn start(view: &View<'_>, mut runtime: Runtime) -> Decision {
         runtime.failure = None;
         let reason = format!("node \"{}\" has shut its guests down", view.node);
         enter(&mut runtime, VmState::Stopped, Some(reason), now);
+        return Decision { runtime, then: Step::Wait(None) };
+    }
+    if let Some(reason) = view.site_blocker {
+        enter(&mut runtime, VmState::Stopped, Some(reason.to_owned()), now);
         return Decision { runtime, then: Step::Wait(None) };
     }
     if let Some(other) = view.predecessor {

@@ -69,6 +69,7 @@ impl Fixture {
             nics: &self.nics,
             hold: self.hold.as_ref(),
             predecessor: None,
+            site_blocker: None,
             lease: self.lease,
             lease_expired: self.lease_expired,
             io_recovery: self.io_recovery,

@@ -46,6 +46,8 @@ pub struct View<'a> {
     pub hold: Option<&'a Hold>,
     /// The VM that has to start or stop first, while the node starts or stops all its guests.
     pub predecessor: Option<&'a str>,
+    /// Why the VM must not start: it may be running at another site.
+    pub site_blocker: Option<&'a str>,
     pub lease: GuestLease,
     /// The process was killed because the lease expired.
     pub lease_expired: bool,

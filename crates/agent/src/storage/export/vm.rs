@@ -73,7 +73,7 @@ async fn export_bundle(
     let staged = async {
         // Wait for the slot first, because the volume locks keep the guest from starting.
         let permit = acquire_permit(node).await?;
-        let _locks = node.volume_locks.lock(uids.clone()).await;
+        let _locks = node.volume_locks.lock_for_reading(uids.clone()).await;
 
         // The VM may have been started, changed or deleted during the wait.
         let state = node.store.snapshot();

@@ -8,6 +8,7 @@ mod disk_sources;
 mod doctor;
 #[cfg(test)]
 mod monitor;
+#[cfg(test)]
 mod qemu;
 #[cfg(test)]
 mod qemu_devices;

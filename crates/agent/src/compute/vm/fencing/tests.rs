@@ -139,6 +139,7 @@ fn config() -> AgentConfig {
         network: Arc::new(SimulatedNetworks),
         peers: Arc::new(Unused),
         remote_connector: None,
+        sites: None,
         cidata: Arc::new(Unused),
         secrets: Arc::new(Unused),
         clock: Arc::new(FixedClock),
