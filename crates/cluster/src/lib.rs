@@ -40,7 +40,7 @@
 //! A worker's API relays requests with the caller's own credentials (`crates/api/src/relay.rs`).
 //! See `docs/decisions/0016-workers-receive-state-diffs.md`.
 
-mod address;
+pub mod address;
 mod ca_rotation;
 mod check_in;
 pub mod clock;

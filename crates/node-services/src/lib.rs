@@ -2,8 +2,8 @@
 //!
 //! The API reaches the node through [`agents`], [`history`], [`log_ring`], [`measurements`],
 //! [`state_backup`], [`status`] and [`support`]. [`alerts`], [`contact`], [`history`],
-//! [`host_operations`], [`state_backup`], [`trace_export`] and [`validations`] hold the work of
-//! node services. The `novacron` crate constructs them from its settings.
+//! [`host_operations`], [`sites`], [`state_backup`], [`trace_export`] and [`validations`] hold the
+//! work of node services. The `novacron` crate constructs them from its settings.
 
 pub mod agents;
 pub mod alerts;
@@ -12,6 +12,7 @@ pub mod history;
 pub mod host_operations;
 pub mod log_ring;
 pub mod measurements;
+pub mod sites;
 pub mod state_backup;
 pub mod status;
 pub mod support;

@@ -44,6 +44,8 @@ pub struct Config {
     #[serde(default)]
     pub cluster: Cluster,
     #[serde(default)]
+    pub sites: Sites,
+    #[serde(default)]
     pub ha: Ha,
     #[serde(default)]
     pub host: host::Host,
@@ -113,6 +115,20 @@ impl Default for Cluster {
             data_network: None,
             trust_data_network: false,
         }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Deserialize, Serialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct Sites {
+    pub listen: SocketAddr,
+    /// `HOST` or `HOST:PORT`. Default: the source address of the default route.
+    pub advertise: Option<String>,
+}
+
+impl Default for Sites {
+    fn default() -> Self {
+        Self { listen: SocketAddr::from(([0, 0, 0, 0], 7602)), advertise: None }
     }
 }
 

@@ -29,6 +29,7 @@ pub async fn start_agent(
     data: &DataDir,
     deps: AgentDeps,
     remote_connector: Option<Arc<dyn RemoteConnector>>,
+    sites: Option<Arc<dyn novacron_agent::SiteClient>>,
     store: &Arc<dyn Store>,
 ) -> Result<AgentHandle> {
     let mut host = host_facts(Hardware::probe());
@@ -64,6 +65,7 @@ pub async fn start_agent(
         network: Arc::new(network),
         peers: neighbours,
         remote_connector,
+        sites,
         cidata: Arc::new(CidataDisks::new(data.path())),
         secrets,
         clock: Arc::new(clock::HostClocks),

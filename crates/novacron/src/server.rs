@@ -73,6 +73,9 @@ pub struct Args {
     /// Address advertised to other nodes [default: the address of the default route]
     #[arg(long, value_name = "HOST[:PORT]")]
     advertise: Option<String>,
+    /// Listen address for the clusters that this one replicates with [default: 0.0.0.0:7602]
+    #[arg(long, value_name = "ADDRESS:PORT")]
+    site_listen: Option<SocketAddr>,
     /// Join a cluster with a token from `novacron cluster token create`
     #[arg(long, value_name = "TOKEN", conflicts_with = "sim")]
     #[arg(env = "NOVACRON_JOIN_TOKEN", hide_env_values = true)]
@@ -270,7 +273,9 @@ impl Node {
         }
 
         let deps = self.role.agent_deps();
-        let agent = nodes::start_agent(&self.config, &self.data, deps, connector, &store).await?;
+        let sites = crate::services::sites::for_agent(&self.role);
+        let agent =
+            nodes::start_agent(&self.config, &self.data, deps, connector, sites, &store).await?;
         self.role.peer_services().serve_agent(agent.clone());
         Ok(vec![agent])
     }
@@ -305,6 +310,9 @@ fn settings(args: &Args) -> Result<Config> {
     }
     if let Some(listen) = args.cluster_listen {
         config.cluster.listen = listen;
+    }
+    if let Some(listen) = args.site_listen {
+        config.sites.listen = listen;
     }
     config.cluster.advertise = args.advertise.clone().or(config.cluster.advertise);
     config.name = args.name.clone().or(config.name);

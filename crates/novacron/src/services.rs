@@ -7,7 +7,7 @@
 //!   `leader`, `autoscaler`, `removal-monitor` and `announce`.
 //! * `AgentsStarted`: `metrics`, `remote-write` and `alerts`. A replica adds `history-sync`,
 //!   `history-mirror`, `history-backfill`, `models`, `tiering`, `power`, `directory-sync`,
-//!   `host-operations`, `state-backup` and `hypervisors`.
+//!   `host-operations`, `state-backup`, `hypervisors` and `sites`.
 //!
 //! The daemon then serves the API and reports that it is ready.
 //!
@@ -32,6 +32,7 @@ mod metrics;
 mod models;
 mod power;
 mod removal;
+pub mod sites;
 mod state_backup;
 mod store;
 pub mod support;
@@ -89,6 +90,7 @@ const SERVICES: &[(Stage, Constructor)] = &[
     (Stage::AgentsStarted, validations::service),
     (Stage::AgentsStarted, state_backup::service),
     (Stage::AgentsStarted, hypervisors::service),
+    (Stage::AgentsStarted, sites::service),
     (Stage::AgentsStarted, load_balancers::register),
     (Stage::AgentsStarted, backup_metrics::register),
 ];

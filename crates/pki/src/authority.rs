@@ -177,7 +177,7 @@ pub fn parse_certificate(pem: &str) -> Result<CertificateDer<'static>> {
     CertificateDer::from_pem_slice(pem.as_bytes()).map_err(certificate_error)
 }
 
-fn to_pem(certificate: &CertificateDer<'_>) -> String {
+pub(crate) fn to_pem(certificate: &CertificateDer<'_>) -> String {
     let lines: Vec<_> =
         certificate.chunks(PEM_LINE_BYTES).map(|line| STANDARD.encode(line)).collect();
     format!("{PEM_BEGIN}\n{}\n-----END CERTIFICATE-----\n", lines.join("\n"))

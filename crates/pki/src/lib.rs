@@ -12,6 +12,7 @@
 mod authority;
 mod identity;
 mod pinned;
+pub mod site;
 mod trust;
 
 pub use authority::{Authority, Purpose, fingerprint, parse_certificate};
