@@ -23,6 +23,9 @@ const PREREQUISITES: &[(&str, &[&str], (&str, &str))] = &[
     ("backup", &["restore"], ("vm", "create")),
     ("boot-test", &["create"], ("vm", "create")),
     ("dr-plan", &["test", "failover"], ("vm", "create")),
+    // A replication sends the data of VMs to another cluster, and `discard` overwrites it.
+    ("replication", &["create", "update"], ("vm", "export")),
+    ("replication", &["discard"], ("vm", "delete")),
     ("bulk-import", &["start"], ("vm", "create")),
     ("bulk-import", &["delete"], ("vm", "delete")),
     ("backup-policy", &["create", "update", "prune"], ("backup", "delete")),

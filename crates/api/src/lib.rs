@@ -43,6 +43,7 @@ pub mod resource;
 mod rest;
 pub mod route_table;
 pub mod server;
+mod site;
 pub mod state;
 mod storage;
 mod task;

@@ -57,6 +57,7 @@ impl Row {
         match self.id {
             KindId::Token => tokens::create(api, caller, body, claim).await,
             KindId::JoinToken => join_tokens::create_token(api, caller, body, claim).await,
+            KindId::Site => crate::site::create(api, caller, project, body, claim).await,
             KindId::BackupKey => backup::keys::create(api, caller, project, body, claim).await,
             KindId::BackupPolicy => {
                 backup::keys::ensure_default_for_policy(api, caller, project, &body).await?;
@@ -86,9 +87,9 @@ impl Row {
         self.ops.patch(api, caller, target, patch, if_match).await
     }
 
-    /// Whether a creation can be a dry run. Tokens are not created by admission alone.
+    /// Whether a creation can be a dry run. Tokens and sites are not created by admission alone.
     pub fn can_preview_create(&self) -> bool {
-        !matches!(self.id, KindId::Token | KindId::JoinToken)
+        !matches!(self.id, KindId::Token | KindId::JoinToken | KindId::Site)
     }
 
     pub async fn preview_create(

@@ -11,7 +11,7 @@ use novacron_control::identity::user;
 use novacron_control::network::uplink;
 use novacron_control::storage::replication::verbs as replicas;
 use novacron_control::storage::{archive, encryption};
-use novacron_control::{Admitted, Request, rename, task};
+use novacron_control::{Admitted, Request, rename, site, task};
 use novacron_model::AlertRoute;
 use novacron_model::Volume;
 use novacron_model::autoscaling::template::LaunchRequest;
@@ -28,7 +28,7 @@ use novacron_model::storage::archive::{ArchiveRequest, RecallRequest};
 use novacron_model::tenancy::project;
 use novacron_model::{
     Backup, BackupKey, BackupPolicy, Bmc, BulkImport, DrPlan, Error, Kind, KindId, Member, Name,
-    Node, Object, Project, Snapshot, Task, User, Vm, standard_names,
+    Node, Object, Project, Replication, Site, Snapshot, Task, User, Vm, standard_names,
 };
 use novacron_store::object::{self, expect};
 use serde::de::DeserializeOwned;
@@ -190,6 +190,8 @@ enum VerbCommand {
     RecallVolume(RecallRequest),
     Volume(Box<VolumeVerb>),
     RunDrPlan(DrMode, DrRequest),
+    AllowStarts,
+    DiscardWrites,
     UnlockUser,
     TrainModel,
     TestAlertRoute,
@@ -292,6 +294,8 @@ impl VerbCommand {
             (DrPlan::KIND, "failover") => {
                 Ok(Self::RunDrPlan(DrMode::Failover, body::strict(body)?))
             }
+            (Site::KIND, "allow-starts") => Ok(Self::AllowStarts),
+            (Replication::KIND, "discard") => Ok(Self::DiscardWrites),
             (BulkImport::KIND, _) => Ok(Self::Import(ImportVerb::read(verb, body)?)),
             (Task::KIND, "cancel") => Ok(Self::CancelTask),
             (Hypervisor::KIND, "adopt") => Ok(Self::Adopt(body::strict(body)?)),
@@ -425,6 +429,10 @@ impl VerbCommand {
             }
             Self::RunDrPlan(mode, body) => {
                 Ok(dr_plan::start(request, &expect(state, scope, name)?, *mode, *body)?)
+            }
+            Self::AllowStarts => Ok(site::allow_starts(request, &expect(state, scope, name)?)?),
+            Self::DiscardWrites => {
+                Ok(site::replication::discard(request, &expect(state, scope, name)?)?)
             }
             Self::RestoreBackup(body) => {
                 Ok(restore::restore(request, &expect(state, scope, name)?, body)?)

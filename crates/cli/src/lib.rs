@@ -42,6 +42,7 @@ mod resource_kind;
 mod series;
 mod session;
 mod signals;
+mod site;
 mod storage;
 mod sudo;
 mod suggestion;
@@ -150,6 +151,12 @@ pub enum Command {
     /// Test and run disaster recovery plans
     #[command(subcommand)]
     Dr(backup::dr::DrCommand),
+    /// Pair this project with one in another cluster
+    #[command(subcommand)]
+    Site(site::SiteCommand),
+    /// Keep standby copies of VMs at another site
+    #[command(subcommand)]
+    Replication(site::replication::ReplicationCommand),
     /// Manage storage pools for volumes and images
     #[command(subcommand)]
     Pool(Box<storage::pool::PoolCommand>),
@@ -324,6 +331,8 @@ async fn perform_in_session(command: Command, globals: &Globals) -> Result<()> {
         Command::Repository(command) => backup::repository::run(&session, command).await,
         Command::ImportPlan(command) => compute::import_plan::run(&session, *command).await,
         Command::Dr(command) => backup::dr::run(&session, command).await,
+        Command::Site(command) => site::run(&session, command).await,
+        Command::Replication(command) => site::replication::run(&session, command).await,
         Command::Pool(command) => storage::pool::run(&session, *command).await,
         Command::Tiering(command) => storage::tiering::run(&session, command).await,
         Command::Node(command) => cluster::node::run(&session.for_cluster_scope(), command).await,

@@ -49,6 +49,7 @@ impl Resource for Network {
         Column::detail("DNS servers", |network| text(&network.spec.dns_servers)),
         Column::detail("Search domains", |network| text(&network.spec.search_domains)),
         Column::detail("Router", |network| text(&network.spec.router)),
+        Column::detail("Isolated", |network| text(&network.spec.isolated.then_some(true))),
         Column::detail("Gateway", |network| {
             text(&network.status.gateway.as_ref().map(|gateway| &gateway.node))
         }),
@@ -101,6 +102,7 @@ impl Resource for Network {
         spec.set_some(field!(mtu), flags.mtu);
         spec.set_some(field!(vlan), flags.vlan);
         spec.set_if_true(field!(filter), flags.filter);
+        spec.set_if_true(field!(isolated), flags.isolated);
         spec.set_nonempty(field!(guest_addresses), &flags.guest_addresses);
         flags.managed.apply(&mut spec);
         Ok(spec)
@@ -152,6 +154,9 @@ pub struct CreateFlags {
     /// MTU of a managed network [default: what the nodes' links allow, up to 1450]
     #[arg(long, value_name = "BYTES", requires = "subnets")]
     mtu: Option<u32>,
+    /// Keep the guests of a managed network from opening connections to the outside
+    #[arg(long, requires = "subnets")]
+    isolated: bool,
     #[command(flatten)]
     managed: ManagedFlags,
 }

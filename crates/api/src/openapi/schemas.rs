@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 
 use novacron_model::cluster::join_token::NewJoinToken;
 use novacron_model::request::{DraftMeta, NewToken};
+use novacron_model::site::NewSite;
 use novacron_model::tenancy::quota::QuotaResource;
 use novacron_model::tenancy::usage::MeterEntry;
-use novacron_model::{AuditEntry, Event, JoinToken, Kind, Meta, NameRule, Token};
+use novacron_model::{AuditEntry, Event, JoinToken, Kind, Meta, NameRule, Site, Token};
 use serde_json::{Map, Value, json};
 
 use super::operation::{LABEL, holder_pattern};
@@ -73,7 +74,7 @@ pub(crate) fn object_name(kind: &str) -> String {
 pub(crate) fn created_name(kind: &str) -> String {
     let object = object_name(kind);
     match kind {
-        Token::KIND | JoinToken::KIND => format!("New{object}"),
+        Token::KIND | JoinToken::KIND | Site::KIND => format!("New{object}"),
         _ => object,
     }
 }
@@ -97,6 +98,7 @@ fn model_schemas(rows: &[Row]) -> Components {
     collect::<MeterEntry>(&mut found);
     collect::<NewToken>(&mut found);
     collect::<NewJoinToken>(&mut found);
+    collect::<NewSite>(&mut found);
     collect::<Problem>(&mut found);
 
     for operation in registry::all() {

@@ -115,5 +115,5 @@ fn signal(test: &Object<BootTest>) -> String {
 
 fn summary(test: &Object<BootTest>) -> String {
     let time = duration(probe(test).map_or(0, |probe| probe.boot_ms));
-    format!("backup \"{}\" booted: {} after {time}", test.spec.backup, signal(test))
+    format!("backup \"{}\" booted: {} after {time}", text(&test.spec.backup), signal(test))
 }

@@ -28,7 +28,10 @@ impl Resource for DrPlan {
         Column::new("State", |plan| text(&plan.status.state).replace('_', " ")),
         Column::detail("Reason", |plan| text(&plan.status.reason)),
         Column::new("Repository", |plan| text(&plan.spec.repository)),
-        Column::list_only("VMs", |plan| text(&plan.spec.vms.len())),
+        Column::detail("Replication", |plan| text(&plan.spec.replication)),
+        Column::list_only("VMs", |plan| {
+            text(&plan.spec.replication.is_none().then_some(plan.spec.vms.len()))
+        }),
         Column::detail("VMs", |plan| lines(plan.spec.vms.iter().map(|vm| describe_vm(plan, vm)))),
         Column::detail("Networks", |plan| {
             let mappings = plan.spec.networks.iter();
@@ -126,12 +129,18 @@ pub struct PlanFlags {
 pub enum DrCommand {
     #[command(flatten)]
     Standard(StandardCommand<DrPlan>),
-    /// Boot copies of a plan's VMs without NICs, measure the RTO, and delete them
+    /// Boot isolated copies of a plan's VMs, measure the RTO, and delete them
     Test(RunArgs),
-    /// Restore a plan's VMs and start them on their networks
+    /// Restore or take over a plan's VMs, and start them on their networks
     Failover {
         #[command(flatten)]
         args: RunArgs,
+        /// Have a replication's source shut its VMs down and send their last writes
+        #[arg(long)]
+        planned: bool,
+        /// Power off the guests that do not shut down in time, instead of giving up
+        #[arg(long, requires = "planned")]
+        force: bool,
         /// Skip the confirmation prompt
         #[arg(short, long)]
         yes: bool,
@@ -155,20 +164,19 @@ fn past_time(text: &str) -> Result<Time, String> {
 
 pub async fn run(session: &Session, command: DrCommand) -> Result<()> {
     let noun = ResourceKind::new(DrPlan::COLUMNS);
+    let mut body = DrRequest::default();
     let (verb, args) = match command {
         DrCommand::Standard(command) => return command.run(session).await,
         DrCommand::Test(args) => ("test", args),
-        DrCommand::Failover { args, yes } => {
-            let count = session.get(&noun, &args.plan).await?.spec.vms.len();
-            let question = format!(
-                "The original VMs must be off, or both will run. Start {count} here from backups?"
-            );
-            prompt::confirm_on_terminal(&question, yes)?;
+        DrCommand::Failover { args, planned, force, yes } => {
+            let plan = session.get(&noun, &args.plan).await?;
+            prompt::confirm_on_terminal(&failover_question(&plan.spec, planned), yes)?;
+            body = DrRequest { planned, force, ..body };
             ("failover", args)
         }
     };
 
-    let body = DrRequest { before: args.before };
+    body.before = args.before;
     let path = format!("{}/{verb}", noun.path(&session.project, &args.plan));
     let response = session.client.call(ApiRequest::post(path, &body)).await?;
     let Some(id) = response.task.as_ref().filter(|_| !args.wait.no_wait) else {
@@ -186,6 +194,19 @@ pub async fn run(session: &Session, command: DrCommand) -> Result<()> {
     })
 }
 
+fn failover_question(spec: &DrPlanSpec, is_planned: bool) -> String {
+    match spec.replication {
+        Some(_) if is_planned => "Shut the VMs down at the other site, and start them here?".into(),
+        Some(_) => "Writes that the other site has not sent stay there, and its VMs run until it \
+                    hears of this. Take them over?"
+            .into(),
+        None => format!(
+            "The original VMs must be off, or both will run. Start {} here from backups?",
+            spec.vms.len()
+        ),
+    }
+}
+
 fn describe_vm(plan: &Object<DrPlan>, vm: &DrVm) -> String {
     let mut points = plan.status.readiness.iter().flat_map(|readiness| &readiness.vms);
     let taken = points.find(|point| point.vm == vm.name).and_then(|point| point.taken);
@@ -196,13 +217,15 @@ fn describe_vm(plan: &Object<DrPlan>, vm: &DrVm) -> String {
 fn describe_run(run: &DrRun) -> String {
     let took = run.finished.map(|end| format!(", took {}", duration(end.since(run.started))));
     let title = format!("started {}{}", seconds(run.started), took.unwrap_or_default());
-    lines(std::iter::once(title).chain(run.vms.iter().map(describe_entry)))
+    let warning = run.network_error.as_ref().map(|error| format!("without NICs: {error}"));
+    lines(std::iter::once(title).chain(warning).chain(run.vms.iter().map(describe_entry)))
 }
 
 fn describe_entry(vm: &DrRunVm) -> String {
     let state = match (vm.state, vm.up_after_ms, &vm.error) {
         (_, _, Some(error)) => format!("failed: {error}"),
         (_, Some(time), _) => format!("up after {}, data of {}", duration(time), seconds(vm.taken)),
+        (DrVmState::Kept, ..) if vm.uid.is_none() => "left stopped, as at its source".to_owned(),
         (DrVmState::Kept, ..) => "kept from an earlier failover".to_owned(),
         (state, ..) => text(&state),
     };

@@ -183,7 +183,7 @@ pub enum Setting {
     ExcludeDisks,
 }
 
-fn selector_label(text: &str) -> Result<(String, Option<String>), String> {
+pub(crate) fn selector_label(text: &str) -> Result<(String, Option<String>), String> {
     match (text.split_once('='), text.strip_suffix('-')) {
         (Some((key, value)), _) => Ok((key.to_owned(), Some(value.to_owned()))),
         (None, Some(key)) => Ok((key.to_owned(), None)),

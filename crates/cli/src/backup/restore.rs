@@ -65,12 +65,12 @@ pub struct RestoreArgs {
     wait: WaitArgs,
 }
 
-pub(super) fn mapping(text: &str) -> Result<(String, String), String> {
+pub(crate) fn mapping(text: &str) -> Result<(String, String), String> {
     let (from, to) = text.split_once('=').ok_or("write OLD=NEW, with two network names")?;
     Ok((from.to_owned(), to.to_owned()))
 }
 
-pub(super) fn network_mappings(pairs: &[(String, String)]) -> Vec<Partial<NetworkMapping>> {
+pub(crate) fn network_mappings(pairs: &[(String, String)]) -> Vec<Partial<NetworkMapping>> {
     let mappings = pairs.iter().map(|(from, to)| {
         Partial::<NetworkMapping>::new().with(field!(from), from).with(field!(to), to)
     });

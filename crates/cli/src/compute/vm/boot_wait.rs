@@ -39,7 +39,7 @@ impl BootWaitArgs {
         if vm.spec.driver != Driver::Qemu {
             return Ok(());
         }
-        let vm = self.until(session, vm, limit, async |vm| has_agent(vm)).await?;
+        let vm = Box::pin(self.until(session, vm, limit, async |vm| has_agent(vm))).await?;
         let Some(error) = installation_error(&vm) else { return Ok(()) };
         let message = format!("VM \"{name}\" cannot install its guest agent: {error}");
         Err(Failure::unreachable(message).hint(

@@ -1,0 +1,172 @@
+//! `novacron replication …`: keep standby copies of VMs at another site.
+
+use std::collections::BTreeMap;
+
+use clap::{Args, Subcommand};
+use novacron_model::monitoring::query::{QueryResult, Series};
+use novacron_model::site::replication::{ReplicatedVmHealth, ReplicationSpec};
+use novacron_model::{Bytes, Object, Replication, Seconds};
+
+use crate::args::{bandwidth, typed};
+use crate::backup::policy::{interval, selector_label};
+use crate::client::ApiRequest;
+use crate::client::path::query;
+use crate::decode::decode;
+use crate::failure::{Failure, Result};
+use crate::partial::{Partial, field};
+use crate::prompt;
+use crate::resource_kind::ResourceKind;
+use crate::session::Session;
+use crate::table::{Column, lines, seconds, size, text};
+use crate::verbs::{Help, Resource, StandardCommand};
+
+impl Resource for Replication {
+    const HELP: Help = Help {
+        placeholder: "REPLICATION",
+        create: "Replicate the VMs that have some labels to another site",
+        list: "List replications, with this site's role in each",
+        set: "Change a replication, at the site that runs its VMs",
+        delete: "End replications at both sites; the VMs and their copies stay",
+    };
+    const COLUMNS: &'static [Column<Object<Self>>] = &[
+        Column::NAME,
+        Column::new("State", |replication| text(&replication.status.state).replace('_', " ")),
+        Column::detail("Reason", |replication| text(&replication.status.reason)),
+        Column::new("Role", |replication| {
+            text(&replication.status.ownership.as_ref().map(|ownership| ownership.role))
+        }),
+        Column::new("Site", |replication| text(&replication.spec.site)),
+        Column::detail("Epoch", |replication| {
+            text(&replication.status.ownership.as_ref().map(|ownership| ownership.epoch))
+        }),
+        Column::new("Selector", |replication| {
+            let labels =
+                replication.spec.selector.iter().map(|(key, value)| format!("{key}={value}"));
+            labels.collect::<Vec<_>>().join(",")
+        }),
+        Column::new("RPO", |replication| interval(replication.spec.rpo)),
+        Column::detail("Bandwidth", |replication| size(replication.spec.bandwidth)),
+        Column::list_only("VMs", |replication| text(&vms(replication).len())),
+        Column::detail("VMs", |replication| lines(vms(replication).iter().map(describe_vm))),
+        Column::AGE,
+        Column::LABELS,
+        Column::OWNER,
+        Column::UID,
+    ];
+    type Create = CreateFlags;
+    type Set = SettingFlags;
+
+    fn create_spec(flags: &CreateFlags) -> Result<Partial<ReplicationSpec>> {
+        if flags.settings.selector.is_empty() {
+            return Err(Failure::usage("a replication needs --selector KEY=VALUE"));
+        }
+        Ok(Self::set_spec(&flags.settings)?.with(field!(site), &flags.to))
+    }
+
+    fn set_spec(flags: &SettingFlags) -> Result<Partial<ReplicationSpec>> {
+        let selector: BTreeMap<String, Option<String>> = flags.selector.iter().cloned().collect();
+        let mut spec = Partial::<ReplicationSpec>::new();
+        spec.set_nonempty(field!(selector), selector);
+        spec.set_some(field!(rpo), flags.rpo);
+        spec.set_some(field!(bandwidth), flags.bandwidth);
+        if flags.no_bandwidth {
+            spec.clear(field!(bandwidth));
+        }
+        Ok(spec)
+    }
+}
+
+#[derive(Debug, Clone, Args)]
+pub struct CreateFlags {
+    /// Site that gets the standby VMs
+    #[arg(long, value_name = "SITE")]
+    to: String,
+    #[command(flatten)]
+    settings: SettingFlags,
+}
+
+#[derive(Debug, Clone, Args)]
+pub struct SettingFlags {
+    /// Replicate the VMs with this label, or with KEY- drop it; may be repeated
+    #[arg(long, value_name = "KEY=VALUE", value_delimiter = ',', value_parser = selector_label)]
+    selector: Vec<(String, Option<String>)>,
+    /// Greatest age of the standby's data, from 5s to 1d [default: 1m]
+    #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
+    rpo: Option<Seconds>,
+    /// Limit per second for all VMs together, such as 50MiB [default: none]
+    #[arg(long, value_name = "SIZE", value_parser = bandwidth)]
+    bandwidth: Option<Bytes>,
+    /// Remove the bandwidth limit
+    #[arg(long, conflicts_with = "bandwidth")]
+    no_bandwidth: bool,
+}
+
+#[derive(Debug, Clone, Subcommand)]
+pub enum ReplicationCommand {
+    #[command(flatten)]
+    Standard(StandardCommand<Replication>),
+    /// Print the age of the standby's data for each VM
+    Lag {
+        /// Name of the replication
+        #[arg(value_name = "REPLICATION")]
+        name: String,
+    },
+    /// Discard the writes that this site never sent, and make it the standby
+    Discard {
+        /// Name of the replication
+        #[arg(value_name = "REPLICATION")]
+        name: String,
+        /// Skip the confirmation prompt
+        #[arg(short, long)]
+        yes: bool,
+    },
+}
+
+pub async fn run(session: &Session, command: ReplicationCommand) -> Result<()> {
+    let noun = ResourceKind::new(Replication::COLUMNS);
+    match command {
+        ReplicationCommand::Standard(command) => command.run(session).await,
+        ReplicationCommand::Lag { name } => {
+            print_lag(session, &session.get(&noun, &name).await?).await
+        }
+        ReplicationCommand::Discard { name, yes } => {
+            let question = "The other site's data will overwrite the disks here. Discard?";
+            prompt::confirm_on_terminal(question, yes)?;
+
+            let path = format!("{}/discard", noun.path(&session.project, &name));
+            let response = session.client.call(ApiRequest::post_empty(path)).await?;
+            session.report(&format!("this site is the standby of \"{name}\""), &response.value)
+        }
+    }
+}
+
+async fn print_lag(session: &Session, replication: &Object<Replication>) -> Result<()> {
+    // A VM that has just changed its node has two series.
+    let series =
+        format!("novacron_replication_lag_seconds{{replication=\"{}\"}}", replication.name());
+    let expression = format!("min by (vm) ({series})");
+    let project = replication.meta.project.as_ref().map_or("", |project| project.as_str());
+    let parameters = query([("query", expression.as_str()), ("project", project)]);
+    let response = session.client.get(&format!("/v1/metrics/query{parameters}")).await?;
+
+    let result: QueryResult = decode(&response)?;
+    let describe = |vm: &ReplicatedVmHealth| {
+        let own = result.series.iter().find(|series| series.labels.get("vm") == Some(&vm.name));
+        match own.and_then(Series::last_value) {
+            Some(lag) => format!("{}: {lag:.1} s", vm.name),
+            None => format!("{}: not measured yet", vm.name),
+        }
+    };
+    session.report(&lines(vms(replication).iter().map(describe)), &response)
+}
+
+fn vms(replication: &Object<Replication>) -> &[ReplicatedVmHealth] {
+    replication.status.health.as_ref().map_or(&[], |health| &health.vms)
+}
+
+fn describe_vm(vm: &ReplicatedVmHealth) -> String {
+    let state = text(&vm.state).replace('_', " ");
+    let data = vm.captured_at.map(|time| format!(", data of {}", seconds(time)));
+    let reason = vm.reason.as_ref().map(|reason| format!(": {reason}"));
+    format!("{}: {state}{}{}", vm.name, data.unwrap_or_default(), reason.unwrap_or_default())
+}
