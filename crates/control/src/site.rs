@@ -80,6 +80,10 @@ pub fn create(
     let site_key = key::object::<Site>(request.scope::<Site>(), site.name());
     object::put_section(&mut txn, request.state, &site_key, CREDENTIALS, &credentials, Vec::new())?;
     object::put_section(&mut txn, request.state, &site_key, PAIRING, &pairing, Vec::new())?;
+
+    // A new site has taken nothing over.
+    let boots = current_boots(request.state);
+    object::put_section(&mut txn, request.state, &site_key, ADMITTED, &boots, Vec::new())?;
     Ok(Admitted::done(txn))
 }
 
@@ -252,11 +256,13 @@ pub fn admitted_boots(state: &Snapshot, site: &Object<Site>) -> Result<AdmittedB
     Ok(object::section(state, &key_of(state, site)?, ADMITTED)?.unwrap_or_default())
 }
 
+fn current_boots(state: &Snapshot) -> AdmittedBoots {
+    object::iter::<Node>(state, None).filter_map(|node| Some(node.status.report?.boot_id)).collect()
+}
+
 /// Lets every host start the site's replicated VMs until it reboots. See [`AdmittedBoots`].
 pub fn admit_boots(state: &Snapshot, site: &Object<Site>) -> Result<Txn> {
-    let nodes = object::iter::<Node>(state, None);
-    let boots: AdmittedBoots = nodes.filter_map(|node| Some(node.status.report?.boot_id)).collect();
-
+    let boots = current_boots(state);
     let mut txn = Txn::new();
     if boots != admitted_boots(state, site)? {
         let site_key = key_of(state, site)?;

@@ -9,11 +9,11 @@ mod planner;
 use novacron_model::backup::dr_plan::{DrPlanSpec, DrPlanStatus};
 use novacron_model::meta::check_labels;
 use novacron_model::request::{Draft, DraftMeta};
+use novacron_model::site::SiteLink;
 use novacron_model::site::replicated_vm::{self, ReplicatedVmRole, VmReplication};
 use novacron_model::site::replication::{
     ReplicationOwnership, ReplicationRole, ReplicationSpec, ReplicationStatus,
 };
-use novacron_model::site::{SiteLink, SiteState};
 use novacron_model::task::Action;
 use novacron_model::{
     Bytes, DrPlan, Error, Name, Object, Replication, Result, Seconds, Site, Time, Vm, key,
@@ -46,11 +46,6 @@ impl Resource for Replication {
         let scope = request.scope::<Site>();
         let site_name = draft.spec.site.as_str();
         let site = reference::find::<Site>(request.state, &mut txn, scope, site_name, "spec.site")?;
-        if matches!(site.status.state, SiteState::Invited | SiteState::Connecting) {
-            return Err(Error::conflict(format!("site \"{site_name}\" has not answered yet"))
-                .at("spec.site")
-                .hint(format!("see `novacron site show {site_name}`")));
-        }
 
         let ownership = ReplicationOwnership {
             id: (request.fresh_uid)(),
