@@ -51,6 +51,10 @@ pub(crate) async fn volume(
             Some(snapshot_tag(&state, &key, &volume, name)?)
         } else {
             check_unused(node, &volume).await?;
+            if let Some(attachment) = &volume.status.attachment {
+                let vm = object::get(&state, Some(project_of(&key)?), attachment.vm.as_str())?;
+                vm.as_ref().map_or(Ok(()), check_not_standby)?;
+            }
             None
         };
 
@@ -62,6 +66,15 @@ pub(crate) async fn volume(
         staged = staged => staged,
         () = node.shutdown.cancelled() => Err(shutting_down()),
     }
+}
+
+/// A standby's disks may be between two recovery points.
+fn check_not_standby(vm: &Object<Vm>) -> Result<()> {
+    if !vm.status.is_standby() {
+        return Ok(());
+    }
+    Err(Error::conflict(format!("VM \"{}\" is a standby, so its disks are changing", vm.name()))
+        .hint("export it at the site where it runs"))
 }
 
 /// Acquires one of the node's export slots.

@@ -78,6 +78,7 @@ async fn export_bundle(
         // The VM may have been started, changed or deleted during the wait.
         let state = node.store.snapshot();
         let vm = reread(&state, &key, vm)?;
+        super::check_not_standby(&vm)?;
         let exporter = ExportContext { node, state: &state, key: &key, vm: &vm, identity };
         exporter.build_bundle(&uids, snapshot).await.map(|content| hold_permit(permit, content))
     };
