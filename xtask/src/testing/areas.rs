@@ -63,6 +63,12 @@ pub const AREAS: &[Area] = &[
         ..DEFAULTS
     },
     Area {
+        name: "sites",
+        covers: "Replication between two clusters, with failovers, crashes and random steps",
+        packages: &["novacron-replication"],
+        ..DEFAULTS
+    },
+    Area {
         name: "cluster",
         covers: "Raft, membership, workers, partitions, failover, power cuts and power fencing",
         packages: &[

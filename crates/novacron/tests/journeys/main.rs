@@ -24,6 +24,7 @@ mod node;
 mod release;
 mod replication;
 mod san;
+mod sites;
 mod storage;
 mod support;
 mod validation;

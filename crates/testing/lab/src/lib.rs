@@ -23,6 +23,7 @@ mod process;
 pub mod site;
 mod test_host;
 mod vsphere;
+mod wan;
 pub mod writer;
 
 use std::collections::BTreeMap;
@@ -43,6 +44,7 @@ pub use postgres::Postgres;
 pub use process::kill_guests;
 pub use test_host::{RootFs, TestHost, TestHostConfig};
 pub use vsphere::{VsphereGuest, VsphereSimulator};
+pub use wan::Wan;
 
 /// Long enough for a heavily loaded machine.
 const TIMEOUT: Duration = Duration::from_mins(2);

@@ -94,6 +94,11 @@ impl Daemon {
         self
     }
 
+    /// Like [`Self::with_command`], for a daemon that has run before.
+    pub fn set_command(&mut self, program: Command) {
+        self.program = Some(program);
+    }
+
     /// Starts the daemon and waits until it is ready.
     pub fn up(&mut self) {
         self.spawn();

@@ -304,7 +304,8 @@ fn step_for(operation: conflict::Operation) -> Option<Operation> {
         Row::Recall => Operation::Recall,
         Row::RotateKey => Operation::RotateKey,
         // DRBD needs the nested hosts of the `replication` journeys, and the model has one project.
-        Row::MoveReplica | Row::MoveToProject => return None,
+        // The last two need a second cluster, and are steps of `sites::random_sequences`.
+        Row::MoveReplica | Row::MoveToProject | Row::HandOver | Row::UpdateStandby => return None,
     })
 }
 
