@@ -121,7 +121,8 @@ fn volume_that_needs_fencing(
     vm: &Object<Vm>,
     is_fenced: bool,
 ) -> Result<Option<Name>> {
-    if is_fenced || vm.spec.ha != Ha::Restart || !is_live(vm) {
+    let is_written = is_live(vm) || vm.status.is_standby();
+    if is_fenced || vm.spec.ha != Ha::Restart || !is_written {
         return Ok(None);
     }
     san::volume_of_vm(state, vm)
@@ -131,8 +132,9 @@ fn volume_that_needs_fencing(
 /// lease expired or the machine is off.
 fn may_fail_over(vm: &Object<Vm>, is_fenced: bool) -> bool {
     let is_eligible = is_fenced || vm.spec.ha == Ha::Restart;
-    let should_run =
-        vm.meta.deleting.is_none() && vm.spec.run != Run::Stopped && !stays_stopped(vm);
+    // A standby has no guest, but needs a node that receives its changes.
+    let needs_node = (vm.spec.run != Run::Stopped && !stays_stopped(vm)) || vm.status.is_standby();
+    let should_run = vm.meta.deleting.is_none() && needs_node;
     // A migration is rolled back first; see `migration`.
     let is_migrating = vm.status.migration.is_some();
 
