@@ -83,6 +83,7 @@ pub async fn perform(
             let draft = serde_json::json!({"spec": {"initial_node": node}});
             visibility::authorize_create(api, caller, &route_table::row_of(Vm::KIND), &draft)?;
         }
+        VerbCommand::RunDrPlan(DrMode::Failover, _) => authorize_failover(api, caller, target)?,
         VerbCommand::ArchiveVolume(body) => {
             let key = body.key.clone();
             backup::keys::generate_default(api, caller, target.project, key.as_str(), |request| {
@@ -142,6 +143,25 @@ fn authorize_restore(
             authz::require_permission(caller, &granted, permission, scope)?;
         }
     }
+    Ok(())
+}
+
+/// After the failover of a replication, this site sends the VMs that its selector matches.
+fn authorize_failover(api: &Api, caller: &Caller, target: Target<'_>) -> ApiResult<()> {
+    let state = api.store.snapshot();
+    let Some(granted) = authz::caller_permissions(&state, caller) else { return Ok(()) };
+    let project = resource::scope_uid(&state, target.project)?;
+    if expect::<DrPlan>(&state, project, target.name)?.spec.replication.is_none() {
+        return Ok(());
+    }
+
+    let scope = AccessScope::Project(target.project.unwrap_or_default());
+    authz::require_permission(
+        caller,
+        &granted,
+        visibility::permission(Vm::KIND, "export")?,
+        scope,
+    )?;
     Ok(())
 }
 
