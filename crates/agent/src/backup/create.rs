@@ -222,6 +222,9 @@ fn read_settled_vm(
     let vm = object::by_key::<Vm>(&state, vm_key.as_str())?
         .filter(|vm| vm.meta.deleting.is_none() && source_uid == Some(vm.meta.uid))
         .ok_or_else(|| Error::conflict(format!("VM \"{}\" was deleted", backup.spec.vm)))?;
+    if vm.status.is_standby() {
+        return Err(Error::conflict(format!("VM \"{}\" has moved to another site", vm.name())));
+    }
 
     let volumes = machine::volumes(&state, vm_key, &vm.spec.disks)?;
     let may_change_pool = |volume: &Object<Volume>| {

@@ -37,7 +37,7 @@ pub(crate) mod snapshot;
 mod snapshot_disks;
 mod snapshot_memory;
 mod start_order;
-mod stopped;
+pub(crate) mod stopped;
 pub(crate) mod storage_migration;
 mod suspend;
 mod suspend_effects;

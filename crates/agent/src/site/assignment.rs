@@ -11,7 +11,7 @@ use uuid::Uuid;
 use crate::backup::disks::layers_of;
 use crate::cluster::lease::LeaseState;
 use crate::cluster::rejoin;
-use crate::compute::vm::machine;
+use crate::compute::vm::{machine, stopped};
 use crate::node::Node;
 
 pub(super) struct Assignment {
@@ -164,6 +164,9 @@ fn check_can_work(
     let restored = vm.status.runtime.as_ref().map_or(0, |runtime| runtime.done.restore);
     if restored < vm.status.orders.restore {
         return Err(Error::conflict("it is being restored to a snapshot"));
+    }
+    if vm.status.runtime.as_ref().is_some_and(stopped::is_left_by_failed_restore) {
+        return Err(Error::conflict("its restore to a snapshot has failed"));
     }
 
     for AssignedDisk { volume, .. } in disks {

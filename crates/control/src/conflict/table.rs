@@ -224,12 +224,14 @@ impl Operation {
             .waits_for(&[&[Migration, VolumeMove, Search, Backup, VolumeCopy]]),
             Self::MoveReplica => refused_during(&[&[Import, Migration, Search]]),
 
-            // Saved memory is not replicated, so a suspended guest would lose it.
+            // Saved memory is not replicated, so a suspended guest would lose it. A backup or a copy
+            // would hold the last changes back while the guests are down.
             Self::HandOver => refused_during(&[
                 VM_BUSY,
                 WRITING,
+                COPYING,
                 SNAPSHOT_WORK,
-                &[Search, Archive, MemoryTransfer, SavedState],
+                &[Backup, Search, Archive, MemoryTransfer, SavedState],
             ]),
             // Whatever reads a former source's disks must end before they are overwritten.
             Self::UpdateStandby => refused_during(&[

@@ -112,7 +112,7 @@ pub fn restore_failed(view: &View<'_>, runtime: &mut Runtime, error: &Error) {
     enter(runtime, VmState::Failed, Some(error.message.clone()), view.now);
 }
 
-fn is_left_by_failed_restore(runtime: &Runtime) -> bool {
+pub(crate) fn is_left_by_failed_restore(runtime: &Runtime) -> bool {
     let failed = runtime.failure.as_ref().map(|failure| (failure.action, failure.order));
     runtime.state == VmState::Failed
         && runtime.retry_at.is_none()
