@@ -10,7 +10,7 @@
 //! (`docs/decisions/0028-backups-are-served-by-a-process.md`).
 
 pub(crate) mod archive;
-mod bitmaps;
+pub(crate) mod bitmaps;
 pub(crate) mod boot_test;
 mod create;
 mod delete;

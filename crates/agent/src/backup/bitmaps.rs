@@ -16,7 +16,7 @@ use super::disks::SourceDisk;
 use super::engine_error;
 use super::metadata::Metadata;
 
-const PREFIX: &str = "novacron/";
+pub(crate) const PREFIX: &str = "novacron/";
 /// Bitmaps kept per disk for other repositories, including deleted ones.
 const OTHERS_MAX: usize = 7;
 

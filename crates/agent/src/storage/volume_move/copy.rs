@@ -289,7 +289,9 @@ impl Mover<'_> {
         }
 
         let Some(backups) = self.node.config.hypervisor.backups() else { return Ok(()) };
-        if backups.bitmaps(None, source).await?.iter().any(|bitmap| bitmap.consistent) {
+        let bitmaps = backups.bitmaps(None, source).await?;
+        let prefix = crate::backup::bitmaps::PREFIX;
+        if bitmaps.iter().any(|bitmap| bitmap.consistent && bitmap.name.starts_with(prefix)) {
             let reason = "a raw volume cannot store the change tracking of its backups";
             return Err(self.not_moved(reason).hint(
                 "move it while its VM runs, or reset its change tracking \
