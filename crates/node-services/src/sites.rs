@@ -18,7 +18,7 @@ use novacron_cluster::{address, clock};
 use novacron_control::{commit_error, site};
 use novacron_leader::leader_flag;
 use novacron_model::site::SiteGateway;
-use novacron_model::{Error, Name, Object, Result, Site};
+use novacron_model::{Error, Member, Name, Object, Result, Site};
 use novacron_raft::RaftStore;
 use novacron_store::{CommitError, Snapshot, Store, Txn, object};
 use tokio::net::TcpListener;
@@ -103,7 +103,18 @@ impl Sites {
         let failed = |error| Error::unavailable(format!("cannot listen on {listen}: {error}"));
         let socket = TcpListener::bind(listen).await.map_err(failed)?;
         let bound = socket.local_addr().map_err(failed)?;
-        let address = address::advertised(self.advertise.as_deref(), bound)?;
+        let mut address = address::advertised(self.advertise.as_deref(), bound)?;
+
+        // A host without a default route is best reached as its own cluster reaches it.
+        if self.advertise.is_none()
+            && bound.ip().is_unspecified()
+            && address::is_loopback(&address)
+            && let Some(member) =
+                object::get::<Member>(&self.store.snapshot(), None, self.node.as_str())?
+            && let Some((host, _)) = member.spec.address.rsplit_once(':')
+        {
+            address = format!("{host}:{}", bound.port());
+        }
 
         tracing::info!(%bound, address, "listening for other sites");
         let task = tokio::spawn(gateway::run(self.clone(), agent.clone(), socket));

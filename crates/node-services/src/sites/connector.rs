@@ -102,7 +102,9 @@ async fn connect(
 
     // A gateway closes the connection if it has no site for the server name.
     tls.connect(name, socket).await.map_err(|error| match error.kind() {
-        io::ErrorKind::UnexpectedEof => io::Error::other("it does not have this pairing"),
+        io::ErrorKind::UnexpectedEof => {
+            io::Error::other("it has closed the connection, and may not have this pairing")
+        }
         _ => error,
     })
 }

@@ -102,6 +102,11 @@ async fn authenticate(sites: &Sites, site_uid: Uuid, peer: &PeerIdentity<'_>) ->
     let state = sites.store.snapshot();
     let txn = site::authenticate(&state, &find_site(&state, site_uid)?, peer, clock::now())?;
 
+    // The other site must not be able to fill the store's log with changes of its addresses.
+    if txn.is_some() {
+        sleep(POLL_INTERVAL).await;
+    }
+
     // Another cluster may have used the token at the same time.
     if !sites.commit(txn).await? {
         return Err(Error::conflict("the pairing has just changed"));

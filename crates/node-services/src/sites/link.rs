@@ -9,7 +9,7 @@ use novacron_model::site::report::SiteReport;
 use novacron_model::{Error, Object, Result, Site};
 use novacron_store::{Snapshot, Store};
 use tokio::net::TcpStream;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_rustls::client::TlsStream;
 use uuid::Uuid;
 
@@ -17,6 +17,8 @@ use super::protocol::{self, ReportResponse, Request};
 use super::{POLL_INTERVAL, Sites, find_site};
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Limits how often the other site can make this one write to its store.
+const ROUND_TIME_MIN: Duration = Duration::from_millis(250);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// A site is reported as silent after this many failed requests. Each begins with another gateway.
 const FAILURES_MAX: u32 = 3;
@@ -45,6 +47,7 @@ pub(super) async fn run(sites: Arc<Sites>, site_uid: Uuid) {
             continue;
         }
 
+        let next_round_at = Instant::now() + ROUND_TIME_MIN;
         let mut result = link.fetch(&before, &site).await;
         if result.is_ok() {
             result = link.apply(&before).await;
@@ -60,6 +63,7 @@ pub(super) async fn run(sites: Arc<Sites>, site_uid: Uuid) {
             link.is_applied = false;
             sleep(RETRY_DELAY).await;
         }
+        sleep_until(next_round_at).await;
     }
 }
 
