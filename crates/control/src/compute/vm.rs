@@ -302,6 +302,8 @@ pub(crate) fn put_spec(
     mut new: Object<Vm>,
     rows: Option<Vec<crate::index::Row>>,
 ) -> Result<Object<Vm>> {
+    standby::check_journal_name(old, &new)?;
+
     let project = crate::admission::ProjectRef::of(state, old)?;
     new.meta.generation = old.meta.generation + 1;
     crate::admission::rewrite(txn, state, Some(project.uid), old, &new, rows)?;

@@ -26,14 +26,15 @@ pub fn add_disk(
 ) -> Result<Admitted> {
     vm.spec.driver.require(Capability::AttachVolumes)?;
     let txn = conflict::admit_vm(request.state, Operation::AddDisk, vm)?;
-    add_admitted(request, txn, vm, body)
+    add_admitted(request, txn, vm, vm.name(), body)
 }
 
-/// `txn` has the preconditions of the conflict table.
+/// `txn` has the preconditions of the conflict table. The volume is named `PREFIX-DISK`.
 pub(super) fn add_admitted(
     request: &mut Request<'_>,
     mut txn: Txn,
     vm: &Object<Vm>,
+    prefix: &str,
     body: &AddDiskRequest,
 ) -> Result<Admitted> {
     let state = request.state;
@@ -64,7 +65,7 @@ pub(super) fn add_admitted(
     hardware::check(&new.spec).map_err(|error| error.at("name"))?;
     new.spec.disks.pop();
 
-    let created = disks::create_empty(request, &mut txn, &project, vm.name(), &mut disk)
+    let created = disks::create_empty(request, &mut txn, &project, prefix, &mut disk)
         .map_err(at_body_field)?;
     new.spec.disks.push(disk);
     // The new volume is not in `state` yet, so the checks get it as an argument.

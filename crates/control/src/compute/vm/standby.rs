@@ -100,7 +100,29 @@ pub(crate) fn add_standby_disk(
     body: &AddDiskRequest,
 ) -> Result<Txn> {
     let txn = conflict::admit_vm(request.state, Operation::UpdateStandby, vm)?;
-    Ok(add_disk::add_admitted(request, txn, vm, body)?.txn)
+
+    // The volume of an earlier disk of this name is kept.
+    let disk = body.name.as_ref().map_or("", Name::as_str);
+    let mut prefix = vm.name().to_owned();
+    for number in 2.. {
+        let name = format!("{prefix}-{disk}");
+        let taken = object::get::<Volume>(request.state, request.scope::<Volume>(), &name)?;
+        if taken.is_none_or(|volume| volume.meta.deleting.is_some()) {
+            break;
+        }
+        prefix = format!("{}-{number}", vm.name());
+    }
+    Ok(add_disk::add_admitted(request, txn, vm, &prefix, body)?.txn)
+}
+
+/// Keeps the name of a standby's journal from a user's disk, which would be overwritten.
+pub(super) fn check_journal_name(old: &Object<Vm>, new: &Object<Vm>) -> Result<()> {
+    let is_added = old.spec.journal_disk().is_none() && new.spec.journal_disk().is_some();
+    if is_added && old.status.replication.is_some() && !old.status.is_standby() {
+        let message = format!("the disk name \"{JOURNAL_DISK}\" is reserved in a replicated VM");
+        return Err(Error::conflict(message));
+    }
+    Ok(())
 }
 
 pub(crate) fn grow_standby_disk(
