@@ -236,7 +236,9 @@ impl Work<'_> {
 
         while !self.stop.is_cancelled() {
             let result = match (&self.assignment.blocker, self.assignment.section.role) {
-                (Some(blocker), _) => Err(blocker.clone()),
+                (Some(blocker), _) => {
+                    self.release_leftover_capture(&mut source).await.and(Err(blocker.clone()))
+                }
                 (None, ReplicatedVmRole::Source | ReplicatedVmRole::Finishing) => {
                     Box::pin(self.send_changes(&mut source)).await
                 }

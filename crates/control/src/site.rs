@@ -14,6 +14,7 @@ mod standby;
 use novacron_model::cluster::join_string::{JoinString, TokenKind};
 use novacron_model::cluster::member::check_address;
 use novacron_model::request::Draft;
+use novacron_model::site::report::shorten;
 use novacron_model::site::{
     ADDRESSES_MAX, ADMITTED, AdmittedBoots, CREDENTIALS, GATEWAYS, SiteCredentials, SiteGateway,
     SiteLink, SitePairing, SiteSpec, SiteStatus,
@@ -36,6 +37,7 @@ const LINK: &str = "link";
 const TOKEN_LIFETIME: Seconds = Seconds(24 * 3600);
 
 /// The random parts of a new site.
+#[derive(Default)]
 pub struct SiteIdentity {
     /// A self-signed certificate and its key, in PEM.
     pub certificate: String,
@@ -244,12 +246,6 @@ pub fn record_gateway(
     let mut controller = Controller::new(state, site, now)?;
     controller.store(&format!("{GATEWAYS}/{}", gateway.node), Some(gateway), Vec::new())?;
     Ok(controller.finish(&[]))
-}
-
-/// Limits a text from another site, and keeps it on one line.
-fn shorten(text: &str) -> String {
-    const CHARACTERS_MAX: usize = 400;
-    text.chars().filter(|character| !character.is_control()).take(CHARACTERS_MAX).collect()
 }
 
 pub fn admitted_boots(state: &Snapshot, site: &Object<Site>) -> Result<AdmittedBoots> {

@@ -80,7 +80,9 @@ impl Journal {
         id: Uuid,
         initial: Option<ReplicationPoint>,
     ) -> Result<Self> {
-        let header = Header { format: FORMAT, point: initial, ..Header::default() };
+        // It has no archive either. The VM's own firmware state is that of the point.
+        let point = initial.map(|point| ReplicationPoint { firmware: None, ..point });
+        let header = Header { format: FORMAT, point, ..Header::default() };
         let mut journal = Self { disk, id, header, written_end: 0 };
 
         for slot in 0..2 {

@@ -11,6 +11,7 @@ use crate::protocol::{Pass, PassDisk, Position, Status};
 pub struct DiskState {
     pub name: String,
     pub size: u64,
+    pub is_encrypted: bool,
     /// The consistent dirty bitmaps by their pass, each with whether it is known to be empty.
     pub bitmaps: BTreeMap<Uuid, bool>,
 }
@@ -54,7 +55,8 @@ pub fn plan(status: &Status, disks: &[DiskState], firmware: Option<&str>, new_id
     for disk in disks {
         let base = point.filter(|point| disk.bitmaps.contains_key(&point.id));
         let base_size = base.and_then(|point| point.disks.get(&disk.name).copied());
-        pass.disks.push(PassDisk { name: disk.name.clone(), size: disk.size, base_size });
+        let DiskState { size, is_encrypted, .. } = *disk;
+        pass.disks.push(PassDisk { name: disk.name.clone(), size, is_encrypted, base_size });
     }
     Plan::Begin(pass)
 }

@@ -5,6 +5,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use futures::{SinkExt, StreamExt};
 use novacron_driver::Duplex;
 use novacron_model::site::replicated_vm::ReplicationPoint;
+use novacron_model::site::report::shorten;
 use novacron_model::{Error, Result};
 use serde::{Deserialize, Serialize};
 use tokio::io::{ReadHalf, WriteHalf};
@@ -14,6 +15,10 @@ use uuid::Uuid;
 /// The largest archive of UEFI variables and TPM state.
 pub(crate) const FIRMWARE_BYTES_MAX: usize = 4 << 20;
 const FRAME_BYTES_MAX: usize = FIRMWARE_BYTES_MAX + 1;
+
+const DISKS_MAX: usize = 256;
+/// The longest name of a disk, and the length of a digest.
+const TEXT_BYTES_MAX: usize = 64;
 
 const CONTROL: u8 = 0;
 const EXTENTS: u8 = 1;
@@ -38,6 +43,7 @@ pub struct Pass {
 pub struct PassDisk {
     pub name: String,
     pub size: u64,
+    pub is_encrypted: bool,
     /// The disk's size in the base. `None` if it has no bitmap, and is compared by hashes.
     pub base_size: Option<u64>,
 }
@@ -107,6 +113,20 @@ pub(crate) enum Control {
     Failed(Error),
 }
 
+impl Control {
+    /// Disks and digests reach the cluster's store, in the report of a VM.
+    fn is_within_limits(&self) -> bool {
+        let texts: Vec<&String> = match self {
+            Self::Status(Status { point: Some(point), .. }) => {
+                point.disks.keys().chain(&point.firmware).collect()
+            }
+            Self::Begin(pass) => pass.disks.iter().map(|disk| &disk.name).collect(),
+            _ => Vec::new(),
+        };
+        texts.len() <= DISKS_MAX && texts.iter().all(|text| text.len() <= TEXT_BYTES_MAX)
+    }
+}
+
 #[derive(Debug)]
 pub(crate) enum Frame {
     Control(Control),
@@ -147,9 +167,12 @@ impl FrameReader {
 
         match body.split_to(1)[0] {
             CONTROL => match serde_json::from_slice(&body) {
-                Ok(Control::Failed(error)) => Err(error),
+                Ok(Control::Failed(error)) => Err(Error::new(error.code, shorten(&error.message))),
+                Ok(control) if !control.is_within_limits() => {
+                    Err(violation("an oversized message"))
+                }
                 Ok(control) => Ok(Frame::Control(control)),
-                Err(error) => Err(violation(&format!("an unreadable message ({error})"))),
+                Err(error) => Err(violation(&shorten(&format!("an unreadable message ({error})")))),
             },
             EXTENTS => Ok(Frame::Extents(body)),
             HASHES => Ok(Frame::Hashes(body)),

@@ -28,6 +28,8 @@ pub struct ReplicaDisk {
     /// `None` while something else reads the volume. The journal then keeps its changes.
     pub open: Option<Box<dyn OpenDisk>>,
     pub size: u64,
+    /// Both the volume and the journal are encrypted.
+    pub is_encrypted: bool,
 }
 
 /// The copy of one VM. After a failed or cancelled call, it must be closed and opened again.
@@ -67,17 +69,16 @@ impl Replica {
     ) -> Result<Self> {
         let mut journal = Journal::open(journal, journal_id, initial).await?;
 
-        // The point does not cover a disk whose volume was removed or replaced.
+        // A point is whole only with all its disks, on the volumes that it was written to.
         let volumes = disks.iter().map(|(name, disk)| (name.clone(), disk.volume)).collect();
         if journal.header().volumes != volumes {
             let mut header = Header { volumes, staged: None, ..journal.header().clone() };
             let old = &journal.header().volumes;
-            if let Some(point) = &mut header.point {
-                point.disks.retain(|name, _| {
-                    let volume = header.volumes.get(name);
-                    volume.is_some() && (old.is_empty() || volume == old.get(name))
-                });
-            }
+            let is_kept = |name: &String| {
+                let volume = header.volumes.get(name);
+                volume.is_some() && (old.is_empty() || volume == old.get(name))
+            };
+            header.point.take_if(|point| !point.disks.keys().all(is_kept));
             journal.store(header).await?;
         }
         Ok(Self { journal, disks: Disks(disks) })
@@ -187,12 +188,14 @@ impl Replica {
     /// Checks that the standby has the disks of a pass, and can open those that it needs at once.
     fn check_disks(&self, pass: &Pass) -> Result<()> {
         for disk in &pass.disks {
-            if self.disks.0.get(&disk.name).is_none_or(|ours| ours.size < disk.size) {
-                return Err(Error::conflict(format!(
-                    "the standby has not yet added or grown disk \"{}\"",
-                    disk.name
-                )));
+            let name = &disk.name;
+            let Some(ours) = self.disks.0.get(name).filter(|ours| ours.size >= disk.size) else {
+                return Err(Error::conflict(format!("disk \"{name}\" is not yet added or grown")));
+            };
+            if disk.is_encrypted && !ours.is_encrypted {
+                return Err(Error::conflict(format!("disk \"{name}\" would not be encrypted")));
             }
+
             if disk.is_compared() || !is_in_point(self.journal.header(), &disk.name) {
                 self.disks.get(&disk.name)?;
             }

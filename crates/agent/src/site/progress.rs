@@ -34,6 +34,7 @@ pub(super) struct Progress {
     pub held_point: Option<ReplicationPoint>,
     failure: Option<(Instant, Error)>,
     pub transferred_bytes: u64,
+    cycle_duration: Option<Duration>,
 }
 
 impl Progress {
@@ -57,8 +58,9 @@ impl Progress {
             held_point: None,
             failure: None,
             transferred_bytes: earlier.as_ref().map_or(0, |earlier| earlier.transferred_bytes),
+            cycle_duration: None,
         };
-        if section.is_held && is_reported {
+        if section.held && is_reported {
             progress.held_point.clone_from(&progress.point);
         }
 
@@ -81,6 +83,7 @@ impl Progress {
     pub fn complete_cycle(&mut self, point: Option<ReplicationPoint>, captured_at: Instant) {
         self.point = point;
         self.captured_at = Some(captured_at);
+        self.cycle_duration = Some(captured_at.elapsed());
         self.clear_failure();
     }
 
@@ -158,6 +161,9 @@ impl Progress {
         if let Some(lag) = self.lag(now) {
             let tenths = u64::try_from(lag.as_millis() / 100).unwrap_or(u64::MAX);
             out.record("novacron_replication_lag_seconds", labels, float(tenths) / 10.0);
+        }
+        if let Some(duration) = self.cycle_duration {
+            out.record("novacron_replication_cycle_seconds", labels, duration.as_secs_f64());
         }
         if self.transferred_bytes > 0 {
             let bytes = float(self.transferred_bytes);

@@ -61,10 +61,7 @@ struct Cycle<'a> {
 impl Work<'_> {
     /// Runs one cycle, and waits until the next one is due.
     pub(super) async fn send_changes(&self, state: &mut SourceState) -> Result<()> {
-        if !state.is_capture_released {
-            self.release_capture().await?;
-            state.is_capture_released = true;
-        }
+        self.release_leftover_capture(state).await?;
 
         let started_at = Instant::now();
         if !self.run_cycle(state).await? {
@@ -82,6 +79,15 @@ impl Work<'_> {
 
         let interval = Duration::from_secs(section.rpo.0) / CYCLES_PER_RPO;
         self.stop.run_until_cancelled(sleep_until(started_at + interval)).await;
+        Ok(())
+    }
+
+    /// A failed cycle, or one of an earlier daemon, may have left a capture in the guest.
+    pub(super) async fn release_leftover_capture(&self, state: &mut SourceState) -> Result<()> {
+        if !state.is_capture_released {
+            self.release_capture().await?;
+            state.is_capture_released = true;
+        }
         Ok(())
     }
 
@@ -266,7 +272,12 @@ impl Cycle<'_> {
         for (disk, layers) in self.work.assignment.disks.iter().zip(&self.layers) {
             let bitmaps =
                 bitmaps::retain(driver, self.handle.as_ref(), &disk.name, layers, &needed).await?;
-            disks.push(DiskState { name: disk.name.clone(), size: disk.size(), bitmaps });
+            disks.push(DiskState {
+                name: disk.name.clone(),
+                size: disk.size(),
+                is_encrypted: disk.volume.spec.is_encrypted(),
+                bitmaps,
+            });
         }
         Ok(disks)
     }

@@ -49,7 +49,7 @@ impl Work<'_> {
         connection: &mut Option<Receiver>,
     ) -> Result<()> {
         // A test copies the disks once this generation is reported. They stay closed from then on.
-        let is_held = self.assignment.section.is_held;
+        let is_held = self.assignment.section.held;
         let opens_disks = !is_held || !self.channel.progress.lock().is_started;
         let volumes =
             if opens_disks { self.assignment.volume_uids() } else { vec![self.journal()?.uid()] };
@@ -210,7 +210,9 @@ impl Work<'_> {
             for disk in &assignment.disks {
                 let open = if opens_disks { Some(self.open_disk(disk).await?) } else { None };
                 let size = open.as_ref().map_or(disk.size(), |open| open.size());
-                disks.insert(disk.name.clone(), ReplicaDisk { volume: disk.uid(), open, size });
+                let is_encrypted = [disk, journal].iter().all(|own| own.volume.spec.is_encrypted());
+                let replica_disk = ReplicaDisk { volume: disk.uid(), open, size, is_encrypted };
+                disks.insert(disk.name.clone(), replica_disk);
             }
             self.open_disk(journal).await
         };

@@ -36,7 +36,7 @@ super::described_enum! {
         VmDeletion => "VM deletion",
         HypervisorOutage => "hypervisor outage",
         Standby => "standby",
-        StandbyWrites => "standby outside a test",
+        StandbyWrites => "standby that receives changes",
         Handover => "planned failover",
         Divergence => "takeover by another site",
         Migration => "migration",
@@ -189,7 +189,7 @@ fn check_no_standby(_: &Snapshot, vm: &Object<Vm>) -> Result<()> {
 }
 
 fn check_no_standby_writes(state: &Snapshot, vm: &Object<Vm>) -> Result<()> {
-    let is_held = vm.status.replication.as_ref().is_some_and(|section| section.is_held);
+    let is_held = vm.status.replication.as_ref().is_some_and(|section| section.held);
     let has_stopped_writing = is_held && vm.status.current_replication_report().is_some();
     if has_stopped_writing { Ok(()) } else { check_no_standby(state, vm) }
 }

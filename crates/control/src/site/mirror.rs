@@ -8,7 +8,7 @@ use novacron_model::site::replication::{
     Handover, ReplicationOwnership, ReplicationPeer, ReplicationRole as Role, ReplicationSpec,
     VMS_MAX,
 };
-use novacron_model::site::report::{ReportedReplication, ReportedVm, SiteReport};
+use novacron_model::site::report::{ReportedReplication, ReportedVm, SiteReport, shorten};
 use novacron_model::{Code, Error, Level, Name, Object, Replication, Result, Site, Time};
 use novacron_store::{Snapshot, Txn, object};
 use uuid::Uuid;
@@ -16,7 +16,7 @@ use uuid::Uuid;
 use super::definition::Mappings;
 use super::replication::{self, OWNERSHIP, ownership, put_vm_section};
 use super::report::{self, REFUSALS, REPLICATIONS_MAX};
-use super::{PeerIdentity, admit_boots, authenticate, shorten, standby};
+use super::{PeerIdentity, admit_boots, authenticate, standby};
 use crate::admission::{self, rewrite};
 use crate::controller::Controller;
 
@@ -86,8 +86,8 @@ fn next_step(
         let controller = Controller::new(state, replication, now)?;
         let mut mirror = Mirror { controller, replication, ownership };
         match report.replications.iter().find(|peer| peer.id == ownership.id) {
-            Some(peer) => mirror.follow(peer)?,
-            None => mirror.follow_absence(report)?,
+            Some(peer) => mirror.apply_report(peer)?,
+            None => mirror.apply_absence(report)?,
         }
         if let Some(txn) = mirror.controller.finish(&[OWNERSHIP]) {
             return Ok(Some(txn));
@@ -123,7 +123,7 @@ fn create_standby(
         site_uid: site.meta.uid,
         epoch: peer.epoch,
         role: Role::Standby,
-        is_origin: false,
+        origin: false,
         handover: None,
     };
     controller
@@ -143,7 +143,7 @@ struct Mirror<'a> {
 }
 
 impl Mirror<'_> {
-    fn follow(&mut self, peer: &ReportedReplication) -> Result<()> {
+    fn apply_report(&mut self, peer: &ReportedReplication) -> Result<()> {
         let is_source = self.ownership.role == Role::Source;
         let next = if is_source { self.next_for_source(peer) } else { self.next_for_other(peer) };
         if next != *self.ownership {
@@ -167,7 +167,8 @@ impl Mirror<'_> {
 
         // The source has handed over, and the standbys have its last definitions.
         let is_offered = peer.role == Role::Standby && peer.epoch > self.ownership.epoch;
-        if self.ownership.role == Role::Standby && is_offered && peer.vms.is_some() {
+        let is_standby = self.ownership.role == Role::Standby;
+        if is_standby && is_offered && peer.vms.is_some() && self.has_requested_handover(peer)? {
             let epoch = peer.epoch;
             let taken = ReplicationOwnership { epoch, role: Role::Source, handover: None, ..next };
             return self.change_ownership(&taken);
@@ -179,6 +180,21 @@ impl Mirror<'_> {
         });
         let status = ReplicationPeer { role: Some(peer.role), error: None, handover, vm_errors };
         self.controller.store("peer", Some(&status), Vec::new())
+    }
+
+    /// A handover starts guests here, so the other site cannot make one unasked. It may complete one
+    /// after this site has given up.
+    fn has_requested_handover(&self, peer: &ReportedReplication) -> Result<bool> {
+        let Some(plan) = replication::plan_of(self.controller.state, self.replication)? else {
+            return Ok(false);
+        };
+
+        let task = peer.handover.as_ref().map(|handover| handover.task);
+        let given_up = plan
+            .status
+            .last_failover
+            .filter(|run| Some(run.task) == task && run.vms.iter().all(|vm| vm.taken.is_none()));
+        Ok(plan.status.run.into_iter().chain(given_up).any(|run| run.planned))
     }
 
     fn next_for_source(&self, peer: &ReportedReplication) -> ReplicationOwnership {
@@ -217,7 +233,7 @@ impl Mirror<'_> {
 
     /// Whether this source must yield to one with that epoch.
     fn loses_to(&self, epoch: u64) -> bool {
-        epoch > self.ownership.epoch || (epoch == self.ownership.epoch && !self.ownership.is_origin)
+        epoch > self.ownership.epoch || (epoch == self.ownership.epoch && !self.ownership.origin)
     }
 
     fn diverged(&self, epoch: u64) -> ReplicationOwnership {
@@ -242,7 +258,7 @@ impl Mirror<'_> {
         }
     }
 
-    fn follow_absence(&mut self, report: &SiteReport) -> Result<()> {
+    fn apply_absence(&mut self, report: &SiteReport) -> Result<()> {
         let id = self.ownership.id;
         let Some(ended) = report.ended.iter().find(|ended| ended.id == id) else {
             let error = report.refusals.get(&id).map(|error| shorten(error));
@@ -263,6 +279,10 @@ impl Mirror<'_> {
         self.rewrite(&marked)?;
         let site = &self.replication.spec.site;
         let text = format!("site \"{site}\" has deleted replication \"{}\"", marked.name());
+        if is_contested {
+            let text = format!("{text} without knowing of its failover; its VMs may run there too");
+            return self.controller.record_event(Level::Error, "replication.split", text);
+        }
         self.controller.record_event(Level::Warning, "replication.deleting", text)
     }
 
@@ -293,8 +313,8 @@ impl Mirror<'_> {
                 ReplicatedVmRole::Standby | ReplicatedVmRole::Diverged
             );
             let is_orphaned = sources.iter().all(|source| source.id != member.section.vm_id);
-            if is_copy && is_orphaned != member.section.is_orphaned {
-                let section = VmReplication { is_orphaned, ..member.section.clone() };
+            if is_copy && is_orphaned != member.section.orphaned {
+                let section = VmReplication { orphaned: is_orphaned, ..member.section.clone() };
                 let txn = &mut self.controller.txn;
                 put_vm_section(txn, state, replication, member.vm.name(), &section)?;
             }

@@ -52,7 +52,7 @@ impl Resource for Replication {
             site_uid: site.meta.uid,
             epoch: 1,
             role: ReplicationRole::Source,
-            is_origin: true,
+            origin: true,
             handover: None,
         };
         txn.merge(create_with_plan(request, draft, &ownership)?);
@@ -168,7 +168,13 @@ pub(crate) fn take_over(state: &Snapshot, replication: &Object<Replication>) -> 
 
     let mut txn = Txn::new();
     put_ownership(&mut txn, state, replication, &new)?;
-    if let Some(site) = site_of(state, replication)? {
+    let Some(site) = site_of(state, replication)? else { return Ok(txn) };
+
+    // After a cold start, the VMs of the site's other replications must keep waiting.
+    let is_source = |other: &Object<Replication>| {
+        ownership(other).is_ok_and(|ownership| ownership.role == ReplicationRole::Source)
+    };
+    if !of_site(state, &site)?.iter().any(is_source) {
         txn.merge(super::admit_boots(state, &site)?);
     }
     Ok(txn)
@@ -264,7 +270,7 @@ impl ReplicatedVm {
     /// Whether a test or a failover starts it.
     pub fn is_recoverable(&self) -> bool {
         let has_role = self.section.role != ReplicatedVmRole::Ending;
-        has_role && !self.section.is_orphaned && self.vm.meta.deleting.is_none()
+        has_role && !self.section.orphaned && self.vm.meta.deleting.is_none()
     }
 }
 
@@ -296,8 +302,8 @@ pub(super) fn new_section(
         generation: 1,
         rpo: replication.spec.rpo,
         bandwidth: None,
-        is_held: false,
-        is_orphaned: false,
+        held: false,
+        orphaned: false,
         was_running: false,
         stop_task: None,
         failover_point: None,

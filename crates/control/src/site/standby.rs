@@ -113,10 +113,8 @@ fn update_disks(
             return submit(controller, OWNER, |request| vm::add_standby_disk(request, vm, &body));
         };
 
-        // The source has replaced the disk. Its new data must not be stored in plain text.
         if disk.is_encrypted && !own.is_encrypted {
-            let is_replaced = |name: &str| name == disk.name.as_str();
-            return submit(controller, OWNER, |request| vm::drop_disks(request, vm, is_replaced));
+            return Err(newly_encrypted());
         }
         if own.size < disk.size {
             return submit(controller, OWNER, |request| {
@@ -189,9 +187,7 @@ pub(super) fn update_journal(controller: &mut Controller<'_>, vm: &Object<Vm>) -
     };
 
     if is_encrypted && !journal.spec.is_encrypted() {
-        return Err(Error::conflict(
-            "it has gained its first encrypted disk; delete its standby to have it copied again",
-        ));
+        return Err(newly_encrypted());
     }
     if journal.spec.size < size {
         return submit(controller, OWNER, |request| {
@@ -199,6 +195,11 @@ pub(super) fn update_journal(controller: &mut Controller<'_>, vm: &Object<Vm>) -
         });
     }
     Ok(())
+}
+
+/// Encrypted data is never stored in plain text, and only a person may give a recovery point up.
+fn newly_encrypted() -> Error {
+    Error::conflict("a disk is now encrypted; delete the standby VM to have it copied again")
 }
 
 fn journal_size(disk_bytes: u64) -> Bytes {

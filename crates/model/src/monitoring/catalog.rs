@@ -324,6 +324,7 @@ const BACKUPS: &[Metric] = &[
     gauge("novacron_dr_rpo_seconds", PLAN, "Age of the oldest backup that a failover would use."),
     gauge("novacron_dr_rto_seconds", PLAN, "Duration of the last complete test or failover."),
     gauge("novacron_replication_lag_seconds", REPLICATED_VM, "Age of the standby's data."),
+    gauge("novacron_replication_cycle_seconds", REPLICATED_VM, "Duration of the last cycle."),
     counter(
         "novacron_replication_transferred_bytes_total",
         REPLICATED_VM,

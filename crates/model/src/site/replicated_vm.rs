@@ -45,7 +45,7 @@ pub struct VmReplication {
     pub role: ReplicatedVmRole,
     /// The replication's epoch. A standby refuses changes from an older one.
     pub epoch: u64,
-    /// Rises when `role` or `is_held` changes.
+    /// Rises when `role` or `held` changes.
     pub generation: u64,
     /// The replication's RPO.
     pub rpo: Seconds,
@@ -54,10 +54,10 @@ pub struct VmReplication {
     pub bandwidth: Option<Bytes>,
     /// The standby's disks are left unchanged while a test copies them. Changes wait in its journal.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_held: bool,
+    pub held: bool,
     /// The source no longer lists this standby. It is kept, but no failover starts it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_orphaned: bool,
+    pub orphaned: bool,
     /// The guest ran at the source, so a failover starts it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub was_running: bool,
@@ -107,12 +107,12 @@ pub struct ReplicationPoint {
     pub firmware: Option<String>,
 }
 
-/// It is written when something other than the time of the point changes.
+/// What a node reports about a VM's replication. A newer time of the point alone is not written.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct VmReplicationReport {
     /// The generation of the VM's `replication` that the node has acted on.
     pub generation: u64,
-    /// How far it has come.
+    /// The state of the standby's data, or of the role's work.
     pub state: ReplicationProgress,
     /// Why it makes no progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -147,7 +147,7 @@ pub struct ReplicationOwnership {
     /// This site's role.
     pub role: ReplicationRole,
     /// The replication was created here. That decides between two sources with the same epoch.
-    pub is_origin: bool,
+    pub origin: bool,
     /// The planned failover that the other site has requested, until it has taken over or given up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub handover: Option<Handover>,

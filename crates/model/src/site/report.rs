@@ -85,3 +85,9 @@ pub struct StreamTarget {
     /// The source's epoch.
     pub epoch: u64,
 }
+
+/// Limits a text from another site, and keeps it on one line.
+pub fn shorten(text: &str) -> String {
+    const CHARACTERS_MAX: usize = 400;
+    text.chars().filter(|character| !character.is_control()).take(CHARACTERS_MAX).collect()
+}

@@ -116,7 +116,19 @@ async fn a_replaced_volume_of_the_standby_is_copied_again() {
     sites.cycle(Fault::None).await.unwrap();
 
     sites.replace_standby_volume("data");
+    assert_eq!(sites.check().await, None);
     sites.converge().await;
+}
+
+#[tokio::test]
+async fn an_encrypted_disk_is_not_stored_in_plain_text() {
+    let mut sites = Sites::new(8, &[("root", MIB)]);
+    sites.is_encrypted = true;
+    sites.write_random("root", 0, MIB);
+
+    let error = sites.cycle(Fault::None).await.unwrap_err();
+    assert!(error.message.contains("would not be encrypted"), "{error}");
+    assert_eq!(sites.check().await, None);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -49,6 +49,8 @@ pub struct Sites {
     journal: Volume,
     fault: Arc<Mutex<Fault>>,
     pub is_held: bool,
+    /// The source's disks are encrypted. The standby's never are.
+    pub is_encrypted: bool,
 }
 
 impl Sites {
@@ -65,6 +67,7 @@ impl Sites {
             journal: Volume::new(JOURNAL_BYTES, &fault),
             fault,
             is_held: false,
+            is_encrypted: false,
         };
         for (name, size) in disks {
             sites.add_disk(name, *size);
@@ -153,7 +156,12 @@ impl Sites {
             bitmaps.retain(|id, _| needed.contains(id));
             let bitmaps = bitmaps.iter().map(|(id, blocks)| (*id, blocks.is_empty())).collect();
             let size = self.disks[name].len() as u64;
-            disk_states.push(DiskState { name: name.clone(), size, bitmaps });
+            disk_states.push(DiskState {
+                name: name.clone(),
+                size,
+                is_encrypted: self.is_encrypted,
+                bitmaps,
+            });
         }
 
         self.next_id += 1;
@@ -196,7 +204,7 @@ impl Sites {
             let open = (!self.is_held).then(|| Box::new(volume.clone()) as Box<dyn OpenDisk>);
             disks.insert(
                 name.clone(),
-                ReplicaDisk { volume: volume.uid, open, size: volume.size() },
+                ReplicaDisk { volume: volume.uid, open, size: volume.size(), is_encrypted: false },
             );
         }
         Replica::open(Box::new(self.journal.clone()), self.journal.uid, disks, None)

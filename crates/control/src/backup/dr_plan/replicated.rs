@@ -196,7 +196,7 @@ fn copy_standby(controller: &mut Controller<'_>, run: &mut DrRun, position: usiz
     }
 
     // The node reports when it has stopped writing to the disks.
-    let report = standby.status.current_replication_report().filter(|_| section.is_held);
+    let report = standby.status.current_replication_report().filter(|_| section.held);
     let Some(report) = report else { return check_progress(controller, standby) };
 
     let nics = test_networks::nics(controller, run, standby);
@@ -276,7 +276,7 @@ fn check_progress(controller: &Controller<'_>, vm: &Object<Vm>) -> Result<()> {
 
     // A standby that cannot open its journal does not report its present generation.
     let report = match &vm.status.replication {
-        Some(section) if section.is_held => vm.status.replication_report.as_ref(),
+        Some(section) if section.held => vm.status.replication_report.as_ref(),
         Some(section) if section.role == ReplicatedVmRole::Promoting => {
             vm.status.current_replication_report()
         }

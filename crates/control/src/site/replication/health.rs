@@ -55,6 +55,11 @@ impl ReplicationPass<'_> {
             (State::Failed, format!("site \"{site}\" refuses it: {error}"))
         } else if peer.is_some_and(|peer| peer.role == Some(ReplicationRole::Diverged)) {
             (State::Behind, format!("site \"{site}\" has not discarded its unsent writes"))
+        } else if peer.is_some_and(|peer| peer.role == Some(ReplicationRole::Standby))
+            && self.ownership.role == ReplicationRole::Standby
+        {
+            let cause = "the state of one was restored from before a failover";
+            (State::Failed, format!("neither site runs the VMs, because {cause}"))
         } else if let Some(worst) = vms.iter().rev().max_by_key(|vm| vm.state) {
             let reason = worst.reason.as_ref();
             return Ok((worst.state, reason.map(|why| format!("VM \"{}\": {why}", worst.name))));

@@ -65,7 +65,7 @@ impl ReplicationPass<'_> {
             VmRole::Ending => {}
         }
 
-        if new.role != section.role || new.is_held != section.is_held {
+        if new.role != section.role || new.held != section.held {
             new.generation += 1;
         }
         if new != *section {
@@ -114,7 +114,7 @@ impl ReplicationPass<'_> {
     fn update_standby(&self, vm: &Object<Vm>, new: &mut VmReplication) -> Result<()> {
         if self.ownership.role == ReplicationRole::Source || self.is_deleting() {
             new.role = VmRole::Promoting;
-            new.is_held = false;
+            new.held = false;
             return Ok(());
         }
 
@@ -125,7 +125,7 @@ impl ReplicationPass<'_> {
                 && entry.uid.is_none()
         });
         let subject = Subject::vm(self.controller.state, vm)?;
-        new.is_held = awaits_copy || (new.is_held && subject.has_any(&[Activity::VolumeCopy]));
+        new.held = awaits_copy || (new.held && subject.has_any(&[Activity::VolumeCopy]));
         Ok(())
     }
 
@@ -141,15 +141,16 @@ impl ReplicationPass<'_> {
             let point = reported_point(vm).filter(|_| is_done(vm));
             let is_dropped = |disk: &str| match &point {
                 Some(point) => !point.disks.contains_key(disk),
-                None => disk == JOURNAL_DISK,
+                // No guest must boot from an incomplete copy.
+                None => disk == JOURNAL_DISK || is_done(vm),
             };
             self.controller.submit(|request| Ok((vm::drop_disks(request, vm, is_dropped)?, ())))?;
             new.failover_point = point;
         }
 
-        if new.failover_point.is_none() || new.is_orphaned || self.is_deleting() {
+        if new.failover_point.is_none() || new.orphaned || self.is_deleting() {
             new.role = VmRole::Ending;
-            new.is_orphaned = true;
+            new.orphaned = true;
         } else {
             new.role = VmRole::Source;
             definition::record_promotion(&mut self.controller, vm)?;
@@ -161,13 +162,13 @@ impl ReplicationPass<'_> {
         match self.ownership.role {
             ReplicationRole::Source => {
                 new.role = VmRole::Source;
-                new.is_orphaned = false;
+                new.orphaned = false;
                 new.failover_point = None;
             }
             _ if self.is_deleting() => new.role = VmRole::Ending,
             ReplicationRole::Diverged => {}
             // The other site does not have this VM, so nothing replaces its data.
-            ReplicationRole::Standby if new.is_orphaned => new.role = VmRole::Ending,
+            ReplicationRole::Standby if new.orphaned => new.role = VmRole::Ending,
             ReplicationRole::Standby => {
                 let state = self.controller.state;
                 let txn = &mut self.controller.txn;
@@ -214,7 +215,7 @@ impl ReplicationPass<'_> {
         }
 
         // An outdated or incomplete copy must not be selected, and sent to the other site.
-        let is_orphaned = vm.status.replication.as_ref().is_some_and(|section| section.is_orphaned);
+        let is_orphaned = vm.status.replication.as_ref().is_some_and(|section| section.orphaned);
         if is_orphaned && self.replication.meta.deleting.is_none() {
             let mut new = vm.clone();
             new.meta.labels.retain(|label, _| !self.replication.spec.selector.contains_key(label));
