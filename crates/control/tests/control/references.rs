@@ -5,6 +5,7 @@ mod examples;
 
 use novacron_control::identity::token;
 use novacron_control::rename::rename;
+use novacron_control::site;
 use novacron_model::kind::{OnDelete, Reference};
 use novacron_model::request::{Draft, DraftMeta};
 use novacron_model::{self as model, Bytes, KindId, Name, Result, Scope, key};
@@ -15,7 +16,7 @@ use super::backup_fixture::Site;
 use super::fixture::error_text;
 
 /// References that only the server writes. The tests of their kinds cover them.
-const WRITTEN_BY_SERVER: [(KindId, &str); 7] = [
+const WRITTEN_BY_SERVER: [(KindId, &str); 8] = [
     (KindId::Port, "vm"),
     (KindId::Port, "network"),
     (KindId::Port, "security_groups"),
@@ -23,6 +24,7 @@ const WRITTEN_BY_SERVER: [(KindId, &str); 7] = [
     (KindId::Vm, "remote.hypervisor"),
     (KindId::Image, "source.vm.vm"),
     (KindId::BootTest, "plan"),
+    (KindId::DrPlan, "replication"),
 ];
 
 /// Calls a generic method of the world for a kind that is known only at run time.
@@ -33,7 +35,7 @@ macro_rules! with_kind {
             Vm Template Group Profile DeviceClass Hypervisor ScalingGroup Pool Image Volume Snapshot
             TieringPolicy Repository BackupKey Backup BootTest BackupPolicy BackupJob DrPlan Network
             SecurityGroup AddressPool FloatingIp LoadBalancer Organization Project User Role Token
-            Grant Provider BulkImport Uplink
+            Grant Provider BulkImport Uplink Site Replication
         )
     };
     ($kind:expr, $world:expr, $method:ident $arguments:tt; $($name:ident)*) => {
@@ -125,6 +127,10 @@ impl Case {
             let meta = DraftMeta { name: name.to_owned(), ..DraftMeta::default() };
             let draft = Draft { meta, spec: serde_json::from_value(spec).unwrap() };
             world.submit(|request| token::issue(request, draft, name))?;
+        } else if kind == KindId::Site {
+            let meta = DraftMeta { name: name.to_owned(), ..DraftMeta::default() };
+            let draft = Draft { meta, spec: serde_json::from_value(spec).unwrap() };
+            world.submit(|request| site::create(request, draft, &site::SiteIdentity::default()))?;
         } else {
             with_kind!(kind, world, create(name, spec))?;
         }

@@ -1,5 +1,10 @@
 //! Replication between two clusters: tests, failovers, and faults of either site or of their link.
 
 mod application;
+mod clusters;
 mod crashes;
 mod fixture;
+mod model;
+mod pairing;
+mod random_sequences;
+mod storage;

@@ -97,6 +97,10 @@ fn storage(kind: KindId) -> Value {
             "repository": "other", "vms": [{"name": "web"}], "pool": "other",
             "networks": [{"from": "lan", "to": "other"}],
         }]),
+        KindId::Site => {
+            json!([{}, {"pool": "other", "networks": [{"from": "lan", "to": "other"}]}])
+        }
+        KindId::Replication => json!([{"site": "other", "selector": {"app": "shop"}}]),
         _ => Value::Null,
     }
 }

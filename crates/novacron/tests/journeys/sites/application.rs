@@ -36,12 +36,12 @@ fn reported(site: &Site, vm: &str) -> usize {
 }
 
 /// The number of blocks on a VM's disks, which must be the first ones that were written.
-fn stored(disks: [Vec<u8>; 2]) -> usize {
+fn stored(disks: &[Vec<u8>; 2]) -> usize {
     let has_block = |number: usize| {
         let block = disks[number % 2].get(number / 2 * BLOCK_BYTES..).unwrap_or_default();
         block.starts_with(format!("block {number}\n").as_bytes())
     };
-    let count = (0..).take_while(|number| has_block(*number)).count();
+    let count = (0..disks[0].len()).take_while(|number| has_block(*number)).count();
 
     let all = disks.iter().flat_map(|disk| disk.chunks(BLOCK_BYTES));
     assert_eq!(all.filter(|block| block[0] != 0).count(), count, "the blocks have a gap");
@@ -51,7 +51,7 @@ fn stored(disks: [Vec<u8>; 2]) -> usize {
 fn stored_in_guest(site: &Site, vm: &str) -> usize {
     site.sh(vm, "true");
     let read = |device: &str| site.cli(&["exec", vm, "--", "head", "-c", "4194304", device]).stdout;
-    stored([read("/dev/vda"), read("/dev/vdb")])
+    stored(&[read("/dev/vda"), read("/dev/vdb")])
 }
 
 fn identity(site: &Site, vm: &str) -> String {
@@ -136,7 +136,7 @@ fn two_vms_go_through_a_test_a_failover_a_failback_and_the_loss_of_their_site() 
     for (vm, recovered) in VMS.into_iter().zip(recovered) {
         east.vm_until(vm, "a stop", |vm| vm["spec"]["run"] == "stopped");
         let kept =
-            stored(["even", "odd"].map(|disk| volume_content(east, &format!("{vm}-{disk}"))));
+            stored(&["even", "odd"].map(|disk| volume_content(east, &format!("{vm}-{disk}"))));
         assert!(kept >= reported(east, vm) && kept >= recovered, "{vm} has lost its unsent writes");
     }
 

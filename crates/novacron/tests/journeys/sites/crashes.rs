@@ -85,11 +85,7 @@ fn an_interrupted_planned_failover_loses_no_write() {
 
         pair.west.vm_until("db", "a start", |vm| state_of(vm) == "running");
         assert_eq!(guests(&pair.east), 0, "{step} {fault}");
-        assert_eq!(
-            pair.west.recovered("db", boots),
-            pair.east.acknowledged("db"),
-            "{step} {fault}"
-        );
+        pair.west.assert_has_writes_of(&pair.east, "db", boots);
         pair.west.until(&["dr", "show", "shop"], "its end", |plan| plan["status"]["run"].is_null());
         pair.west.wait_until("source", "current");
         pair.east.wait_until("standby", "current");

@@ -1,4 +1,4 @@
-//! Two clusters of one node each, with a link between them that can be cut.
+//! Two clusters, with a link between them that can be cut.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -12,16 +12,20 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::backup::fixture::{MIB, volume_content};
+use crate::cluster::membership::{server, token};
 use crate::support::cluster::curl;
-use crate::support::daemon::{Daemon, FAKETIME, eventually, free_port, novacron};
+use crate::support::daemon::{Daemon, FAKETIME, eventually, free_port, novacron, state_of};
 
 const ROUND_TRIP: Duration = Duration::from_millis(50);
+const SETTINGS: &str = "[network]\nallow_loopback = true\n[metrics]\nscrape_interval = 1\n";
+/// That interval, and as long again for a busy machine.
+const SAMPLE_AGE_MAX: Duration = Duration::from_secs(2);
 /// The writer's records are this far apart, from this offset on.
 pub const RECORD_BYTES: usize = 4096;
 
 const BOOT_MARK: &str = "\nB\n";
 
-/// A cluster of one node. Its daemon sees a boot ID that the test controls.
+/// The first node of a cluster, or a worker. Its daemon sees a boot ID that the test controls.
 pub struct Site {
     pub daemon: Daemon,
     boot_id: PathBuf,
@@ -38,18 +42,25 @@ impl Deref for Site {
 }
 
 impl Site {
-    pub fn start(directory: &Path, name: &str, wan: &Wan) -> Self {
+    fn start(directory: &Path, name: &str, wan: &Wan, more: &[&str]) -> Self {
         let listen = SocketAddr::from(([127, 0, 0, 1], free_port()));
         let advertise = wan.route_to(listen).unwrap();
         let settings = directory.join(format!("{name}.toml"));
         let sites = format!("[sites]\nlisten = \"{listen}\"\nadvertise = \"{advertise}\"\n");
-        fs::write(&settings, format!("[network]\nallow_loopback = true\n{sites}")).unwrap();
+        fs::write(&settings, format!("{SETTINGS}{sites}")).unwrap();
 
-        let args = ["--name", name, "--config", settings.to_str().unwrap()];
-        let daemon = Daemon::stopped(&directory.join(name), &args);
+        let args = [&["--config", settings.to_str().unwrap()], more].concat();
+        let daemon = server(directory, name, &args);
         let mut site = Self { daemon, boot_id: directory.join(format!("{name}.boot")), clock: "" };
         site.boot();
         site
+    }
+
+    pub fn add_worker(&self, name: &str, wan: &Wan) -> Self {
+        let token = token(self, &["--role", "worker"]);
+        let worker = Self::start(self.data().parent().unwrap(), name, wan, &["--join", &token]);
+        self.until(&["node", "show", name], "ready", |node| state_of(node) == "ready");
+        worker
     }
 
     /// Starts the daemon as after a reboot of its host.
@@ -81,6 +92,14 @@ impl Site {
     /// Runs a command line whose arguments have no spaces.
     pub fn line(&self, line: &str) -> String {
         self.run(&line.split(' ').collect::<Vec<_>>())
+    }
+
+    /// Runs a test or a failover, whose guests need not report that they are up.
+    pub fn line_without_boot(&self, line: &str) {
+        let output = self.cli(&line.split_whitespace().collect::<Vec<_>>());
+        let message = String::from_utf8_lossy(&output.stderr);
+        let has_started = output.status.success() || message.contains("no guest agent or login");
+        assert!(has_started, "{message}");
     }
 
     pub fn refuses(&self, code: i32, line: &str) -> String {
@@ -138,16 +157,28 @@ impl Site {
         first_sector().unwrap() as usize * 512 / RECORD_BYTES - 1
     }
 
+    /// Checks that a writer finds every record that it has reported at the other site. It may have
+    /// been powered off before it reported the last one.
+    pub fn assert_has_writes_of(&self, other: &Self, vm: &str, earlier_boots: usize) {
+        let acknowledged = other.acknowledged(vm);
+        let recovered = self.recovered(vm, earlier_boots);
+        assert!(
+            (acknowledged..=acknowledged + 1).contains(&recovered),
+            "{recovered} of {acknowledged}"
+        );
+    }
+
     /// Waits until this standby has everything that the source has written so far.
     pub fn wait_for_point_after_now(&self) {
         let started = Instant::now();
         eventually("a newer point", || {
+            let limit = started.elapsed().saturating_sub(SAMPLE_AGE_MAX).as_secs_f64();
             let ages = self.lags();
-            !ages.is_empty() && ages.iter().all(|age| *age + 0.2 < started.elapsed().as_secs_f64())
+            !ages.is_empty() && ages.iter().all(|age| *age < limit)
         });
     }
 
-    /// The present age of each VM's recovery point, in seconds.
+    /// The age of each VM's recovery point at the last sample, in seconds.
     fn lags(&self) -> Vec<f64> {
         let output = curl(self, "/metrics").output().unwrap().stdout;
         let metrics = String::from_utf8(output).unwrap();
@@ -187,8 +218,8 @@ impl Pair {
     pub fn start() -> Self {
         let directory = tempfile::tempdir().unwrap();
         let wan = Wan::new(ROUND_TRIP);
-        let east = Site::start(directory.path(), "east", &wan);
-        let west = Site::start(directory.path(), "west", &wan);
+        let east = Site::start(directory.path(), "east", &wan, &[]);
+        let west = Site::start(directory.path(), "west", &wan, &[]);
 
         let token = west.line("site token create east");
         east.line(&format!("site add west {}", token.trim()));
@@ -212,10 +243,5 @@ impl Pair {
 /// Fails over without waiting for the guests' agents, which writers lack.
 pub fn fail_over(site: &Site, flags: &str) {
     site.line("dr set shop --boot-timeout 1s");
-    let line = format!("dr failover shop --yes {flags}");
-    let output = site.cli(&line.split_whitespace().collect::<Vec<_>>());
-
-    let message = String::from_utf8_lossy(&output.stderr);
-    let has_started = output.status.success() || message.contains("no guest agent or login prompt");
-    assert!(has_started, "{message}");
+    site.line_without_boot(&format!("dr failover shop --yes {flags}"));
 }

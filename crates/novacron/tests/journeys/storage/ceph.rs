@@ -20,7 +20,7 @@ use crate::support::qmp::Qmp;
 
 const POOL: [&str; 3] = ["pool", "show", "ceph"];
 
-fn add_pool(daemon: &Daemon, ceph: &Ceph) {
+pub fn add_pool(daemon: &Daemon, ceph: &Ceph) {
     let (monitor, key) = (ceph.monitor(), ceph.key_file());
     let access = ["--monitor", &monitor, "--key-file", key.to_str().unwrap()];
     let flags = ["--rbd", Ceph::POOL, "--ceph-user", Ceph::USER, "--tier", "warm"];

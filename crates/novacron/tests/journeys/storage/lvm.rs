@@ -17,7 +17,7 @@ const SET_UP: &str = "
     /lib/systemd/systemd-udevd --daemon
     export TMPDIR=/run/work NOVACRON_ON_TEST_HOST=1
 ";
-const THIN_POOLS: &str = "
+pub const THIN_POOLS: &str = "
     vgcreate vg0 /dev/vda
     lvcreate --type thin-pool --size 400M --name thin vg0
     lvcreate --type thin-pool --size 16M --name tiny vg0

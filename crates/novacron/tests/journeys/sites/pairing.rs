@@ -1,0 +1,129 @@
+//! What a site lets its peer do, and how the trust ends.
+
+use serde_json::Value;
+
+use super::fixture::{Pair, Site, fail_over};
+use crate::backup::boot_tests::names;
+use crate::support::daemon::{free_port, state_of};
+
+fn wait_for_reason(site: &Site, text: &str) {
+    site.until(&["replication", "show", "shop"], text, |replication| {
+        replication["status"]["reason"].as_str().is_some_and(|reason| reason.contains(text))
+    });
+}
+
+fn wait_for_site(site: &Site, name: &str, state: &str) -> Value {
+    site.until(&["site", "show", name], state, |site| state_of(site) == state)
+}
+
+#[test]
+fn a_token_pairs_one_cluster_and_either_side_revokes_it() {
+    let pair = Pair::start();
+    let Pair { east, west, .. } = &pair;
+    let token = west.line("site token create second");
+    assert!(!west.line("site show second -o json").contains(token.trim()));
+    east.line(&format!("site add second {}", token.trim()));
+    wait_for_site(east, "second", "connected");
+    assert!(!east.line("site show second -o json").contains(token.trim()));
+
+    east.cli(&["site", "add", "third", token.trim()]);
+    let refused = wait_for_site(east, "third", "disconnected");
+    assert!(refused["status"]["reason"].to_string().contains("another cluster"), "{refused}");
+    let join_token = west.line("cluster token create --loopback");
+    east.refuses(2, &format!("site add fourth {}", join_token.trim()));
+
+    east.create_writer("db", "");
+    east.line("start db");
+    pair.replicate();
+    west.line("site delete east --yes");
+    wait_for_site(east, "west", "disconnected");
+    east.wait_until("source", "behind");
+    east.wait_for_records("db");
+
+    // The standby keeps what it has, and can still start it.
+    fail_over(west, "");
+    assert!(west.recovered("db", 0) > 0);
+}
+
+#[test]
+fn the_standby_applies_its_quota_and_its_networks_and_takes_no_port() {
+    let pair = Pair::start();
+    let Pair { east, west, .. } = &pair;
+    east.line("network create lan");
+    east.create_writer("db", &format!("--network lan --port {}:22", free_port()));
+    west.line("quota set --hard vms=0");
+    east.line("replication create shop --to west --selector app=shop --rpo 5s");
+    wait_for_reason(east, "\"lan\"");
+
+    west.line("network create recovery");
+    west.line("site set east --network lan=recovery");
+    wait_for_reason(east, "no more than 0 VMs");
+    assert_eq!(names(west, &["list"]), [""; 0]);
+
+    west.line("quota set --hard vms=1");
+    east.wait_until("source", "current");
+    let nic = west.vm("db")["spec"]["nics"][0].clone();
+    assert_eq!(nic["network"], "recovery");
+    assert!(nic["ports"].as_array().is_none_or(Vec::is_empty), "{nic}");
+    assert!(west.refuses(4, "volume export db-root -").contains("is a standby"));
+    let reserved = "set db --add-disk 1MiB --disk-name novacron-journal";
+    assert!(east.refuses(4, reserved).contains("is reserved"));
+
+    // Each site keeps its own choices through a failback, and shares the changes.
+    east.line("set db --memory 96MiB");
+    west.vm_until("db", "more memory", |vm| vm["spec"]["memory"] == 96 << 20);
+    let original = east.vm("db")["spec"]["nics"].clone();
+    fail_over(west, "--planned");
+    east.wait_until("standby", "current");
+    fail_over(east, "--planned");
+    assert_eq!(east.vm("db")["spec"]["nics"], original);
+}
+
+#[test]
+fn a_source_whose_state_is_from_before_a_failover_starts_nothing() {
+    let mut pair = Pair::start();
+    pair.east.create_writer("db", "");
+    pair.east.line("start db");
+    pair.replicate();
+    let file = pair.east.data().with_extension("state");
+    pair.east.line(&format!("state backup {}", file.display()));
+    fail_over(&pair.west, "--planned --force");
+    pair.east.wait_until("standby", "current");
+
+    let boots = pair.east.boots("db");
+    pair.east.daemon.stop();
+    pair.east.line(&format!("state restore {} --replace", file.display()));
+    pair.east.up();
+    pair.east.wait_until("diverged", "diverged");
+    assert_eq!(pair.east.boots("db"), boots);
+
+    pair.east.line("replication discard shop --yes");
+    pair.east.wait_until("standby", "current");
+    pair.west.wait_until("source", "current");
+    fail_over(&pair.east, "--planned --force");
+    pair.east.assert_has_writes_of(&pair.west, "db", boots);
+}
+
+#[test]
+fn a_standby_whose_state_is_from_before_a_failover_keeps_its_newer_data() {
+    let mut pair = Pair::start();
+    pair.east.create_writer("db", "");
+    pair.east.line("start db");
+    pair.replicate();
+    let file = pair.west.data().with_extension("state");
+    pair.west.line(&format!("state backup {}", file.display()));
+    fail_over(&pair.west, "--planned --force");
+    pair.east.wait_until("standby", "current");
+    pair.west.wait_for_records("db");
+
+    // Both sites are standbys then, so a person must choose.
+    pair.west.daemon.lose_power();
+    pair.west.line(&format!("state restore {} --replace", file.display()));
+    pair.west.boot();
+    wait_for_reason(&pair.east, "neither site runs");
+
+    pair.west.line("replication delete shop --yes");
+    assert!(pair.west.records("db-root") >= pair.west.acknowledged("db"));
+    pair.west.line("start db");
+    pair.west.wait_for_records("db");
+}
