@@ -77,23 +77,21 @@ impl<'de> Deserialize<'de> for Name {
     }
 }
 
-/// Serializes an absent name as the empty string, for a field that every response has always had.
-pub(crate) mod or_empty {
+/// Serializes an absent name as a placeholder, for a field in which released clients expect a name.
+pub(crate) mod or_placeholder {
     use serde::{Deserialize, Deserializer, Serializer};
 
     use super::Name;
 
+    const PLACEHOLDER: &str = "novacron-none";
+
     #[expect(clippy::ref_option, reason = "serde passes a reference to the field")]
     pub fn serialize<S: Serializer>(name: &Option<Name>, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(name.as_ref().map_or("", Name::as_str))
+        serializer.serialize_str(name.as_ref().map_or(PLACEHOLDER, Name::as_str))
     }
 
     pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Name>, D::Error> {
-        let text = String::deserialize(from)?;
-        if text.is_empty() {
-            return Ok(None);
-        }
-        Name::deserialize(serde::de::value::StringDeserializer::new(text)).map(Some)
+        Ok(Some(Name::deserialize(from)?).filter(|name| name.as_str() != PLACEHOLDER))
     }
 }
 

@@ -86,14 +86,14 @@ pub struct SiteSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<Secret>,
     /// The other site's gateways as `HOST:PORT`. Defaults to the addresses that it advertises.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default)]
     #[schema(max_items = 16)]
     pub addresses: Vec<String>,
     /// The pool of the standby VMs that the other site sends. Defaults to `default`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pool: Option<Name>,
     /// Maps the networks of the other site to networks here. Others keep their names.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default)]
     #[schema(max_items = 64)]
     pub networks: Vec<NetworkMapping>,
 }

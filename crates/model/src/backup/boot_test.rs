@@ -58,9 +58,9 @@ impl Kind for BootTest {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BootTestSpec {
-    /// The name of the backup to restore and boot. Empty if a DR plan starts a replicated VM.
-    #[serde(with = "crate::name::or_empty")]
-    #[schema(value_type = String, required)]
+    /// The name of the backup to restore and boot; `novacron-none` if a DR plan starts a replicated VM.
+    #[serde(with = "crate::name::or_placeholder")]
+    #[schema(value_type = Name, required)]
     pub backup: Option<Name>,
     /// How long the guest may take to boot, and the VM to find a node. Defaults to 5 minutes.
     #[serde(default = "default_timeout")]

@@ -61,7 +61,7 @@ impl Kind for DrPlan {
             (Some(_), _) => (DrPlanState::FailingOver, None),
             (None, Some(failure)) => (DrPlanState::Failed, Some(failure)),
             _ if readiness.is_some_and(|readiness| readiness.is_source) => {
-                (DrPlanState::Active, None)
+                (DrPlanState::Ready, Some("its VMs run at this site".to_owned()))
             }
             _ if is_failover && spec.replication.is_none() => (DrPlanState::FailedOver, None),
             _ if readiness.is_none() => (DrPlanState::Pending, None),
@@ -88,9 +88,10 @@ const VERBS: &[Verb] = &[
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DrPlanSpec {
-    /// The repository that receives the other cluster's backups. Empty in the plan of a replication.
-    #[serde(with = "crate::name::or_empty")]
-    #[schema(value_type = String, required)]
+    /// The repository that receives the other cluster's backups; `novacron-none` in the plan of a
+    /// replication.
+    #[serde(with = "crate::name::or_placeholder")]
+    #[schema(value_type = Name, required)]
     pub repository: Option<Name>,
     /// The replication that the plan belongs to. Its VMs start in their `restart_order`, and the
     /// plan's `networks` and `pool` take precedence over those of the site.
@@ -203,8 +204,6 @@ pub enum DrPlanState {
     #[default]
     Pending,
     Ready,
-    /// The VMs of the plan's replication run here.
-    Active,
     /// A VM has no recovery point, the RPO target is missed, or the repository cannot be read.
     AtRisk,
     Testing,

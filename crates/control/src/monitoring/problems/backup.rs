@@ -77,7 +77,6 @@ pub(super) fn dr_plan(plan: &Object<DrPlan>) -> Option<Condition> {
         DrPlanState::Failed => Condition::warning(Failed, "has failed"),
         DrPlanState::Pending
         | DrPlanState::Ready
-        | DrPlanState::Active
         | DrPlanState::Testing
         | DrPlanState::FailingOver
         | DrPlanState::FailedOver => return None,
