@@ -232,6 +232,19 @@ resource "novacron_dr_plan" "example" {
   vms        = [{ name = "web", order = 0 }]
 }
 
+resource "novacron_site" "example" {
+  name             = "dr"
+  token_wo         = var.secret
+  token_wo_version = 1
+}
+
+resource "novacron_replication" "example" {
+  name     = "shop"
+  site     = novacron_site.example.name
+  selector = { app = "shop" }
+  rpo      = "15s"
+}
+
 resource "novacron_bulk_import" "example" {
   name       = "wave"
   hypervisor = novacron_hypervisor.example.name

@@ -259,6 +259,20 @@ resource "novacron_dr_plan" "main" {
   vms        = [{ name = "web", order = var.second ? 1 : 0 }]
 }
 
+resource "novacron_site" "main" {
+  name   = "dr"
+  labels = local.labels
+  pool   = var.second ? "default" : null
+}
+
+resource "novacron_replication" "main" {
+  name     = "shop"
+  labels   = local.labels
+  site     = novacron_site.main.name
+  selector = { app = "shop" }
+  rpo      = var.second ? "30s" : "15s"
+}
+
 resource "novacron_bulk_import" "main" {
   name       = "wave"
   labels     = local.labels
