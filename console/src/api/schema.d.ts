@@ -2800,7 +2800,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Restores the VMs under their own names and starts them in the plan's order. */
+        /** Restores or takes over the VMs, and starts them in the plan's order. */
         post: operations["failover_dr_plan"];
         delete?: never;
         options?: never;
@@ -2820,7 +2820,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Boots copies of the VMs without NICs in the plan's order, then deletes them. */
+        /** Boots isolated copies of the VMs in the plan's order, then deletes them. */
         post: operations["test_dr_plan"];
         delete?: never;
         options?: never;
@@ -3446,6 +3446,71 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/projects/{project}/replications": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        /** Lists replications. */
+        get: operations["list_replications"];
+        put?: never;
+        /** Creates a replication. */
+        post: operations["create_replication"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/replications/{name}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        /** Shows one replication. */
+        get: operations["get_replication"];
+        put?: never;
+        post?: never;
+        /** Deletes a replication. */
+        delete: operations["delete_replication"];
+        options?: never;
+        head?: never;
+        /**
+         * Updates a replication.
+         * @description The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.
+         */
+        patch: operations["patch_replication"];
+        trace?: never;
+    };
+    "/v1/projects/{project}/replications/{name}/discard": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Discards the writes that a former source has not sent, and makes it the standby. */
+        post: operations["discard_replication"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/projects/{project}/scaling-groups": {
         parameters: {
             query?: never;
@@ -3697,6 +3762,71 @@ export interface paths {
          * @description The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.
          */
         patch: operations["patch_silence"];
+        trace?: never;
+    };
+    "/v1/projects/{project}/sites": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        /** Lists sites. */
+        get: operations["list_sites"];
+        put?: never;
+        /** Creates a site. */
+        post: operations["create_site"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/sites/{name}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        /** Shows one site. */
+        get: operations["get_site"];
+        put?: never;
+        post?: never;
+        /** Deletes a site. */
+        delete: operations["delete_site"];
+        options?: never;
+        head?: never;
+        /**
+         * Updates a site.
+         * @description The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.
+         */
+        patch: operations["patch_site"];
+        trace?: never;
+    };
+    "/v1/projects/{project}/sites/{name}/allow-starts": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Lets replicated VMs start after a cold start, without the other site's answer. */
+        post: operations["allow_starts_site"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
         trace?: never;
     };
     "/v1/projects/{project}/snapshots": {
@@ -8142,7 +8272,7 @@ export interface components {
             vm_uid: string;
         };
         BootTestSpec: {
-            /** @description The name of the backup to restore and boot. */
+            /** @description The name of the backup to restore and boot; `novacron-none` if a DR plan starts a replicated VM. */
             backup: components["schemas"]["Name"];
             /** @description The DR plan that owns the VM. Set by the server. */
             plan?: components["schemas"]["Name"] | null;
@@ -8150,7 +8280,7 @@ export interface components {
             timeout?: components["schemas"]["Seconds"];
         };
         BootTestSpecInput: {
-            /** @description The name of the backup to restore and boot. */
+            /** @description The name of the backup to restore and boot; `novacron-none` if a DR plan starts a replicated VM. */
             backup: components["schemas"]["Name"];
             /** @description The DR plan that owns the VM. Set by the server. */
             plan?: components["schemas"]["Name"] | null;
@@ -9444,13 +9574,15 @@ export interface components {
             networks?: components["schemas"]["NetworkMapping"][];
             /** @description The pool of all volumes. Defaults to each disk's original pool, or else `default`. */
             pool?: components["schemas"]["Name"] | null;
-            /** @description The repository that receives the other cluster's backups. */
+            /** @description The replication that the plan belongs to. Its VMs start in their `restart_order`, and the plan's `networks` and `pool` take precedence over those of the site. */
+            readonly replication?: components["schemas"]["Name"] | null;
+            /** @description The repository that receives the other cluster's backups; `novacron-none` in the plan of a replication. */
             repository: components["schemas"]["Name"];
             /** @description The plan is at risk when a VM's newest backup is older than this. */
             rpo_target?: components["schemas"]["Seconds"] | null;
             /** @description The time between scans of the repository for new backups. Defaults to 15 minutes. */
             scan_interval?: components["schemas"]["Seconds"];
-            /** @description The VMs to restore, and their start order. */
+            /** @description The VMs to restore, and their start order. Empty in the plan of a replication. */
             vms: components["schemas"]["DrVm"][];
         };
         DrPlanSpecInput: {
@@ -9464,13 +9596,15 @@ export interface components {
             networks?: components["schemas"]["NetworkMapping"][];
             /** @description The pool of all volumes. Defaults to each disk's original pool, or else `default`. */
             pool?: components["schemas"]["Name"] | null;
-            /** @description The repository that receives the other cluster's backups. */
+            /** @description The replication that the plan belongs to. Its VMs start in their `restart_order`, and the plan's `networks` and `pool` take precedence over those of the site. */
+            readonly replication?: components["schemas"]["Name"] | null;
+            /** @description The repository that receives the other cluster's backups; `novacron-none` in the plan of a replication. */
             repository: components["schemas"]["Name"];
             /** @description The plan is at risk when a VM's newest backup is older than this. */
             rpo_target?: components["schemas"]["SecondsInput"] | null;
             /** @description The time between scans of the repository for new backups. Defaults to 15 minutes. */
             scan_interval?: components["schemas"]["SecondsInput"];
-            /** @description The VMs to restore, and their start order. */
+            /** @description The VMs to restore, and their start order. Empty in the plan of a replication. */
             vms: components["schemas"]["DrVm"][];
         };
         DrPlanSpecPatch: {
@@ -9484,13 +9618,15 @@ export interface components {
             networks?: components["schemas"]["NetworkMapping"][] | null;
             /** @description The pool of all volumes. Defaults to each disk's original pool, or else `default`. */
             pool?: components["schemas"]["Name"] | null;
-            /** @description The repository that receives the other cluster's backups. */
+            /** @description The replication that the plan belongs to. Its VMs start in their `restart_order`, and the plan's `networks` and `pool` take precedence over those of the site. */
+            readonly replication?: components["schemas"]["Name"] | null;
+            /** @description The repository that receives the other cluster's backups; `novacron-none` in the plan of a replication. */
             repository?: components["schemas"]["Name"];
             /** @description The plan is at risk when a VM's newest backup is older than this. */
             rpo_target?: components["schemas"]["SecondsInput"] | null;
             /** @description The time between scans of the repository for new backups. Defaults to 15 minutes. */
             scan_interval?: components["schemas"]["SecondsInput"] | null;
-            /** @description The VMs to restore, and their start order. */
+            /** @description The VMs to restore, and their start order. Empty in the plan of a replication. */
             vms?: components["schemas"]["DrVm"][];
         };
         /** @enum {string} */
@@ -9518,8 +9654,12 @@ export interface components {
              * @description The generation of the spec at the start of the last scan.
              */
             generation: number;
+            /** @description The VMs of the plan's replication run here. */
+            is_source?: boolean;
             /** @description The oldest of the VMs' newest backups; its age is the current RPO. Absent while a VM has no backup, or its newest one is dated in the future. */
             recovery_point?: components["schemas"]["Time"] | null;
+            /** @description Why the plan's replication is not current. */
+            replication_error?: string | null;
             /** @description Whether `recovery_point` is older than the plan's `rpo_target`. */
             rpo_missed: boolean;
             /** @description Why the last scan failed. */
@@ -9538,6 +9678,10 @@ export interface components {
         DrRequest: {
             /** @description Use the newest backups taken at or before this time, instead of the newest of all. */
             before?: components["schemas"]["Time"] | null;
+            /** @description With `planned`: power off the guests that do not shut down in time, instead of giving up. */
+            force?: boolean;
+            /** @description For the failover of a replication: the source shuts its guests down and sends their last writes, so that none is lost. */
+            planned?: boolean;
         };
         DrRun: {
             /** @description The run uses the newest backups taken at or before this time. If absent, it uses the newest of all. */
@@ -9546,8 +9690,16 @@ export interface components {
             error?: string | null;
             /** @description When the last VM came up or failed. A test deletes its VMs afterwards. */
             finished?: components["schemas"]["Time"] | null;
+            /** @description It powers off the guests that do not shut down in time. */
+            force?: boolean;
             /** @description Whether the run is a test or a failover. */
             mode: components["schemas"]["DrMode"];
+            /** @description Why the copies of a replication's test have no NICs. */
+            network_error?: string | null;
+            /** @description The isolated networks of a replication's test, each with the network that it stands for. */
+            networks?: components["schemas"]["NetworkMapping"][];
+            /** @description The source of a replication hands its VMs over. */
+            planned?: boolean;
             /** @description When the run started. */
             started: components["schemas"]["Time"];
             /**
@@ -9576,7 +9728,7 @@ export interface components {
             restored_as?: components["schemas"]["Name"] | null;
             /** @description The VM's progress in this run. */
             state: components["schemas"]["DrVmState"];
-            /** @description The instant of the backup. */
+            /** @description The instant of the backup, or of the replicated data. */
             taken?: components["schemas"]["Time"] | null;
             /**
              * Format: uuid
@@ -10350,6 +10502,18 @@ export interface components {
             remaining_seconds: components["schemas"]["Seconds"];
             /** @description The user who has asked for it, or the node that is restarting. */
             requested_by: string;
+        };
+        /** @description The source's part of a planned failover. */
+        Handover: {
+            /** @description Why the source keeps the VMs. */
+            error?: string | null;
+            /** @description Guests that do not shut down in time are powered off. */
+            force: boolean;
+            /**
+             * Format: uuid
+             * @description The failover's task at the standby.
+             */
+            task: string;
         };
         /** @description The virtual hardware part of a spec. The agent records it for a running guest, because the spec can change meanwhile. */
         Hardware: {
@@ -12576,6 +12740,8 @@ export interface components {
             filter?: boolean;
             /** @description Required with `filter`: the only address blocks that guests may use on the bridge. */
             guest_addresses?: string[];
+            /** @description For kind `managed`: guests reach only each other and the networks with the same `router`. */
+            isolated?: boolean;
             /** @description The type of the network. Defaults to `managed` with a subnet, to `bridge` with an uplink, and to `user` otherwise. */
             kind?: components["schemas"]["NetworkKind"];
             /**
@@ -12614,6 +12780,8 @@ export interface components {
             filter?: boolean | null;
             /** @description Required with `filter`: the only address blocks that guests may use on the bridge. */
             guest_addresses?: string[] | null;
+            /** @description For kind `managed`: guests reach only each other and the networks with the same `router`. */
+            isolated?: boolean | null;
             /** @description The type of the network. Defaults to `managed` with a subnet, to `bridge` with an uplink, and to `user` otherwise. */
             kind?: components["schemas"]["NetworkKind"] | null;
             /** @description For kind `managed`: the guests' MTU. Defaults to the largest that the nodes' links allow, up to 1450. */
@@ -12658,6 +12826,15 @@ export interface components {
             secret: string;
             /** @description The join token's settings. */
             spec: components["schemas"]["JoinTokenSpec"];
+        };
+        /** @description A new site, with the token for the other cluster, which is shown only once. */
+        NewSite: {
+            /** @description The site's metadata. */
+            meta: components["schemas"]["Meta"];
+            /** @description The token for the other cluster; absent if this site was created with one. */
+            secret?: string | null;
+            /** @description The site's settings. */
+            spec: components["schemas"]["SiteSpec"];
         };
         /** @description A new token with its secret, which is shown only once. */
         NewToken: {
@@ -14698,6 +14875,120 @@ export interface components {
             /** @description The size of the blocks that differed. The secondary gets them from the primary. */
             mismatched_bytes: components["schemas"]["Bytes"];
         };
+        ReplicatedVmHealth: {
+            /** @description While it is behind: the time of the standby's data. Otherwise the metric `novacron_replication_lag_seconds` has its age. */
+            captured_at?: components["schemas"]["Time"] | null;
+            /** @description The VM's name. */
+            name: string;
+            /** @description Explains the state, if needed. */
+            reason?: string | null;
+            /** @description The state of its replication. */
+            state: components["schemas"]["ReplicationState"];
+        };
+        /** @enum {string} */
+        ReplicatedVmRole: "source" | "finishing" | "standby" | "promoting" | "diverged" | "ending";
+        Replication: {
+            /** @description The object's identity, labels and annotations. */
+            meta: components["schemas"]["Meta"];
+            /** @description The desired state. */
+            spec: components["schemas"]["ReplicationSpec"];
+            /** @description The observed state. */
+            readonly status: components["schemas"]["ReplicationStatus"];
+        };
+        ReplicationDraft: {
+            /** @description The new object's name, labels and annotations. */
+            meta: components["schemas"]["DraftMeta"];
+            /** @description The desired state. */
+            spec: components["schemas"]["ReplicationSpecInput"];
+        };
+        ReplicationHealth: {
+            /** @description Explains that state, if needed. */
+            reason?: string | null;
+            /** @description The worst state of the replication itself and of its VMs. */
+            state: components["schemas"]["ReplicationState"];
+            /** @description The VMs, by name. */
+            vms: components["schemas"]["ReplicatedVmHealth"][];
+        };
+        ReplicationOwnership: {
+            /**
+             * Format: int64
+             * @description Rises with each failover. Of two sources, the one with the higher epoch keeps the VMs.
+             */
+            epoch: number;
+            /** @description The planned failover that the other site has requested, until it has taken over or given up. */
+            handover?: components["schemas"]["Handover"] | null;
+            /**
+             * Format: uuid
+             * @description Identifies the replication at both sites.
+             */
+            id: string;
+            /** @description The replication was created here. That decides between two sources with the same epoch. */
+            origin: boolean;
+            /** @description This site's role. */
+            role: components["schemas"]["ReplicationRole"];
+            /**
+             * Format: uuid
+             * @description The UID of the site.
+             */
+            site_uid: string;
+        };
+        ReplicationPage: {
+            /** @description The entries of this page. */
+            items: components["schemas"]["Replication"][];
+            /** @description Pass as `page_token` for the next page; absent on the last. */
+            next_page_token?: string;
+            /** @description The store's revision that this page shows. */
+            revision: number;
+            /** @description Objects of this page that this version cannot read. */
+            unreadable?: components["schemas"]["Unreadable"][];
+        };
+        ReplicationPatch: {
+            /** @description The changes to labels and annotations. */
+            meta?: {
+                /** @description The entries to set. `null` removes one. */
+                annotations?: {
+                    [key: string]: string | null;
+                } | null;
+                /** @description The entries to set. `null` removes one. */
+                labels?: {
+                    [key: string]: string | null;
+                } | null;
+            };
+            /** @description The changes to the desired state. */
+            spec?: components["schemas"]["ReplicationSpecPatch"];
+        };
+        ReplicationPeer: {
+            /** @description Why it does not have the replication. */
+            error?: string | null;
+            /** @description Its answer to this site's planned failover. */
+            handover?: components["schemas"]["Handover"] | null;
+            /** @description The other site's role; absent if it does not have the replication. */
+            role?: components["schemas"]["ReplicationRole"] | null;
+            /** @description Why the standby cannot create or update a VM, by the VM's name at the source. */
+            vm_errors?: {
+                [key: string]: string;
+            };
+        };
+        /** @description The content of all of a VM's disks at one instant. */
+        ReplicationPoint: {
+            /** @description By the standby's clock, a time at which the source had written nothing newer. */
+            captured_at: components["schemas"]["Time"];
+            /** @description The size of each disk at the source in bytes, by name. */
+            disks: {
+                [key: string]: number;
+            };
+            /** @description The digest of its UEFI variables and TPM state. */
+            firmware?: string | null;
+            /**
+             * Format: uuid
+             * @description The ID of the transfer that completed it.
+             */
+            id: string;
+        };
+        /** @enum {string} */
+        ReplicationProgress: "syncing" | "current" | "behind" | "done";
+        /** @enum {string} */
+        ReplicationRole: "source" | "standby" | "diverged";
         /** @description The settings of a replicated pool. */
         ReplicationSettings: {
             /**
@@ -14733,6 +15024,59 @@ export interface components {
             resync_rate?: components["schemas"]["BytesInput"] | null;
             /** @description The time between two comparisons of a volume's copies. Defaults to 30 days; 0 turns them off. */
             verify_interval?: components["schemas"]["SecondsInput"] | null;
+        };
+        ReplicationSpec: {
+            /** @description The most bytes per second that all its VMs send, after compression. Unlimited by default. */
+            bandwidth?: components["schemas"]["Bytes"] | null;
+            /** @description The recovery point objective: the greatest age of a standby's data, from 5 seconds to a day. Defaults to a minute. */
+            rpo?: components["schemas"]["Seconds"];
+            /** @description The labels of the VMs to replicate; at least one. */
+            selector: {
+                [key: string]: string;
+            };
+            /** @description The other site. */
+            site: components["schemas"]["Name"];
+        };
+        ReplicationSpecInput: {
+            /** @description The most bytes per second that all its VMs send, after compression. Unlimited by default. */
+            bandwidth?: components["schemas"]["BytesInput"] | null;
+            /** @description The recovery point objective: the greatest age of a standby's data, from 5 seconds to a day. Defaults to a minute. */
+            rpo?: components["schemas"]["SecondsInput"];
+            /** @description The labels of the VMs to replicate; at least one. */
+            selector: {
+                [key: string]: string;
+            };
+            /** @description The other site. */
+            site: components["schemas"]["Name"];
+        };
+        ReplicationSpecPatch: {
+            /** @description The most bytes per second that all its VMs send, after compression. Unlimited by default. */
+            bandwidth?: components["schemas"]["BytesInput"] | null;
+            /** @description The recovery point objective: the greatest age of a standby's data, from 5 seconds to a day. Defaults to a minute. */
+            rpo?: components["schemas"]["SecondsInput"] | null;
+            /** @description The labels of the VMs to replicate; at least one. */
+            selector?: {
+                [key: string]: string | null;
+            };
+            /** @description The other site. */
+            site?: components["schemas"]["Name"];
+        };
+        /**
+         * @description The state of a replication or of one of its VMs, from the best to the worst.
+         * @enum {string}
+         */
+        ReplicationState: "current" | "pending" | "syncing" | "behind" | "failed" | "failing_over" | "diverged" | "deleting";
+        ReplicationStatus: {
+            /** @description The state of each VM. */
+            health?: components["schemas"]["ReplicationHealth"] | null;
+            /** @description Which site runs the VMs. */
+            ownership?: components["schemas"]["ReplicationOwnership"] | null;
+            /** @description What the last exchange with the other site has shown. */
+            peer?: components["schemas"]["ReplicationPeer"] | null;
+            /** @description Explains the state, if needed. */
+            reason?: string | null;
+            /** @description The overall state, derived from the other fields. */
+            state?: components["schemas"]["ReplicationState"];
         };
         Repository: {
             /** @description The object's identity, labels and annotations. */
@@ -16147,6 +16491,113 @@ export interface components {
              * @description Number of unresolved alerts that it silences. Derived when read.
              */
             alerts?: number;
+        };
+        Site: {
+            /** @description The object's identity, labels and annotations. */
+            meta: components["schemas"]["Meta"];
+            /** @description The desired state. */
+            spec: components["schemas"]["SiteSpec"];
+            /** @description The observed state. */
+            readonly status: components["schemas"]["SiteStatus"];
+        };
+        SiteDraft: {
+            /** @description The new object's name, labels and annotations. */
+            meta: components["schemas"]["DraftMeta"];
+            /** @description The desired state. */
+            spec: components["schemas"]["SiteSpecInput"];
+        };
+        SiteGateway: {
+            /** @description The address that it advertises; absent if it does not listen. */
+            address?: string | null;
+            /** @description Why it does not listen. */
+            error?: string | null;
+            /** @description The node's name. */
+            node: components["schemas"]["Name"];
+        };
+        SiteLink: {
+            /** @description When the other site began or ceased to answer. */
+            changed_at: components["schemas"]["Time"];
+            /** @description Why it does not answer. */
+            error?: string | null;
+        };
+        SitePage: {
+            /** @description The entries of this page. */
+            items: components["schemas"]["Site"][];
+            /** @description Pass as `page_token` for the next page; absent on the last. */
+            next_page_token?: string;
+            /** @description The store's revision that this page shows. */
+            revision: number;
+            /** @description Objects of this page that this version cannot read. */
+            unreadable?: components["schemas"]["Unreadable"][];
+        };
+        SitePairing: {
+            /** @description When the site is deleted, unless its token is used. */
+            expires_at?: components["schemas"]["Time"] | null;
+            /** @description The SHA-256 of the certificate that this side presents, in hexadecimal. */
+            fingerprint: string;
+            /** @description The addresses that the other site advertises. */
+            peer_addresses?: string[];
+            /** @description That of the other site's certificate; absent until the token is used. */
+            peer_fingerprint?: string | null;
+        };
+        SitePatch: {
+            /** @description The changes to labels and annotations. */
+            meta?: {
+                /** @description The entries to set. `null` removes one. */
+                annotations?: {
+                    [key: string]: string | null;
+                } | null;
+                /** @description The entries to set. `null` removes one. */
+                labels?: {
+                    [key: string]: string | null;
+                } | null;
+            };
+            /** @description The changes to the desired state. */
+            spec?: components["schemas"]["SiteSpecPatch"];
+        };
+        SiteSpec: {
+            /** @description The other site's gateways as `HOST:PORT`. Defaults to the addresses that it advertises. */
+            addresses?: string[];
+            /** @description Maps the networks of the other site to networks here. Others keep their names. */
+            networks?: components["schemas"]["NetworkMapping"][];
+            /** @description The pool of the standby VMs that the other site sends. Defaults to `default`. */
+            pool?: components["schemas"]["Name"] | null;
+            /** @description The token that the other cluster has created. Without one, the response to the creation has a token for the other cluster, which can be used once and for 24 hours. */
+            token?: components["schemas"]["Secret"] | null;
+        };
+        SiteSpecInput: {
+            /** @description The other site's gateways as `HOST:PORT`. Defaults to the addresses that it advertises. */
+            addresses?: string[];
+            /** @description Maps the networks of the other site to networks here. Others keep their names. */
+            networks?: components["schemas"]["NetworkMapping"][];
+            /** @description The pool of the standby VMs that the other site sends. Defaults to `default`. */
+            pool?: components["schemas"]["Name"] | null;
+            /** @description The token that the other cluster has created. Without one, the response to the creation has a token for the other cluster, which can be used once and for 24 hours. */
+            token?: components["schemas"]["Secret"] | null;
+        };
+        SiteSpecPatch: {
+            /** @description The other site's gateways as `HOST:PORT`. Defaults to the addresses that it advertises. */
+            addresses?: string[] | null;
+            /** @description Maps the networks of the other site to networks here. Others keep their names. */
+            networks?: components["schemas"]["NetworkMapping"][] | null;
+            /** @description The pool of the standby VMs that the other site sends. Defaults to `default`. */
+            pool?: components["schemas"]["Name"] | null;
+            /** @description The token that the other cluster has created. Without one, the response to the creation has a token for the other cluster, which can be used once and for 24 hours. */
+            token?: components["schemas"]["Secret"] | null;
+        };
+        /** @enum {string} */
+        SiteState: "invited" | "connecting" | "connected" | "disconnected";
+        SiteStatus: {
+            /** @description The nodes that accept the other site's connections. */
+            gateways?: components["schemas"]["SiteGateway"][];
+            /** @description Whether the other site answers. */
+            link?: components["schemas"]["SiteLink"] | null;
+            /** @description Whom the site trusts. */
+            pairing?: components["schemas"]["SitePairing"] | null;
+            /** @description Why the other site cannot be reached, or why a gateway does not listen. */
+            reason?: string | null;
+            /** @description The overall state, derived from the other fields. */
+            state?: components["schemas"]["SiteState"];
         };
         Snapshot: {
             /** @description The object's identity, labels and annotations. */
@@ -17748,6 +18199,70 @@ export interface components {
             /** @description The changes to the desired state. */
             spec?: components["schemas"]["VmSpecPatch"];
         };
+        VmReplication: {
+            /** @description The share of the replication's bandwidth that the VMs on this VM's node have together. */
+            bandwidth?: components["schemas"]["Bytes"] | null;
+            /**
+             * Format: int64
+             * @description The replication's epoch. A standby refuses changes from an older one.
+             */
+            epoch: number;
+            /** @description What the disks held at the last failover. */
+            failover_point?: components["schemas"]["ReplicationPoint"] | null;
+            /**
+             * Format: int64
+             * @description Rises when `role` or `held` changes.
+             */
+            generation: number;
+            /** @description The standby's disks are left unchanged while a test copies them. Changes wait in its journal. */
+            held?: boolean;
+            /** @description The source no longer lists this standby. It is kept, but no failover starts it. */
+            orphaned?: boolean;
+            /** @description The replication's name. */
+            replication: components["schemas"]["Name"];
+            /**
+             * Format: uuid
+             * @description The replication's ID at both sites.
+             */
+            replication_id: string;
+            /** @description What the VM's node does with it. */
+            role: components["schemas"]["ReplicatedVmRole"];
+            /** @description The replication's RPO. */
+            rpo: components["schemas"]["Seconds"];
+            /** @description The other site's name. */
+            site: components["schemas"]["Name"];
+            /**
+             * Format: uuid
+             * @description The UID of that site.
+             */
+            site_uid: string;
+            /**
+             * Format: uuid
+             * @description The task that stops the guest for a planned failover.
+             */
+            stop_task?: string | null;
+            /**
+             * Format: uuid
+             * @description Identifies the VM at both sites. It is the guest's SMBIOS UUID.
+             */
+            vm_id: string;
+            /** @description The guest ran at the source, so a failover starts it. */
+            was_running?: boolean;
+        };
+        /** @description What a node reports about a VM's replication. A newer time of the point alone is not written. */
+        VmReplicationReport: {
+            /** @description Why it makes no progress. */
+            error?: string | null;
+            /**
+             * Format: int64
+             * @description The generation of the VM's `replication` that the node has acted on.
+             */
+            generation: number;
+            /** @description The standby's point when this was written. */
+            point?: components["schemas"]["ReplicationPoint"] | null;
+            /** @description The state of the standby's data, or of the role's work. */
+            state: components["schemas"]["ReplicationProgress"];
+        };
         VmSpec: {
             /** @description Boot order, as names of disks and CD-ROM drives. Unlisted devices follow: disks first, then CD-ROM drives, each in spec order. */
             boot?: string[];
@@ -18107,6 +18622,10 @@ export interface components {
             relocation?: components["schemas"]["Relocation"] | null;
             /** @description Its counterpart on a remote hypervisor. */
             remote?: components["schemas"]["RemoteStatus"] | null;
+            /** @description Its part in a replication to or from another site. */
+            replication?: components["schemas"]["VmReplication"] | null;
+            /** @description The progress of its replication. */
+            replication_report?: components["schemas"]["VmReplicationReport"] | null;
             /** @description What the node observes of the guest. */
             runtime?: components["schemas"]["Runtime"] | null;
             /** @description The runs of the snapshot schedule. */
@@ -29002,6 +29521,288 @@ export interface operations {
             504: components["responses"]["Timeout"];
         };
     };
+    list_replications: {
+        parameters: {
+            query?: {
+                /** @description Maximum number of items. */
+                limit?: number;
+                /** @description The previous `next_page_token`. */
+                page_token?: string;
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
+                label?: string[];
+                /** @description Sort order. Default: `name`. */
+                sort?: "name" | "-name" | "created" | "-created";
+                /** @description Respond with `text/event-stream` instead of a page: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
+                watch?: boolean;
+                /** @description With `watch`: resume after this revision instead of listing first. */
+                from?: number;
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description One page. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ReplicationPage"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    create_replication: {
+        parameters: {
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Repeating a request with the same key within 24 hours returns the first response. */
+                "Idempotency-Key"?: string;
+            };
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["ReplicationDraft"];
+            };
+        };
+        responses: {
+            /** @description With `dry_run`: the object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Replication"];
+                };
+            };
+            /** @description Created. `Novacron-Task` names the creation task, if there is one. */
+            201: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Path of the new object. */
+                    Location?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Replication"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    get_replication: {
+        parameters: {
+            query?: {
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The object. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Replication"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    delete_replication: {
+        parameters: {
+            query?: {
+                /** @description Force off and delete a running VM. */
+                force?: boolean;
+                /** @description Also delete a protected object. */
+                unprotect?: boolean;
+                /** @description Change nothing; list the objects that would be deleted and kept, and why the deletion would be refused. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description With `dry_run`: the preview. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["DeletePreview"];
+                };
+            };
+            /** @description Deletion has started; the task tracks it. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            /** @description Deleted. */
+            204: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    patch_replication: {
+        parameters: {
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["ReplicationPatch"];
+                "application/merge-patch+json": components["schemas"]["ReplicationPatch"];
+            };
+        };
+        responses: {
+            /** @description The updated object. `Novacron-Task` names the task that applies it, if there is one. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Replication"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    discard_replication: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The updated object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Replication"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
     list_scaling_groups: {
         parameters: {
             query?: {
@@ -29943,6 +30744,276 @@ export interface operations {
             412: components["responses"]["PreconditionFailed"];
             413: components["responses"]["TooLarge"];
             415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    list_sites: {
+        parameters: {
+            query?: {
+                /** @description Maximum number of items. */
+                limit?: number;
+                /** @description The previous `next_page_token`. */
+                page_token?: string;
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
+                label?: string[];
+                /** @description Sort order. Default: `name`. */
+                sort?: "name" | "-name" | "created" | "-created";
+                /** @description Respond with `text/event-stream` instead of a page: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
+                watch?: boolean;
+                /** @description With `watch`: resume after this revision instead of listing first. */
+                from?: number;
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description One page. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["SitePage"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    create_site: {
+        parameters: {
+            query?: never;
+            header?: {
+                /** @description Repeating a request with the same key within 24 hours returns the first response. */
+                "Idempotency-Key"?: string;
+            };
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["SiteDraft"];
+            };
+        };
+        responses: {
+            /** @description Created. `Novacron-Task` names the creation task, if there is one. */
+            201: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Path of the new object. */
+                    Location?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["NewSite"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    get_site: {
+        parameters: {
+            query?: {
+                /** @description Read a state that includes all writes acknowledged so far. */
+                consistent?: boolean;
+            };
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The object. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Site"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    delete_site: {
+        parameters: {
+            query?: {
+                /** @description Force off and delete a running VM. */
+                force?: boolean;
+                /** @description Also delete a protected object. */
+                unprotect?: boolean;
+                /** @description Change nothing; list the objects that would be deleted and kept, and why the deletion would be refused. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description With `dry_run`: the preview. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["DeletePreview"];
+                };
+            };
+            /** @description Deletion has started; the task tracks it. */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            /** @description Deleted. */
+            204: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    patch_site: {
+        parameters: {
+            query?: {
+                /** @description Change nothing; validate the request and return the object as it would be stored. */
+                dry_run?: boolean;
+            };
+            header?: {
+                /** @description Fail with 412 unless this is the object's `ETag`. */
+                "If-Match"?: string;
+            };
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["SitePatch"];
+                "application/merge-patch+json": components["schemas"]["SitePatch"];
+            };
+        };
+        responses: {
+            /** @description The updated object. `Novacron-Task` names the task that applies it, if there is one. */
+            200: {
+                headers: {
+                    /** @description The revision of the spec's last write, in quotes. */
+                    ETag?: string;
+                    /** @description Name of the task. */
+                    "Novacron-Task"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Site"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    allow_starts_site: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The updated object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Site"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
             422: components["responses"]["Unprocessable"];
             429: components["responses"]["TooMany"];
             501: components["responses"]["Unsupported"];
