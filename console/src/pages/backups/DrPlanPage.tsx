@@ -1,5 +1,5 @@
 // One DR plan: its RPO and RTO, its recovery points, and its tests and failovers.
-import { useParams } from '@tanstack/react-router'
+import { Navigate, useParams } from '@tanstack/react-router'
 import type { ReactNode } from 'react'
 import { startVerb } from '../../api/objects'
 import { useObject } from '../../api/queries'
@@ -8,23 +8,24 @@ import type { DrPlan } from '../../api/types'
 import { Ago, Dash, PageLink } from '../../components/cells'
 import { commandLine } from '../../components/command'
 import { CommandLine } from '../../components/Copy'
+import { RunPanels } from '../../components/dr/RunPanels'
 import { DialogButton } from '../../components/form/DialogButton'
 import { TextField } from '../../components/form/Field'
 import { FormDialog } from '../../components/form/FormDialog'
 import { validationError } from '../../components/form/parse'
 import { useForm } from '../../components/form/useForm'
-import { count, dateTime, interval, span } from '../../components/format'
+import { count, interval, span } from '../../components/format'
 import { DetailList, Loaded, Page, Panel } from '../../components/Page'
 import { Reason } from '../../components/Problem'
 import { StateMark } from '../../components/StateMark'
 import { Rows } from '../../components/table/Rows'
 import { PlanDialog, Rpo } from './DrPlansPage'
 
-type Run = NonNullable<DrPlan['status']['run']>
-
 export function DrPlanPage() {
   const { project = 'default', name = '' } = useParams({ strict: false })
   const query = useObject('dr-plan', project, name)
+  if (query.data?.spec.replication)
+    return <Navigate to="/p/$project/replications/$name" params={{ project, name }} replace />
   return (
     <Page
       title={name}
@@ -38,19 +39,7 @@ export function DrPlanPage() {
             <div className="grid items-start gap-4 lg:grid-cols-2">
               <Objectives plan={plan} />
               <RecoveryPoints plan={plan} />
-              {plan.status.run && (
-                <RunPanel
-                  title={`Running ${plan.status.run.mode}`}
-                  project={project}
-                  run={plan.status.run}
-                />
-              )}
-              {plan.status.last_failover && (
-                <RunPanel title="Last failover" project={project} run={plan.status.last_failover} />
-              )}
-              {plan.status.last_test && (
-                <RunPanel title="Last test" project={project} run={plan.status.last_test} />
-              )}
+              <RunPanels plan={plan} />
             </div>
           </>
         )}
@@ -227,53 +216,6 @@ function RecoveryPoints({ plan }: { plan: DrPlan }) {
             )
             return [name, [order, name, backup]]
           })}
-      />
-    </Panel>
-  )
-}
-
-function RunPanel({ title, project, run }: { title: string; project: string; run: Run }) {
-  const longest = Math.max(1, ...run.vms.map((vm) => vm.up_after_ms ?? 0))
-  const progress = ({ up_after_ms: time, error }: Run['vms'][number]): ReactNode => {
-    if (typeof time !== 'number')
-      return error ? <span className="text-bad">{error}</span> : <Dash />
-    return (
-      <span className="flex items-center gap-2 whitespace-nowrap">
-        <span
-          className="h-2 rounded-full bg-accent"
-          style={{ width: `${(time / longest) * 10}rem` }}
-        />
-        {span(time)}
-      </span>
-    )
-  }
-  return (
-    <Panel
-      title={title}
-      className="lg:col-span-2"
-      actions={<PageLink to={`/p/${project}/tasks/${run.task}`}>{dateTime(run.started)}</PageLink>}
-    >
-      <Rows
-        label={title}
-        titles={['Order', 'VM', 'State', 'Backup', 'Up after']}
-        rows={run.vms.map((vm) => [
-          vm.name,
-          [
-            vm.order,
-            run.mode === 'failover' && vm.restored_as ? (
-              <PageLink to={`/p/${project}/vms/${vm.restored_as}`}>{vm.name}</PageLink>
-            ) : (
-              vm.name
-            ),
-            <StateMark state={vm.state} />,
-            vm.backup && vm.taken ? (
-              <PageLink to={`/p/${project}/backups/${vm.backup}`}>{dateTime(vm.taken)}</PageLink>
-            ) : (
-              <Dash />
-            ),
-            progress(vm),
-          ],
-        ])}
       />
     </Panel>
   )

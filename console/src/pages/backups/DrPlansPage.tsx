@@ -64,12 +64,18 @@ const COLUMNS: Column<DrPlan>[] = [
   },
   {
     id: 'repository',
-    title: 'Repository',
+    title: 'Source',
     width: '8rem',
     choice: 'shown',
-    cell: ({ spec }) => spec.repository,
+    cell: ({ spec }) => (spec.replication ? 'replication' : spec.repository),
   },
-  { id: 'vms', title: 'VMs', width: '4rem', right: true, cell: ({ spec }) => spec.vms.length },
+  {
+    id: 'vms',
+    title: 'VMs',
+    width: '4rem',
+    right: true,
+    cell: ({ spec }) => spec.vms.length || <Dash />,
+  },
   {
     id: 'rpo',
     title: 'Current RPO',
@@ -98,9 +104,10 @@ const COLUMNS: Column<DrPlan>[] = [
     width: '3rem',
     narrow: true,
     right: true,
-    cell: (plan) => (
-      <RowMenu name={plan.meta.name} actions={[deleteAction(refOf('dr-plan', plan))]} />
-    ),
+    cell: (plan) =>
+      !plan.spec.replication && (
+        <RowMenu name={plan.meta.name} actions={[deleteAction(refOf('dr-plan', plan))]} />
+      ),
   },
 ]
 

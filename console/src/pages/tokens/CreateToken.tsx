@@ -1,11 +1,10 @@
 // The form for a new token, and its secret, shown once.
 import { useState } from 'react'
 import { createToken } from '../../api/actions'
-import { CopyButton } from '../../components/Copy'
-import { Dialog } from '../../components/Dialog'
 import { useOptions } from '../../components/form/choices'
 import { SelectField, TextField } from '../../components/form/Field'
 import { errorAt, FormDialog } from '../../components/form/FormDialog'
+import { SecretDialog } from '../../components/SecretDialog'
 
 const DAYS = [
   ['', 'never'],
@@ -27,7 +26,7 @@ export function CreateToken({ onClose }: { onClose: () => void }) {
       : undefined
     setSecret((await createToken(name, description, expires, role || undefined)).secret)
   }
-  if (secret) return <NewSecret secret={secret} onClose={onClose} />
+  if (secret) return <SecretDialog title="New API token" secret={secret} onClose={onClose} />
   return (
     <FormDialog
       title="Create a token"
@@ -74,19 +73,5 @@ export function CreateToken({ onClose }: { onClose: () => void }) {
         </>
       )}
     </FormDialog>
-  )
-}
-
-function NewSecret({ secret, onClose }: { secret: string; onClose: () => void }) {
-  return (
-    <Dialog title="New API token" onClose={onClose}>
-      <p className="mb-3">Copy it now. It is shown only once.</p>
-      <div className="flex gap-2">
-        <code className="min-w-0 flex-1 rounded-md bg-hover px-2.5 py-1.5 font-mono text-[13px] break-all">
-          {secret}
-        </code>
-        <CopyButton text={secret} />
-      </div>
-    </Dialog>
   )
 }
