@@ -22,6 +22,10 @@ const FILTERING = [
   { value: '', label: 'Off' },
   { value: 'on', label: 'On: block spoofing, allow security groups' },
 ]
+const OUTBOUND = [
+  { value: '', label: 'NAT' },
+  { value: 'on', label: 'None: an isolated network' },
+]
 const EMPTY = {
   name: '',
   kind: 'user' as Schemas['NetworkKind'],
@@ -32,6 +36,7 @@ const EMPTY = {
   guest_addresses: '',
   subnet: '',
   subnet6: '',
+  isolated: '',
   ...EMPTY_MANAGED,
 }
 type Form = typeof EMPTY
@@ -45,6 +50,7 @@ function specOf({
   guest_addresses,
   subnet,
   subnet6,
+  isolated,
   ...managed
 }: Form): Spec<'network'> {
   if (kind === 'bridge')
@@ -56,7 +62,13 @@ function specOf({
       ...(filter ? { filter: true, guest_addresses: splitList(guest_addresses) } : {}),
     }
   return kind === 'managed'
-    ? { kind, subnet, subnet6: subnet6 || undefined, ...managedSpec(managed) }
+    ? {
+        kind,
+        subnet,
+        subnet6: subnet6 || undefined,
+        isolated: isolated ? true : undefined,
+        ...managedSpec(managed),
+      }
     : { kind }
 }
 
@@ -70,6 +82,7 @@ function commandOf({
   guest_addresses,
   subnet,
   subnet6,
+  isolated,
   ...managed
 }: Form): string {
   const command = `novacron network create ${name || 'NAME'}`
@@ -77,7 +90,7 @@ function commandOf({
   if (kind === 'bridge')
     return `${command}${link}${flags('--vlan', vlan)}${filter && ` --filter${flags('--guest-addresses', guest_addresses)}`}`
   return kind === 'managed'
-    ? `${command}${flags('--subnet', `${subnet} ${subnet6}`)}${managedFlags(managed)}`
+    ? `${command}${flags('--subnet', `${subnet} ${subnet6}`)}${isolated && ' --isolated'}${managedFlags(managed)}`
     : command
 }
 
@@ -122,6 +135,7 @@ export function CreateNetwork({ project, onClose }: { project: string; onClose: 
                   hint="Optional"
                   {...field('subnet6')}
                 />
+                <SelectField label="Outbound traffic" options={OUTBOUND} {...field('isolated')} />
                 <ManagedFields form={form} set={set} problem={problem} />
               </>
             )}
