@@ -51,7 +51,7 @@ const PAGES = [
   '/updates',
   '/validations',
   '/tiering',
-  ...['backups', 'backup-policies', 'dr-plans', 'repositories', 'backup-keys'].map(
+  ...['backups', 'backup-policies', 'dr-plans', 'replications', 'sites', 'repositories', 'backup-keys'].map(
     (list) => `/p/default/${list}`,
   ),
   `${VM}/backups`,

@@ -31,6 +31,8 @@ const PLURALS: Record<KindName, string> = {
   'backup-policy': 'backup-policies',
   'boot-test': 'boot-tests',
   'dr-plan': 'dr-plans',
+  site: 'sites',
+  replication: 'replications',
   alert: 'alerts',
   'alert-rule': 'alert-rules',
   'alert-route': 'alert-routes',

@@ -38,6 +38,8 @@ export type KindName =
   | 'backup-policy'
   | 'boot-test'
   | 'dr-plan'
+  | 'site'
+  | 'replication'
   | 'alert'
   | 'alert-rule'
   | 'alert-route'
@@ -164,6 +166,8 @@ export type BulkImportCheck = Sent<S['BulkImportCheck']>
 export type BulkImportProgress = Sent<S['BulkImportProgress']>
 export type ImportedVm = Sent<S['ImportedVm']>
 export type DrPlan = Obj<Sent<S['DrPlanSpec']>, Sent<S['DrPlanStatus']>>
+export type Site = Obj<Sent<S['SiteSpec']>, Sent<S['SiteStatus']>>
+export type Replication = Obj<Sent<S['ReplicationSpec']>, Sent<S['ReplicationStatus']>>
 
 export type Template = Obj<Sent<S['TemplateSpec']>, Sent<S['TemplateStatus']>>
 export type TieringPolicy = Obj<Sent<S['TieringPolicySpec']>, Sent<S['TieringPolicyStatus']>>
@@ -256,6 +260,8 @@ export interface Kinds {
   'backup-policy': BackupPolicy
   'boot-test': BootTest
   'dr-plan': DrPlan
+  site: Site
+  replication: Replication
   template: Template
   'scaling-group': ScalingGroup
   'tiering-policy': TieringPolicy

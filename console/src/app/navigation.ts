@@ -143,6 +143,8 @@ export function navigation(project: string, systemRole: boolean): NavGroup[] {
           label: 'Disaster recovery',
           keywords: 'dr plans failover rpo rto',
         },
+        { to: `${base}/replications`, label: 'Replications', keywords: 'standby lag failback' },
+        { to: `${base}/sites`, label: 'Sites', keywords: 'pair second cluster token' },
         { to: `${base}/repositories`, label: 'Repositories', keywords: 's3 prune verify' },
         { to: `${base}/backup-keys`, label: 'Backup keys', keywords: 'export import' },
       ]),

@@ -194,6 +194,18 @@ const routes = root.addChildren([
         lazyRouteComponent(() => import('../pages/backups/DrPlanPage'), 'DrPlanPage'),
       ),
       page(
+        '/replications',
+        lazyRouteComponent(() => import('../pages/sites/ReplicationsPage'), 'ReplicationsPage'),
+      ),
+      page(
+        '/replications/$name',
+        lazyRouteComponent(() => import('../pages/sites/ReplicationPage'), 'ReplicationPage'),
+      ),
+      page(
+        '/sites',
+        lazyRouteComponent(() => import('../pages/sites/SitesPage'), 'SitesPage'),
+      ),
+      page(
         '/repositories',
         lazyRouteComponent(() => import('../pages/backups/RepositoriesPage'), 'RepositoriesPage'),
       ),

@@ -27,6 +27,10 @@ export function refHref(ref: ObjectRef): string | undefined {
       return `${base}/import-plans/${ref.name}`
     case 'dr-plan':
       return `${base}/dr-plans/${ref.name}`
+    case 'replication':
+      return `${base}/replications/${ref.name}`
+    case 'site':
+      return `${base}/sites`
     case 'alert':
       return `${base}/alerts`
     case 'template':

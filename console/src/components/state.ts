@@ -56,6 +56,13 @@ const STYLES: Record<string, StateStyle> = {
   testing: { tone: 'busy', shape: 'spin' },
   failing_over: { tone: 'busy', shape: 'spin' },
   failed_over: { tone: 'ok', shape: 'check' },
+  invited: { tone: 'idle', shape: 'clock' },
+  connected: { tone: 'ok', shape: 'dot' },
+  disconnected: { tone: 'bad', shape: 'alert' },
+  current: { tone: 'ok', shape: 'dot' },
+  syncing: { tone: 'busy', shape: 'spin' },
+  behind: { tone: 'warn', shape: 'alert' },
+  diverged: { tone: 'bad', shape: 'alert' },
   up: { tone: 'ok', shape: 'check' },
   critical: { tone: 'bad', shape: 'alert' },
   firing: { tone: 'bad', shape: 'alert' },
@@ -109,6 +116,11 @@ export function urgency(state: string): number {
   return at < 0 ? URGENCY.length : at
 }
 
+function runsAtOtherSite({ status }: Vm): boolean {
+  const role = status.replication?.role
+  return role !== undefined && role !== 'source' && role !== 'ending'
+}
+
 /** The power actions available in the VM's current state. */
 export function verbsFor(vm: Vm): {
   start: boolean
@@ -122,6 +134,7 @@ export function verbsFor(vm: Vm): {
   return {
     start:
       !vm.status.import &&
+      !runsAtOtherSite(vm) &&
       (state === 'stopped' ||
         state === 'failed' ||
         (state === 'pending' && vm.spec.run === 'stopped')),

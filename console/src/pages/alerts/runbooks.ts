@@ -27,6 +27,8 @@ export const BUILT_IN_RULES = [
   'quorum-at-risk',
   'quorum-lost',
   'raid-degraded',
+  'replication-failed',
+  'replication-rpo-missed',
   'san-degraded',
   'scaling-group-stuck',
   'vm-failed',

@@ -1,0 +1,102 @@
+// Two clusters are paired, replicate a VM, and fail it over, all in their consoles.
+import assert from 'node:assert/strict'
+import { after, afterEach, before, test } from 'node:test'
+import { saveScreenshot, TestServer, until } from '../support/server.mjs'
+
+const east = {}
+const west = {}
+before(async () => {
+  for (const site of [east, west]) {
+    site.server = await TestServer.start({ hosts: 0, args: ['--site-listen', '127.0.0.1:0'] })
+    site.page = await site.server.newPage()
+  }
+  await east.server.cli('create', 'db', '--disk', '64MiB', '--label', 'app=shop')
+})
+after(() => Promise.all([east, west].map((site) => site.server?.end())))
+afterEach(() => [east, west].forEach((site) => site.server.checkConsoleErrors()))
+
+const open = (site, path) => site.page.goto(`${site.server.base}/p/default/${path}`)
+const dialog = (site) => site.page.getByRole('dialog')
+const click = (within, name) => within.getByRole('button', { name, exact: true }).first().click()
+const fill = (site, label, text) => dialog(site).getByLabel(label, { exact: true }).fill(text)
+
+async function submit(site, name) {
+  await click(dialog(site), name)
+  await dialog(site).waitFor({ state: 'hidden' })
+}
+
+const waitUntil = (site, role, state) =>
+  until(`a ${state} ${role}`, async () => {
+    const [{ status } = {}] = await site.server.list('replication')
+    return status?.ownership.role === role && status.state === state
+  })
+
+async function failOver(site, { planned }) {
+  await open(site, 'replications/shop')
+  await click(site.page, 'Fail over')
+  await dialog(site).getByLabel('Planned').setChecked(planned)
+  await fill(site, 'Type “shop” to confirm', 'shop')
+  await saveScreenshot(site.page, planned ? 'planned-failover' : 'unplanned-failover')
+  await submit(site, 'Fail over')
+}
+
+test('two clusters are paired with a token', async () => {
+  await open(west, 'sites')
+  await saveScreenshot(west.page, 'no-sites')
+  await click(west.page, 'Create a token')
+  await click(dialog(west), 'Create')
+  await dialog(west).getByText('It is shown only once').waitFor()
+  const token = await dialog(west).locator('code').innerText()
+
+  await open(east, 'sites')
+  await click(east.page, 'Add a site')
+  await fill(east, 'Name', 'dr')
+  await fill(east, 'Token', token)
+  await saveScreenshot(east.page, 'add-site')
+  await submit(east, 'Add')
+  await east.page.getByRole('row', { name: /^connected dr/ }).waitFor()
+  await saveScreenshot(east.page, 'sites')
+})
+
+test('a replication shows the lag of its VM, whose standby cannot be started', async () => {
+  await open(east, 'replications')
+  await click(east.page, 'Create a replication')
+  await fill(east, 'Name', 'shop')
+  await fill(east, 'VMs with the labels', 'app=shop')
+  await fill(east, 'RPO', '5s')
+  await saveScreenshot(east.page, 'create-replication')
+  await submit(east, 'Create')
+  await waitUntil(west, 'standby', 'current')
+  await until('a measured lag', async () =>
+    /db: \d/.test(await west.server.cli('replication', 'lag', 'shop')),
+  )
+
+  await open(west, 'dr-plans/shop')
+  await west.page.waitForURL('**/replications/shop')
+  await west.page.locator('canvas').first().waitFor()
+  await saveScreenshot(west.page, 'standby')
+
+  await open(west, 'vms/db')
+  await west.page.getByText('runs at site').first().waitFor()
+  await saveScreenshot(west.page, 'standby-vm')
+  const start = west.page.getByRole('button', { name: 'Start', exact: true, disabled: false })
+  assert.equal(await start.count(), 0)
+})
+
+test('the VM fails over, and the former source discards its writes after a takeover', async () => {
+  await failOver(west, { planned: true })
+  await waitUntil(west, 'source', 'current')
+  await waitUntil(east, 'standby', 'current')
+  await west.page.getByText('Last failover').waitFor()
+  await saveScreenshot(west.page, 'source')
+
+  await failOver(east, { planned: false })
+  await click(west.page, 'Discard unsent writes')
+  await fill(west, 'Type “shop” to confirm', 'shop')
+  await saveScreenshot(west.page, 'discard')
+  await submit(west, 'Discard')
+  await waitUntil(west, 'standby', 'current')
+
+  await west.page.setViewportSize({ width: 390, height: 800 })
+  await saveScreenshot(west.page, 'standby-phone')
+})

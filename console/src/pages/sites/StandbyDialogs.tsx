@@ -1,0 +1,182 @@
+// What a site can do with a replication whose VMs run at the other one.
+import { useState } from 'react'
+import { resetUndefined } from '../../api/mergePatch'
+import { patchSpec, startVerb } from '../../api/objects'
+import { projectOf } from '../../api/refs'
+import type { DrPlan, Replication } from '../../api/types'
+import { commandLine } from '../../components/command'
+import { CommandLine } from '../../components/Copy'
+import { Checkbox } from '../../components/form/Checkbox'
+import { choices, useOptions } from '../../components/form/choices'
+import { SelectField, TextField } from '../../components/form/Field'
+import { errorAt, FormDialog } from '../../components/form/FormDialog'
+import { NetworkMapping } from '../../components/form/NetworkMapping'
+import { quantityField } from '../../components/form/parse'
+import { useForm } from '../../components/form/useForm'
+import { interval } from '../../components/format'
+import { discardWrites } from './requests'
+
+interface PlanProps {
+  plan: DrPlan
+  onClose: () => void
+}
+
+export function TestDialog({ plan, onClose }: PlanProps) {
+  return (
+    <FormDialog
+      title={`Test ${plan.meta.name}`}
+      submit="Start the test"
+      onSubmit={() => startVerb('dr-plan', plan, 'test', {})}
+      onClose={onClose}
+    >
+      {() => (
+        <>
+          <p>
+            This boots copies of the standby VMs on isolated networks, measures the RTO, and deletes
+            the copies. Replication continues.
+          </p>
+          <CommandLine text={`novacron dr test ${plan.meta.name}`} />
+        </>
+      )}
+    </FormDialog>
+  )
+}
+
+export function FailoverDialog({
+  replication,
+  plan,
+  onClose,
+}: PlanProps & { replication: Replication }) {
+  const { name } = plan.meta
+  const { site } = replication.spec
+  const canBePlanned = replication.status.ownership?.role === 'standby'
+  const { values, set, bind } = useForm({ planned: canBePlanned, force: false, confirmation: '' })
+
+  const { planned } = values
+  const force = planned && values.force
+  return (
+    <FormDialog
+      title={`Fail over ${name}?`}
+      submit="Fail over"
+      danger
+      disabled={values.confirmation.trim() !== name}
+      onSubmit={() => startVerb('dr-plan', plan, 'failover', { planned, force })}
+      onClose={onClose}
+    >
+      {() => (
+        <>
+          {canBePlanned && (
+            <Checkbox label="Planned" checked={planned} onChange={(on) => set({ planned: on })} />
+          )}
+          <p>
+            {planned
+              ? `Site ${site} shuts the VMs down and sends their last writes. They then start here, and replicate back.`
+              : `The VMs start from the data that is here. Writes that ${site} has not sent stay there, and its VMs run until it hears of this.`}
+          </p>
+          {planned && (
+            <Checkbox
+              label="Power off guests that do not shut down in time"
+              checked={force}
+              onChange={(on) => set({ force: on })}
+            />
+          )}
+          <TextField label={`Type “${name}” to confirm`} {...bind('confirmation')} />
+          <CommandLine
+            text={commandLine(
+              ['dr', 'failover', name],
+              [
+                ['planned', planned],
+                ['force', force],
+              ],
+            )}
+          />
+        </>
+      )}
+    </FormDialog>
+  )
+}
+
+export function DiscardDialog({
+  replication,
+  onClose,
+}: {
+  replication: Replication
+  onClose: () => void
+}) {
+  const { name } = replication.meta
+  const { values, bind } = useForm({ confirmation: '' })
+  return (
+    <FormDialog
+      title={`Discard the unsent writes of ${name}?`}
+      submit="Discard"
+      danger
+      disabled={values.confirmation.trim() !== name}
+      onSubmit={() => discardWrites(replication)}
+      onClose={onClose}
+    >
+      {() => (
+        <>
+          <p>
+            The data of site {replication.spec.site} will overwrite the disks here. To keep what
+            they hold, clone the VMs first.
+          </p>
+          <TextField label={`Type “${name}” to confirm`} {...bind('confirmation')} />
+          <CommandLine text={`novacron replication discard ${name}`} />
+        </>
+      )}
+    </FormDialog>
+  )
+}
+
+/** Edits the settings that the replication's DR plan has at this site. */
+export function StandbyDialog({ plan, onClose }: PlanProps) {
+  // Saving fails if another client changes the plan while the form is open.
+  const [old] = useState(plan)
+  const pools = useOptions('pool')
+  const { values, set, bind } = useForm({
+    pool: old.spec.pool ?? '',
+    networks: old.spec.networks,
+    bootTimeout: interval(old.spec.boot_timeout),
+  })
+
+  const submit = () => {
+    const spec = {
+      pool: values.pool || undefined,
+      networks: values.networks,
+      boot_timeout: quantityField('spec.boot_timeout', values.bootTimeout, 'duration'),
+    }
+    return patchSpec('dr-plan', old, resetUndefined(spec))
+  }
+  return (
+    <FormDialog
+      title={`Edit the standby of ${old.meta.name}`}
+      submit="Save"
+      onSubmit={submit}
+      onClose={onClose}
+    >
+      {(problem) => (
+        <>
+          <div className="grid grid-cols-2 gap-3">
+            <SelectField
+              label="Pool of new disks"
+              status={pools.status}
+              options={choices(pools.names, "The site's")}
+              {...bind('pool', problem, 'spec.pool')}
+            />
+            <TextField
+              label="Boot timeout"
+              placeholder="5m"
+              {...bind('bootTimeout', problem, 'spec.boot_timeout')}
+            />
+          </div>
+          <NetworkMapping
+            project={projectOf(old)}
+            mappings={values.networks}
+            onChange={(networks) => set({ networks })}
+            error={errorAt(problem, 'spec.networks')}
+          />
+        </>
+      )}
+    </FormDialog>
+  )
+}
