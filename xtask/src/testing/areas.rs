@@ -66,6 +66,7 @@ pub const AREAS: &[Area] = &[
         name: "sites",
         covers: "Replication between two clusters, with failovers, crashes and random steps",
         packages: &["novacron-replication"],
+        before: &[phases::INSTALL_STORAGE],
         ..DEFAULTS
     },
     Area {
