@@ -46,6 +46,7 @@ mod repository;
 mod results;
 mod san;
 mod scale;
+mod sites;
 mod snapshot;
 mod start;
 pub mod stored;
@@ -137,6 +138,11 @@ const BENCHMARKS: &[Benchmark] = &[
     ("replication-power-cuts", |report, _| replication::measure_power_cuts(report)),
     ("replication-leader-cuts", |report, _| replication::measure_leader_cuts(report)),
     ("replication-writes", |report, _| report.repeat(replication::measure_writes)),
+    ("sites-power-cuts", |report, _| sites::measure_power_cuts(report)),
+    ("sites-planned", |report, _| sites::measure_planned_failovers(report)),
+    ("sites-failback", |report, _| sites::cost::measure_failback(report)),
+    ("sites-cycles", |report, _| sites::cost::measure_cycles(report)),
+    ("sites-writes", |report, _| sites::cost::measure_writes(report)),
     ("san-growth", |report, _| report.repeat(san::measure_growth)),
     ("san-creation", |report, _| san::measure_creation(report)),
     ("tsdb", |report, _| report.repeat(tsdb::measure)),

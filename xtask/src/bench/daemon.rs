@@ -16,7 +16,7 @@ const SHARED_HOST_SETTINGS: &str = "crates/novacron/tests/data/shared-host.toml"
 pub struct Daemon {
     dir: TempDir,
     process: Option<Child>,
-    args: &'static [&'static str],
+    args: Vec<String>,
 }
 
 impl Daemon {
@@ -25,7 +25,8 @@ impl Daemon {
     }
 
     /// Starts it with extra arguments for `server`.
-    pub fn start_with(args: &'static [&'static str]) -> Result<Self> {
+    pub fn start_with(args: &[&str]) -> Result<Self> {
+        let args = args.iter().map(ToString::to_string).collect();
         let mut daemon = Self { dir: tempfile::tempdir()?, process: None, args };
         daemon.up()?;
         Ok(daemon)
@@ -34,12 +35,15 @@ impl Daemon {
     /// Starts the daemon and returns the time until `/readyz` succeeded.
     pub fn up(&mut self) -> Result<Duration> {
         let started = Instant::now();
-        let settings: &[&str] =
-            if self.args.contains(&"--config") { &[] } else { &["--config", SHARED_HOST_SETTINGS] };
+        let settings: &[&str] = if self.args.iter().any(|arg| arg == "--config") {
+            &[]
+        } else {
+            &["--config", SHARED_HOST_SETTINGS]
+        };
         let process = Command::new(binary())
             .args(["server", "--listen", "127.0.0.1:0", "--data-dir"])
             .arg(self.dir.path())
-            .args(self.args)
+            .args(&self.args)
             .args(settings)
             .current_dir(root())
             .stdin(Stdio::null())
@@ -69,6 +73,14 @@ impl Daemon {
         Ok(())
     }
 
+    /// Kills the daemon and its guests.
+    pub fn lose_power(&mut self) {
+        if let Some(mut process) = self.process.take() {
+            let _exited = process.kill().and_then(|()| process.wait());
+        }
+        novacron_lab::kill_guests(self.dir.path());
+    }
+
     pub fn pid(&self) -> u32 {
         self.process.as_ref().map_or(0, Child::id)
     }
@@ -86,6 +98,19 @@ impl Daemon {
     }
 
     pub fn cli_with_input(&self, args: &[&str], input: Stdio) -> Result<()> {
+        self.output_with_input(args, input).map(drop)
+    }
+
+    /// Runs a command line whose arguments have no spaces, and returns its output.
+    pub fn run(&self, line: &str) -> Result<String> {
+        self.output(&line.split_whitespace().collect::<Vec<_>>())
+    }
+
+    pub fn output(&self, args: &[&str]) -> Result<String> {
+        self.output_with_input(args, Stdio::null())
+    }
+
+    fn output_with_input(&self, args: &[&str], input: Stdio) -> Result<String> {
         let output = Command::new(binary())
             .arg("--data-dir")
             .arg(self.data())
@@ -95,7 +120,7 @@ impl Daemon {
         if !output.status.success() {
             bail!("novacron {args:?}: {}", String::from_utf8_lossy(&output.stderr));
         }
-        Ok(())
+        Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
     }
 }
 

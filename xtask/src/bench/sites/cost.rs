@@ -1,0 +1,192 @@
+//! What replication costs: the bytes of a failback, the time of a cycle, and the guest's write rate.
+
+use std::fs;
+use std::process::Command;
+use std::time::Instant;
+
+use anyhow::{Context, Result, ensure};
+use novacron_lab::writer;
+
+use super::pair::{Pair, RPO, metric, wait_for_state, wait_until};
+use crate::bench::backup::volume_file;
+use crate::bench::create::{qemu_img, text};
+use crate::bench::daemon::Daemon;
+use crate::bench::report::{Report, median};
+use crate::guest::{self, Guest};
+
+const DISK_MIB: u64 = 512;
+const BLOCKS: u64 = DISK_MIB * 256;
+const CYCLES: usize = 7;
+const WRITE_ROUNDS: usize = 5;
+const SIZES: [(&str, &str); 2] = [("large", "1T"), ("small", "100G")];
+
+fn sh(site: &Daemon, vm: &str, script: &str) -> Result<String> {
+    wait_until("the guest agent", || Ok(site.cli(&["exec", vm, "--", "true"]).is_ok()))?;
+    site.output(&["exec", vm, "--timeout", "10m", "--", "sh", "-c", script])
+}
+
+/// Starts two sites that can boot the Linux guest.
+fn start_pair() -> Result<Pair> {
+    let pair = Pair::start()?;
+    let bundle = guest::path(Guest::Micro, false)?;
+    for site in [&pair.source, &pair.standby] {
+        site.cli(&["image", "import", text(&bundle)?, "--name", "micro"])?;
+    }
+    Ok(pair)
+}
+
+/// Launches a Linux guest whose disk is full of incompressible data. `/tmp/data` has 8 MiB of it.
+fn launch(site: &Daemon, vm: &str, flags: &str) -> Result<()> {
+    site.run(&format!("launch micro {vm} --cpus 1 --memory 256MiB --disk {DISK_MIB}MiB {flags}"))?;
+    let fill = format!(
+        "head -c 8m /dev/urandom >/tmp/data
+        for part in $(seq 0 {}); do
+            dd if=/tmp/data of=/dev/vda bs=8M seek=$part oflag=direct 2>/dev/null || exit 1
+        done",
+        DISK_MIB / 8 - 1
+    );
+    sh(site, vm, &fill).map(drop)
+}
+
+/// Overwrites every hundredth block, from this one on.
+fn change_one_percent(site: &Daemon, first: u64) -> Result<()> {
+    let script = format!(
+        "for block in $(seq {first} 100 {}); do
+            dd if=/dev/urandom of=/dev/vda bs=4k seek=$block count=1 oflag=direct 2>/dev/null || exit 1
+        done",
+        BLOCKS - 1
+    );
+    sh(site, "db", &script).map(drop)
+}
+
+/// Counts every byte on the link from a failover until the end of the failback.
+pub fn measure_failback(report: &mut Report) -> Result<()> {
+    let mut pair = start_pair()?;
+    launch(&pair.source, "db", "--label app=shop")?;
+    pair.replicate()?;
+
+    for (first_block, is_planned) in [(0, true), (50, false)] {
+        let before = pair.wan.bytes();
+        if is_planned {
+            pair.fail_over("--planned")?;
+            change_one_percent(&pair.source, first_block)?;
+        } else {
+            pair.wan.cut();
+            pair.source.lose_power();
+            pair.fail_over("")?;
+            change_one_percent(&pair.source, first_block)?;
+
+            pair.wan.heal();
+            pair.standby.up()?;
+            wait_for_state(&pair.standby, "diverged")?;
+            pair.standby.run("replication discard shop --yes")?;
+        }
+
+        let checksum = sh(&pair.source, "db", "md5sum </dev/vda")?;
+        pair.catch_up("db")?;
+        wait_for_state(&pair.source, "current")?;
+        pair.fail_over("--planned")?;
+        let sent = pair.wan.bytes() - before;
+        ensure!(sh(&pair.source, "db", "md5sum </dev/vda")? == checksum, "the disks differ");
+        pair.catch_up("db")?;
+
+        let cause = if is_planned { "a planned failover" } else { "a power cut" };
+        let title = format!("bytes sent to fail back after {cause} and changes to 1 %");
+        let percent = sent as f64 * 100.0 / (DISK_MIB << 20) as f64;
+        let details = format!("{:.1} MiB of {DISK_MIB} MiB", sent as f64 / f64::from(1 << 20));
+        report.with_runs(1).at_most(&title, percent, 3.0, "%", &details);
+    }
+    Ok(())
+}
+
+/// Starts the writer on a disk whose clusters are all allocated. Its file stays sparse.
+fn start_large_writer(site: &Daemon, vm: &str, capacity: &str) -> Result<()> {
+    site.run(&format!("create {vm} --cpus 1 --memory 64MiB --disk {capacity}iB --label app=shop"))?;
+    let file = volume_file(site, &format!("{vm}-root"), "qcow2")?;
+    let options = "preallocation=metadata,cluster_size=2M,extended_l2=on";
+    qemu_img(&["create", "-q", "-f", "qcow2", "-o", options, text(&file)?, capacity])?;
+
+    let sector = site.data().join("sector");
+    fs::write(&sector, writer::boot_sector(1))?;
+    let write = format!("write -q -s {} 0 512", text(&sector)?);
+    let status = Command::new("qemu-io").args(["-f", "qcow2", "-c", &write]).arg(file).status()?;
+    ensure!(status.success(), "qemu-io failed");
+    site.run(&format!("start {vm}")).map(drop)
+}
+
+/// The median milliseconds of a cycle, for the two sizes.
+fn cycle_times(pair: &Pair) -> Result<[f64; 2]> {
+    let mut times = [Vec::new(), Vec::new()];
+    for _ in 0..CYCLES {
+        for ((vm, _), times) in SIZES.into_iter().zip(&mut times) {
+            pair.catch_up(vm)?;
+            times.push(metric(&pair.source, "cycle_seconds", vm)?.context("no cycle")? * 1e3);
+        }
+    }
+    Ok(times.map(|mut times| median(&mut times)))
+}
+
+pub fn measure_cycles(report: &mut Report) -> Result<()> {
+    let pair = Pair::start()?;
+    for (vm, size) in SIZES {
+        start_large_writer(&pair.source, vm, size)?;
+    }
+    pair.replicate()?;
+
+    let [large, small] = cycle_times(&pair)?;
+    let details = format!("{large:.0} ms against {small:.0} ms");
+    let title = "a cycle with few changes, 1 TiB vs. 100 GiB";
+    report.with_runs(CYCLES).without_goal(title, large / small, "×", &details);
+
+    pair.source.run("pause large small")?;
+    let [large, small] = cycle_times(&pair)?;
+    let details = format!("{large:.0} ms against {small:.0} ms");
+    let title = "a cycle without changes, 1 TiB vs. 100 GiB";
+    report.with_runs(CYCLES).at_most(title, large / small, 2.0, "×", &details);
+    Ok(())
+}
+
+/// Overwrites the disk with direct I/O, as fast as possible, for one RPO. Returns MiB/s.
+fn write_rate(site: &Daemon, vm: &str, block_kib: u64) -> Result<f64> {
+    let script = format!(
+        "written() {{ awk '{{print $7}}' /sys/block/vda/stat; }}
+        before=$(written)
+        timeout {} sh -c 'while :; do
+            seek=$((RANDOM % {} * {}))
+            dd if=/tmp/data of=/dev/vda bs={block_kib}k seek=$seek oflag=direct
+        done' >/dev/null 2>&1
+        killall dd
+        echo $(($(written) - before))",
+        RPO.as_secs(),
+        DISK_MIB / 8,
+        8192 / block_kib
+    );
+    let started = Instant::now();
+    let sectors: f64 = sh(site, vm, &script)?.parse()?;
+    ensure!(sectors > 0.0, "the guest has written nothing");
+    Ok(sectors / 2048.0 / started.elapsed().as_secs_f64())
+}
+
+pub fn measure_writes(report: &mut Report) -> Result<()> {
+    let pair = start_pair()?;
+    launch(&pair.source, "db", "--label app=shop")?;
+    launch(&pair.source, "plain", "")?;
+    pair.replicate()?;
+
+    for block_kib in [4, 64] {
+        let mut own_rates = Vec::new();
+        let mut plain_rates = Vec::new();
+        for _ in 0..WRITE_ROUNDS {
+            plain_rates.push(write_rate(&pair.source, "plain", block_kib)?);
+            own_rates.push(write_rate(&pair.source, "db", block_kib)?);
+            pair.catch_up("db")?;
+        }
+
+        let own = median(&mut own_rates);
+        let plain = median(&mut plain_rates);
+        let title = format!("guest writes of {block_kib} KiB vs. no replication");
+        let details = format!("{own:.0} against {plain:.0} MiB/s");
+        report.with_runs(WRITE_ROUNDS).at_least(&title, own / plain, 0.85, "×", &details);
+    }
+    Ok(())
+}
