@@ -149,31 +149,40 @@ pub fn measure_cycles(report: &mut Report) -> Result<()> {
 /// Overwrites the disk with direct I/O, as fast as possible, for one RPO. Returns MiB/s.
 fn write_rate(site: &Daemon, vm: &str, block_kib: u64) -> Result<f64> {
     let script = format!(
-        "written() {{ awk '{{print $7}}' /sys/block/vda/stat; }}
-        before=$(written)
-        timeout {} sh -c 'while :; do
+        "end=$(($(date +%s) + {})) mib=0
+        while [ $(date +%s) -lt $end ]; do
             seek=$((RANDOM % {} * {}))
-            dd if=/tmp/data of=/dev/vda bs={block_kib}k seek=$seek oflag=direct
-        done' >/dev/null 2>&1
-        killall dd
-        echo $(($(written) - before))",
+            dd if=/tmp/data of=/dev/vda bs={block_kib}k seek=$seek oflag=direct 2>/dev/null || exit 1
+            mib=$((mib + 8))
+        done
+        echo $mib",
         RPO.as_secs(),
         DISK_MIB / 8,
         8192 / block_kib
     );
     let started = Instant::now();
-    let sectors: f64 = sh(site, vm, &script)?.parse()?;
-    ensure!(sectors > 0.0, "the guest has written nothing");
-    Ok(sectors / 2048.0 / started.elapsed().as_secs_f64())
+    let mib: f64 = sh(site, vm, &script)?.parse()?;
+    Ok(mib / started.elapsed().as_secs_f64())
 }
 
 pub fn measure_writes(report: &mut Report) -> Result<()> {
+    // Two sites do not share a disk, and this machine has only one.
+    let memory = tempfile::tempdir_in("/dev/shm")?;
     let pair = start_pair()?;
+    pair.standby.cli(&[
+        "pool",
+        "create",
+        "memory",
+        "--path",
+        text(&memory.path().join("pool"))?,
+    ])?;
+    pair.standby.run("site set primary --pool memory")?;
+
     launch(&pair.source, "db", "--label app=shop")?;
     launch(&pair.source, "plain", "")?;
     pair.replicate()?;
 
-    for block_kib in [4, 64] {
+    for block_kib in [64, 4] {
         let mut own_rates = Vec::new();
         let mut plain_rates = Vec::new();
         for _ in 0..WRITE_ROUNDS {
