@@ -7,4 +7,5 @@ mod fixture;
 mod model;
 mod pairing;
 mod random_sequences;
+pub mod shared_pools;
 mod storage;

@@ -97,3 +97,8 @@ fn a_discard_in_the_guest_frees_space_on_both_hosts() {
         Ok(())
     });
 }
+
+#[test]
+fn a_vm_is_replicated_to_another_site_and_back() {
+    with_site(Layout::TwoWorkers, crate::sites::shared_pools::move_there_and_back);
+}

@@ -65,3 +65,8 @@ fn an_encrypted_volume_keeps_its_writes_through_key_rotations_and_migrations() {
         assert_keeps_writes(site, site.follow_writes()?)
     });
 }
+
+#[test]
+fn a_vm_is_replicated_to_another_site_and_back() {
+    with_lun(8, crate::sites::shared_pools::move_there_and_back);
+}
