@@ -48,7 +48,7 @@ fn acknowledged(site: &Daemon) -> Result<usize> {
 /// Waits for the guest's boot after `earlier` ones, and returns the number of records that it found.
 fn recovered(site: &Daemon, earlier: usize) -> Result<usize> {
     let first_sector = || -> Result<Option<u32>> {
-        let log = site.run("logs db")?;
+        let log = format!("\n{}", site.run("logs db")?);
         let boot = log.split("\nB\n").nth(earlier + 1).unwrap_or_default();
         Ok(writer::sectors(boot).first().copied())
     };
