@@ -159,6 +159,41 @@ pub const SECTIONS: &[Section] = &[
         ],
     },
     Section {
+        anchor: "replication-between-sites",
+        rows: &[
+            Row {
+                benchmark: "sites-power-cuts",
+                title: "worst age of the recovered point after a power cut",
+                label: "Worst age of the recovered data after a power cut",
+            },
+            Row {
+                benchmark: "sites-planned",
+                title: "acknowledged writes lost in planned failovers",
+                label: "Acknowledged writes lost in planned failovers",
+            },
+            Row {
+                benchmark: "sites-failback",
+                title: "bytes sent to fail back after a power cut and changes to 1 %",
+                label: "Data sent to fail back after a power cut, when 1 % has changed",
+            },
+            Row {
+                benchmark: "sites-cycles",
+                title: "a cycle without changes, 1 TiB vs. 100 GiB",
+                label: "Time of a cycle without changes, 1 TiB against 100 GiB",
+            },
+            Row {
+                benchmark: "sites-writes",
+                title: "guest writes of 4 KiB vs. no replication",
+                label: "A guest's rate of 4 KiB writes, against no replication",
+            },
+            Row {
+                benchmark: "sites-writes",
+                title: "guest writes of 64 KiB vs. no replication",
+                label: "A guest's rate of 64 KiB writes, against no replication",
+            },
+        ],
+    },
+    Section {
         anchor: "networking",
         rows: &[
             Row {
