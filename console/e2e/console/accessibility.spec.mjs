@@ -51,9 +51,15 @@ const PAGES = [
   '/updates',
   '/validations',
   '/tiering',
-  ...['backups', 'backup-policies', 'dr-plans', 'replications', 'sites', 'repositories', 'backup-keys'].map(
-    (list) => `/p/default/${list}`,
-  ),
+  ...[
+    'backups',
+    'backup-policies',
+    'dr-plans',
+    'replications',
+    'sites',
+    'repositories',
+    'backup-keys',
+  ].map((list) => `/p/default/${list}`),
   `${VM}/backups`,
   '/p/default/load-balancers',
   ...[
