@@ -58,6 +58,7 @@ mod scaling_policies;
 mod schedules;
 mod scheduling_rounds;
 mod sharing;
+mod sites;
 mod static_addresses;
 mod storage_migration;
 mod stored_specs;

@@ -1,0 +1,119 @@
+//! What a site does with reports that a correct peer never sends.
+
+use std::collections::BTreeMap;
+
+use novacron_control::site::{self, PeerIdentity, SiteIdentity, mirror};
+use novacron_model::compute::vm::Run;
+use novacron_model::request::{Draft, DraftMeta};
+use novacron_model::site::replication::{Handover, ReplicationRole};
+use novacron_model::site::report::{ReportedReplication, SiteReport};
+use novacron_model::{Code, DrPlan, Name, Replication, Result, Seconds, Site, Vm};
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use super::fixture::World;
+
+const FAILOVER_TASK: Uuid = Uuid::from_u128(0xfa11);
+
+/// A cluster that is paired with the site `primary`.
+fn paired() -> World {
+    let mut world = World::single();
+    let meta = DraftMeta { name: "primary".to_owned(), ..DraftMeta::default() };
+    let draft = Draft { meta, spec: serde_json::from_value(json!({})).unwrap() };
+    let identity = SiteIdentity { secret_hash: "hash".to_owned(), ..SiteIdentity::default() };
+    world.submit(|request| site::create(request, draft, &identity)).unwrap();
+
+    let peer = PeerIdentity { fingerprint: "peer", secret_hash: Some("hash"), addresses: &[] };
+    let txn = site::authenticate(&world.snapshot(), &world.get("primary"), &peer, world.now);
+    world.commit(&txn.unwrap().unwrap()).unwrap();
+    world
+}
+
+/// The report of a source whose VM `db` has these settings.
+fn source_of(settings: &Value) -> ReportedReplication {
+    let vm = json!({
+        "id": Uuid::from_u128(0xdb),
+        "name": "db",
+        "is_running": true,
+        "disks": [{"name": "root", "size": "1GiB", "bus": null, "is_encrypted": false}],
+        "definition": {"labels": {"app": "shop"}, "settings": settings, "nics": {}},
+    });
+    ReportedReplication {
+        id: Uuid::from_u128(0x5409),
+        name: Name::new("shop").unwrap(),
+        epoch: 1,
+        role: ReplicationRole::Source,
+        selector: BTreeMap::from([("app".to_owned(), "shop".to_owned())]),
+        rpo: Seconds(15),
+        bandwidth: None,
+        takeover: None,
+        handover: None,
+        vms: Some(vec![serde_json::from_value(vm).unwrap()]),
+        vm_errors: BTreeMap::new(),
+    }
+}
+
+fn apply(world: &mut World, replication: &ReportedReplication) -> Result<()> {
+    let report = SiteReport { replications: vec![replication.clone()], ..SiteReport::default() };
+    loop {
+        let site = world.get::<Site>("primary");
+        let Some(txn) = mirror::plan(&world.snapshot(), &site, &report, world.now)? else {
+            return Ok(());
+        };
+        world.commit(&txn).unwrap();
+    }
+}
+
+fn role(world: &World) -> ReplicationRole {
+    world.get::<Replication>("shop").status.ownership.unwrap().role
+}
+
+#[test]
+fn a_peer_chooses_no_host_device_or_node_and_starts_no_guest() {
+    let mut world = paired();
+    let settings = json!({
+        "cpus": 3,
+        "run": "running",
+        "devices": [{"name": "gpu", "class": "gpu"}],
+        "initial_node": "n1",
+        "pinned": true,
+    });
+    apply(&mut world, &source_of(&settings)).unwrap();
+
+    let spec = world.get::<Vm>("db").spec;
+    assert_eq!((spec.cpus, spec.run), (3, Run::Stopped));
+    assert_eq!((spec.devices.len(), spec.initial_node, spec.pinned), (0, None, false));
+}
+
+#[test]
+fn a_handover_is_taken_only_if_this_site_has_asked_for_it() {
+    let mut world = paired();
+    let source = source_of(&json!({}));
+    apply(&mut world, &source).unwrap();
+
+    let handover = Some(Handover { task: FAILOVER_TASK, force: false, error: None });
+    let offer =
+        ReportedReplication { epoch: 2, role: ReplicationRole::Standby, handover, ..source };
+    apply(&mut world, &offer).unwrap();
+    assert_eq!(role(&world), ReplicationRole::Standby);
+
+    let run = json!({
+        "mode": "failover",
+        "task": FAILOVER_TASK,
+        "started": world.now,
+        "planned": true,
+        "vms": [],
+    });
+    world.report(&world.key::<DrPlan>("shop"), "run", &run);
+    apply(&mut world, &offer).unwrap();
+    assert_eq!(role(&world), ReplicationRole::Source);
+}
+
+#[test]
+fn an_epoch_that_leaves_no_room_for_a_failover_is_refused() {
+    let mut world = paired();
+    let report = ReportedReplication { epoch: u64::MAX, ..source_of(&json!({})) };
+
+    assert_eq!(apply(&mut world, &report).unwrap_err().code, Code::TooLarge);
+    assert!(world.find::<Replication>("shop").is_none());
+}
