@@ -165,3 +165,27 @@ fn an_operator_can_start_a_cold_site_without_the_other() {
     pair.east.wait_for_records("db");
     pair.west.wait_until("standby", "current");
 }
+
+#[test]
+fn a_failover_to_a_cold_site_starts_none_of_its_other_vms() {
+    let mut pair = Pair::start();
+    pair.east.create_writer("db", "");
+    pair.east.line("start db");
+    pair.replicate();
+    pair.west.line("create mail --disk 8MiB --memory 64MiB --label app=mail");
+    pair.west.line("replication create mail --to east --selector app=mail --rpo 5s");
+    pair.east.until(&["replication", "list"], "two current replications", |list| {
+        (0..2).all(|index| list[index]["status"]["state"] == "current")
+    });
+
+    pair.cut_power_of_east();
+    fail_over(&pair.west, "");
+    pair.east.boot();
+    let boots = pair.east.boots("db");
+    pair.east.line("dr failover mail --yes");
+
+    // A waiting VM looks again every second.
+    sleep(Duration::from_secs(3));
+    assert_eq!(pair.east.boots("db"), boots);
+    assert_eq!(guests(&pair.east), 0);
+}

@@ -38,6 +38,9 @@ fn a_token_pairs_one_cluster_and_either_side_revokes_it() {
     west.line("site delete east --yes");
     wait_for_site(east, "west", "disconnected");
     east.wait_until("source", "behind");
+    let response =
+        east.graphql(r#"{ replication(project: "default", name: "shop") { spec { site } } }"#);
+    assert!(response.to_string().contains(r#""site":"west""#), "{response}");
     east.wait_for_records("db");
 
     // The standby keeps what it has, and can still start it.
@@ -126,4 +129,24 @@ fn a_standby_whose_state_is_from_before_a_failover_keeps_its_newer_data() {
     assert!(pair.west.records("db-root") >= pair.west.acknowledged("db"));
     pair.west.line("start db");
     pair.west.wait_for_records("db");
+}
+
+#[test]
+fn a_user_who_may_not_export_vms_cannot_fail_them_over() {
+    let pair = Pair::start();
+    let Pair { east, west, .. } = &pair;
+    east.create_writer("db", "");
+    pair.replicate();
+
+    let permissions = ["dr-plan:read", "dr-plan:failover", "vm:create", "vm:start"];
+    west.line(&format!("role create recovery --permission {}", permissions.join(" --permission ")));
+    west.line("user create desk --service");
+    west.line("role grant recovery --user desk --project default");
+    let token = west.line("token create t --user desk");
+    let mut failover = west.command();
+    failover.env("NOVACRON_TOKEN", token.trim()).args(["dr", "failover", "shop", "--yes"]);
+
+    let refusal = failover.output().unwrap();
+    assert!(String::from_utf8_lossy(&refusal.stderr).contains("vm:export"), "{refusal:?}");
+    assert_eq!(west.replication()["ownership"]["role"], "standby");
 }
