@@ -233,16 +233,19 @@ impl Model {
             return;
         }
 
+        // A volume that is part of a snapshot cannot be detached.
+        self.delete_snapshots(Role::Source);
         let volume = self.volume(Role::Source, disk);
         self.sh("true");
-        let east = &self.pair.east;
 
-        // The first disk of a boot cannot be hot-unplugged.
-        if !east.cli(&["volume", "detach", &volume, "db"]).status.success() {
+        let output = self.pair.east.cli(&["volume", "detach", &volume, "db"]);
+        assert!(!has_disk(&self.pair.east.vm("db"), disk), "{output:?}");
+
+        // The first disk of a boot cannot be hot-unplugged, and leaves when the guest stops.
+        if !output.status.success() {
             self.restart();
         }
         self.content.remove(disk);
-        self.snapshot = None;
     }
 
     fn reattach(&mut self, disk: &str) {
@@ -254,9 +257,7 @@ impl Model {
         }
 
         self.sync();
-        self.pair.west.vm_until("db", "the disk's removal", |vm| {
-            vm["spec"]["disks"].as_array().unwrap().iter().all(|own| own["name"] != disk)
-        });
+        self.pair.west.vm_until("db", "the disk's removal", |vm| !has_disk(vm, disk));
         self.pair.east.line(&format!("volume attach {volume} db --disk {disk}"));
         self.content = whole;
     }
@@ -412,4 +413,8 @@ impl Model {
         std::mem::swap(&mut self.pair.east, &mut self.pair.west);
         self.snapshot = None;
     }
+}
+
+fn has_disk(vm: &serde_json::Value, disk: &str) -> bool {
+    vm["spec"]["disks"].as_array().unwrap().iter().any(|own| own["name"] == disk)
 }
