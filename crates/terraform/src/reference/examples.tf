@@ -5,6 +5,12 @@ variable "secret" {
   ephemeral = true
 }
 
+variable "site_token" {
+  description = "What `novacron site token create` prints at the other site"
+  type        = string
+  ephemeral   = true
+}
+
 variable "silence_end" {
   type = string
 }
@@ -234,7 +240,7 @@ resource "novacron_dr_plan" "example" {
 
 resource "novacron_site" "example" {
   name             = "dr"
-  token_wo         = var.secret
+  token_wo         = var.site_token
   token_wo_version = 1
 }
 

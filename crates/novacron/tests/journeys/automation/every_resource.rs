@@ -6,7 +6,7 @@ use std::fs;
 use novacron_model::{KindId, Scope, Seconds};
 use serde_json::{Value, json};
 
-use super::tools::{Workspace, data_file, simulated, stdout_of};
+use super::tools::{Workspace, data_file, simulated_with_own_ports, stdout_of};
 use crate::support::cluster::{curl, read};
 use crate::support::daemon::Daemon;
 
@@ -57,7 +57,8 @@ fn workspace(daemon: &Daemon, variables: &Value) -> Workspace {
 #[test]
 #[ignore = "needs OpenTofu"]
 fn every_resource_is_created_updated_repaired_imported_and_destroyed() {
-    let (daemon, dir) = (simulated(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let daemon = simulated_with_own_ports(dir.path());
     fs::write(dir.path().join("base.raw"), vec![7; 1 << 20]).unwrap();
     let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis();
     let end = novacron_model::Time(now.try_into().unwrap()).plus(Seconds(86_400));

@@ -8,7 +8,7 @@ use std::process::{Command, Output, Stdio};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::support::daemon::{Daemon, checkout};
+use crate::support::daemon::{Daemon, checkout, free_port};
 
 const SOURCE: &str = "novacron.local/novacron/novacron";
 const PROVIDER: &str = "terraform-provider-novacron";
@@ -148,4 +148,12 @@ pub fn unwrapped(text: &str) -> String {
 /// A daemon with three simulated hosts.
 pub fn simulated() -> Daemon {
     Daemon::start_with(&["--sim", "3"])
+}
+
+/// The same, for tests whose join tokens and sites open ports. Its settings are kept in `directory`.
+pub fn simulated_with_own_ports(directory: &Path) -> Daemon {
+    let settings = directory.join("novacron.toml");
+    let listen = |section| format!("[{section}]\nlisten = \"127.0.0.1:{}\"\n", free_port());
+    fs::write(&settings, ["cluster", "sites"].map(listen).concat()).unwrap();
+    Daemon::start_with(&["--sim", "3", "--config", settings.to_str().unwrap()])
 }
