@@ -12677,9 +12677,9 @@ export interface components {
         /** @enum {string} */
         NetworkKind: "user" | "bridge" | "managed";
         NetworkMapping: {
-            /** @description A network's name in the backup. */
+            /** @description A network's name in the backup, or at the other site. */
             from: components["schemas"]["Name"];
-            /** @description The network that the restored NICs are connected to instead. */
+            /** @description The network that its NICs are connected to instead. */
             to: components["schemas"]["Name"];
         };
         /** @description Whether NICs can be plugged into the network on a node. */

@@ -75,9 +75,9 @@ pub struct BackupAttachRequest {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NetworkMapping {
-    /// A network's name in the backup.
+    /// A network's name in the backup, or at the other site.
     pub from: Name,
-    /// The network that the restored NICs are connected to instead.
+    /// The network that its NICs are connected to instead.
     pub to: Name,
 }
 
