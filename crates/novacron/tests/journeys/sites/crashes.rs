@@ -36,12 +36,18 @@ fn a_lost_site_leaves_a_prefix_of_its_writes_whatever_came_before() {
             }
         }
 
+        // The records that must be there have arrived in several cycles.
+        pair.west.wait_for_point_after_now();
         let safe = pair.east.wait_for_records("db");
         pair.west.wait_for_point_after_now();
         sleep(Duration::from_millis(round * 310));
         pair.cut_power_of_east();
+
+        // The guest continues at the first missing record, and would soon have filled a gap.
+        let boots = pair.west.boots("db");
         fail_over(&pair.west, "");
-        assert!(stop_and_count(&pair.west) >= safe, "round {round}");
+        assert!(pair.west.recovered("db", boots) >= safe, "round {round}");
+        assert!(stop_and_count(&pair.west) <= pair.west.acknowledged("db") + 1, "round {round}");
 
         pair.west.line("start db");
         pair.east.boot();
