@@ -132,15 +132,20 @@ fn snapshots_clones_resizes_and_moves_keep_the_data_encrypted() {
 
 #[test]
 fn backups_and_their_scratch_files_hold_no_plain_text_and_restore_encrypted() {
-    const KNOWN: usize = 20 * MIB;
+    const MARKER_AT: usize = 48 * MIB;
     let (daemon, vault) = (Daemon::start(), tempfile::tempdir().unwrap());
     create_repository(&daemon, vault.path());
     let mut disk = launch(&daemon);
-    disk.write(&daemon, 0, 4096, Some(MARKER));
-    let first = disk.0[..KNOWN].to_vec();
-    // The limit applies to compressed data.
-    daemon.sh("web", "dd if=/dev/urandom of=/dev/vda bs=1M seek=20 count=10 conv=fsync");
-    run(&daemon, "backup create web --name first --bandwidth 1MiB --no-wait");
+    run(&daemon, "volume resize data 64MiB");
+    disk.0.resize(64 * MIB, 0);
+
+    // Only unread data is copied to the scratch file. The incompressible data before the marker
+    // holds the backup up.
+    daemon.sh("web", "dd if=/dev/urandom of=/dev/vda bs=1M seek=2 count=40 conv=fsync");
+    disk.write(&daemon, MARKER_AT / BLOCK, 2048, Some(MARKER));
+    let first = disk.0[MARKER_AT..].to_vec();
+
+    run(&daemon, "backup create web --name first --bandwidth 2MiB --no-wait");
     let descriptors = format!("/proc/{}/fd", pid_of(&daemon.vm("web")));
     let scratch = || {
         let mut open = fs::read_dir(&descriptors).unwrap().flatten().map(|entry| entry.path());
@@ -156,7 +161,7 @@ fn backups_and_their_scratch_files_hold_no_plain_text_and_restore_encrypted() {
             .iter()
             .any(|task| task["status"]["live"]["total"].as_u64() > Some(0))
     });
-    disk.write(&daemon, 3072, 1024, Some("overwritten"));
+    disk.write(&daemon, MARKER_AT / BLOCK, 1024, Some("overwritten"));
     let path = format!("/proc/{}/fd/{}", std::process::id(), scratch.as_raw_fd());
     let copied = scratch.metadata().unwrap().blocks() * 512;
     assert!(copied > 1024 * BLOCK as u64, "the old data was not copied");
@@ -176,8 +181,12 @@ fn backups_and_their_scratch_files_hold_no_plain_text_and_restore_encrypted() {
     run(&daemon, "volume archive restored --repository vault");
     run(&daemon, "volume recall restored");
     assert_eq!(files_with(MARKER, &[daemon.data(), vault.path()]), "");
-    assert_same(&decrypted(&daemon, "restored")[..KNOWN], &first, "the first backup");
-    assert_same(&decrypted(&daemon, "twin-data")[..KNOWN], &disk.0[..KNOWN], "the last backup");
+    assert_same(&decrypted(&daemon, "restored")[MARKER_AT..], &first, "the first backup");
+    assert_same(
+        &decrypted(&daemon, "twin-data")[MARKER_AT..],
+        &disk.0[MARKER_AT..],
+        "the last backup",
+    );
 }
 
 #[test]
