@@ -24,8 +24,8 @@ use crate::{Alerting, now};
 const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Concurrent queries of all projects' rules.
 const PROJECT_QUERIES_MAX: usize = 2;
-/// For this many intervals, a new leader ends no alerts of queries and sources: after a restart,
-/// they have no data yet.
+/// For this many intervals, a new leader ends no alerts of queries and of most sources: after a
+/// restart, they have no data yet.
 const WARM_UP_INTERVALS: u32 = 4;
 /// How long results from which a node is missing keep alerts from ending.
 const PARTIAL_GRACE: Duration = Duration::from_mins(5);
@@ -142,9 +142,14 @@ impl Evaluator<'_> {
     }
 
     fn is_warming_up(&self, rule: &Object<AlertRule>) -> bool {
-        let reads_state =
-            built_in::find(rule).is_some_and(|known| matches!(known.check, Check::State(_)));
-        !reads_state && self.started.elapsed() < self.alerting.interval * WARM_UP_INTERVALS
+        let needs_warm_up = built_in::find(rule).is_none_or(|known| match known.check {
+            Check::State(_) => false,
+            Check::Source => {
+                self.alerting.sources.get(known.name).is_some_and(|source| source.needs_warm_up())
+            }
+            Check::Query { .. } => true,
+        });
+        needs_warm_up && self.started.elapsed() < self.alerting.interval * WARM_UP_INTERVALS
     }
 
     /// The rule's findings, and whether a node's data is missing from them.

@@ -35,6 +35,11 @@ const ATTEMPTS: usize = 4;
 pub trait AlertSource: Send + Sync {
     /// Everything that is wrong now. After an error, the rule's alerts stay as they are.
     async fn findings(&self) -> Result<Vec<Finding>>;
+
+    /// Whether findings may be missing in the first evaluations of a new leader.
+    fn needs_warm_up(&self) -> bool {
+        true
+    }
 }
 
 /// The sources of built-in rules, by the rule's name.

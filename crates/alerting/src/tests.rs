@@ -3,12 +3,16 @@
 mod fixture;
 mod receivers;
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use novacron_model::monitoring::alert::AlertState;
 use novacron_model::monitoring::query::Projects;
 use novacron_model::{Alert, AlertRoute, AlertRule, Seconds, Silence};
 use serde_json::{Value, json};
 
-use fixture::{Fixture, until};
+use crate::{Finding, Sources};
+use fixture::{FixedSource, Fixture, until};
 use receivers::{Receiver, Reply};
 
 const RULE: &str = r#"{"scope": "cluster", "expr": "x", "summary": "{{ $labels.vm }} <!here>"}"#;
@@ -125,6 +129,35 @@ async fn a_partial_result_resolves_nothing() {
     assert_eq!(state(), Some(AlertState::Firing));
     fixture.metrics.set(&[], false);
     until(|| state() == Some(AlertState::Resolved)).await;
+}
+
+#[tokio::test]
+async fn a_new_leader_keeps_only_the_alerts_of_sources_that_need_a_warm_up() {
+    let fixture = Fixture::new();
+    let lead = |node: &str| {
+        let findings = vec![Finding::new("a fault").label("node", node)];
+        let mut sources = Sources::new();
+        for (rule, needs_warm_up) in [("certificate-expiry", true), ("quorum-at-risk", false)] {
+            let findings = findings.clone();
+            sources.insert(rule, Arc::new(FixedSource { findings, needs_warm_up }));
+        }
+
+        // With this interval, each leader evaluates the rules once.
+        fixture.lead_with(sources, Duration::from_hours(1))
+    };
+    let alerts_for = |node: &str| {
+        let mut alerts = fixture.list::<Alert>();
+        alerts.retain(|alert| alert.spec.labels["node"] == node);
+        alerts.into_iter().map(|alert| alert.spec.rule).collect::<Vec<_>>()
+    };
+
+    let leader = lead("a");
+    until(|| alerts_for("a").len() == 2).await;
+    drop(leader);
+
+    let _leader = lead("b");
+    until(|| alerts_for("b").len() == 2).await;
+    assert_eq!(alerts_for("a"), ["certificate-expiry"]);
 }
 
 #[tokio::test]

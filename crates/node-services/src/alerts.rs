@@ -68,4 +68,10 @@ impl AlertSource for QuorumAtRisk {
         let at_risk = is_degraded && view.tolerates == 0;
         Ok(if at_risk { vec![Finding::new(view.summary)] } else { Vec::new() })
     }
+
+    /// A leader knows at once which voters it reaches. A warm-up would keep the pending alert for
+    /// its predecessor, long after that one has restarted.
+    fn needs_warm_up(&self) -> bool {
+        false
+    }
 }

@@ -20,7 +20,7 @@ use tokio::task::JoinSet;
 use uuid::Uuid;
 
 use crate::guard::{Guard, Hosts};
-use crate::{Alerting, now};
+use crate::{AlertSource, Alerting, Finding, Sources, now};
 
 /// Returns the same result for every query.
 #[derive(Default)]
@@ -67,6 +67,23 @@ impl MetricsQuery for Metrics {
     }
 }
 
+/// A source that always has the same findings.
+pub struct FixedSource {
+    pub findings: Vec<Finding>,
+    pub needs_warm_up: bool,
+}
+
+#[async_trait]
+impl AlertSource for FixedSource {
+    async fn findings(&self) -> Result<Vec<Finding>> {
+        Ok(self.findings.clone())
+    }
+
+    fn needs_warm_up(&self) -> bool {
+        self.needs_warm_up
+    }
+}
+
 struct NoHosts;
 
 #[async_trait]
@@ -92,13 +109,17 @@ impl Fixture {
 
     /// Runs the service until the result is dropped.
     pub fn lead(&self) -> JoinSet<()> {
+        self.lead_with(Sources::new(), Duration::from_millis(20))
+    }
+
+    pub fn lead_with(&self, sources: Sources, interval: Duration) -> JoinSet<()> {
         let alerting = Alerting {
             store: self.store.clone(),
             metrics: self.metrics.clone(),
-            sources: BTreeMap::new(),
+            sources,
             keys: self.key.clone().into(),
             guard: Guard { hosts: Arc::new(NoHosts), denied: Vec::new() },
-            interval: Duration::from_millis(20),
+            interval,
             timeout: Duration::from_secs(4),
             console_url: None,
         };
