@@ -5,13 +5,12 @@ mod disks;
 mod health;
 mod hosts;
 mod networks;
+mod quorum;
 
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use novacron_alerting::{AlertSource, Alerting, Finding};
-use novacron_api::Cluster;
-use novacron_cluster::ReplicaClusterApi;
+use novacron_alerting::Alerting;
 use novacron_cluster::route::Route;
 use novacron_cluster::service::{NodeService, OnFailure};
 use novacron_leader::run_alerting;
@@ -22,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 pub use health::{ClockSkew, DegradedArrays, FailingDisks, UnavailableDisks};
 pub use hosts::{HostDirectory, LocalHost};
 pub use networks::DeadNetworks;
+pub use quorum::QuorumAtRisk;
 
 /// Serves the facts of this host on every node, and runs alerting on a replica.
 pub struct AlertService {
@@ -53,25 +53,5 @@ impl NodeService for AlertService {
         let work = futures::future::join(alerting, self.host.watch_health());
         stop.run_until_cancelled(Box::pin(work)).await;
         Ok(())
-    }
-}
-
-/// The source of the built-in rule `quorum-at-risk`.
-pub struct QuorumAtRisk(pub ReplicaClusterApi);
-
-#[async_trait]
-impl AlertSource for QuorumAtRisk {
-    async fn findings(&self) -> Result<Vec<Finding>> {
-        let view = self.0.view().await;
-        let is_degraded =
-            view.members.iter().any(|member| member.voter && member.reachable == Some(false));
-        let at_risk = is_degraded && view.tolerates == 0;
-        Ok(if at_risk { vec![Finding::new(view.summary)] } else { Vec::new() })
-    }
-
-    /// A leader knows at once which voters it reaches. A warm-up would keep the pending alert for
-    /// its predecessor, long after that one has restarted.
-    fn needs_warm_up(&self) -> bool {
-        false
     }
 }

@@ -40,6 +40,7 @@ fn alerts_survive_the_failure_of_the_leader() {
     hook.set_down(false);
     assert_eq!(hook.wait_for("node-down", "firing")["labels"]["node"], leader);
     let quorum = hook.wait_for("quorum-at-risk", "firing");
+    assert_eq!(quorum["labels"]["voter"], leader);
     assert!(quorum["annotations"]["summary"].as_str().unwrap().contains("another voter"));
     client.run(&["alert", "silence", "node-down", "--for", "1h"]);
     eventually("the silence", || client.run(&["alert", "list"]).contains("silenced"));
