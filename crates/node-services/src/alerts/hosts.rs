@@ -35,6 +35,9 @@ const ROUTE: &str = "host-facts";
 const FACTS_BYTES_MAX: usize = 256 << 10;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const REFRESH_INTERVAL: Duration = Duration::from_mins(1);
+/// A member that has not responded is asked again at the next evaluation. A new leader thus learns
+/// the facts of its restarted predecessor before its warm-up ends, and resolves none of its alerts.
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 const PROBE_INTERVAL: Duration = Duration::from_secs(15);
 /// After a slower response, the reported time says too little about the clock.
 const ROUND_TRIP_MAX_MS: u64 = 500;
@@ -192,12 +195,17 @@ impl MetricSource for LocalHost {
     }
 }
 
+struct CachedFacts {
+    facts: Facts,
+    refresh_at: Instant,
+}
+
 /// The facts of all members. Those of an unreachable member are the last ones that it reported.
 pub struct HostDirectory {
     member: Arc<Member>,
     local: Arc<LocalHost>,
-    /// By member name, with the time of the latest request.
-    known: Mutex<BTreeMap<String, (Instant, Facts)>>,
+    /// By member name.
+    known: Mutex<BTreeMap<String, CachedFacts>>,
     /// By member name: when it was measured, and the milliseconds that its clock is ahead of this.
     clocks: parking_lot::Mutex<BTreeMap<String, (Instant, i64)>>,
 }
@@ -233,33 +241,38 @@ impl HostDirectory {
 
         let mut requests = Vec::new();
         for member in &members {
-            let entry = known.get(member.name());
-            if entry.is_none_or(|(asked, _)| asked.elapsed() >= REFRESH_INTERVAL) {
-                requests.push(self.refresh(member, entry.map(|(_, facts)| facts.clone())));
+            let cached = known.get(member.name());
+            if cached.is_none_or(|cached| cached.refresh_at <= Instant::now()) {
+                requests.push(self.refresh(member, cached.map(|cached| cached.facts.clone())));
             }
         }
 
-        for (name, facts) in join_all(requests).await {
-            known.insert(name, (Instant::now(), facts));
-        }
-        known.iter().map(|(name, (_, facts))| (name.clone(), facts.clone())).collect()
+        known.extend(join_all(requests).await);
+        known.iter().map(|(name, cached)| (name.clone(), cached.facts.clone())).collect()
     }
 
-    async fn refresh(&self, member: &Object<MemberKind>, old: Option<Facts>) -> (String, Facts) {
+    async fn refresh(
+        &self,
+        member: &Object<MemberKind>,
+        old: Option<Facts>,
+    ) -> (String, CachedFacts) {
         let name = member.name().to_owned();
         if member.spec.number == self.member.number {
             self.set_clock_offset(&name, 0);
-            return (name, self.local.facts());
+            let refresh_at = Instant::now() + REFRESH_INTERVAL;
+            return (name, CachedFacts { facts: self.local.facts(), refresh_at });
         }
 
         let (reported, resolved) = tokio::join!(
             tokio::time::timeout(REQUEST_TIMEOUT, self.fetch(&name)),
             tokio::time::timeout(REQUEST_TIMEOUT, tokio::net::lookup_host(&member.spec.address)),
         );
+        let reported = reported.ok().flatten();
+        let interval = if reported.is_some() { REFRESH_INTERVAL } else { RETRY_INTERVAL };
 
         // A member that does not respond keeps its facts, except the results of its probes.
         let old = old.map(|old| Facts { failed_paths: Vec::new(), ..old });
-        let mut facts = reported.ok().flatten().or(old).unwrap_or_default();
+        let mut facts = reported.or(old).unwrap_or_default();
 
         // The advertised address may belong to a NAT gateway, and is known without a response.
         if let Ok(Ok(advertised)) = resolved {
@@ -267,7 +280,7 @@ impl HostDirectory {
         }
         facts.addresses.sort_unstable();
         facts.addresses.dedup();
-        (name, facts)
+        (name, CachedFacts { facts, refresh_at: Instant::now() + interval })
     }
 
     async fn fetch(&self, node: &str) -> Option<Facts> {

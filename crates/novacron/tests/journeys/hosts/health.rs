@@ -2,11 +2,13 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 
 use serde_json::Value;
 
 use super::bonds::{start_host, wait_for};
 use super::fixture::Hosts;
+use crate::cluster::membership::{server, token};
 use crate::network::fixture::words;
 use crate::support::daemon::{Daemon, FAKETIME, eventually, run_on_host};
 use crate::support::debs;
@@ -38,29 +40,34 @@ fn a_failing_disk_and_a_lost_link_raise_alerts() {
     }
 }
 
-/// One disk, whose serial number is in a file beside the script.
+/// One disk, whose serial number and health are in files beside the script.
 const SMARTCTL: &str = r#"#!/bin/sh
 case "$*" in
 *--scan*) echo '{"devices": [{"name": "/dev/sdx", "type": "scsi"}]}' ;;
-*) printf '{"serial_number": "%s", "smart_status": {"passed": true}}' "$(cat "$0.serial")" ;;
+*) printf '{"serial_number": "%s", "smart_status": {"passed": %s}}' $(cat "$0.serial" "$0.passed") ;;
 esac
 "#;
+
+/// Writes `SMARTCTL` and its files to `dir`, and returns a `PATH` that finds it.
+fn install_smartctl(dir: &Path, serial: &str, is_healthy: bool) -> String {
+    let smartctl = dir.join("smartctl");
+    fs::write(&smartctl, SMARTCTL).unwrap();
+    fs::set_permissions(&smartctl, fs::Permissions::from_mode(0o755)).unwrap();
+    fs::write(smartctl.with_extension("serial"), format!("{serial}\n")).unwrap();
+    fs::write(smartctl.with_extension("passed"), is_healthy.to_string()).unwrap();
+    format!("{}:{}", dir.display(), std::env::var("PATH").unwrap())
+}
 
 #[test]
 fn a_disk_that_is_gone_after_a_restart_has_an_alert_until_it_is_forgotten() {
     let dir = tempfile::tempdir().unwrap();
-    let smartctl = dir.path().join("smartctl");
-    fs::write(&smartctl, SMARTCTL).unwrap();
-    fs::set_permissions(&smartctl, fs::Permissions::from_mode(0o755)).unwrap();
-    fs::write(smartctl.with_extension("serial"), "OLD1").unwrap();
-
-    let path = format!("{}:{}", dir.path().display(), std::env::var("PATH").unwrap());
+    let path = install_smartctl(dir.path(), "OLD1", true);
     let mut daemon = Daemon::stopped(&dir.path().join("data"), &["--name", "a"]).env("PATH", &path);
     daemon.up();
     eventually("the list of disks", || daemon.data().join("disks.json").exists());
 
     daemon.stop();
-    fs::write(smartctl.with_extension("serial"), "NEW1").unwrap();
+    install_smartctl(dir.path(), "NEW1", true);
     daemon.up();
     let has_alert = |alerts: &Value| {
         let is_active = |alert: &&Value| alert["status"]["state"] != "resolved";
@@ -71,6 +78,57 @@ fn a_disk_that_is_gone_after_a_restart_has_an_alert_until_it_is_forgotten() {
 
     daemon.run(&words("node forget-disks a"));
     daemon.until(&words("alert list"), "the end of the alert", |alerts| !has_alert(alerts));
+}
+
+#[test]
+fn the_alert_for_a_failing_disk_outlasts_the_restart_of_the_leader() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = install_smartctl(dir.path(), "BAD1", false);
+    let settings = dir.path().join("settings.toml");
+    fs::write(&settings, "[alerts]\ninterval = 8\n").unwrap();
+
+    let names = ["a", "b", "c"];
+    let mut nodes: Vec<Daemon> = Vec::new();
+    for name in names {
+        let config = ["--config", settings.to_str().unwrap()];
+        let mut node = server(dir.path(), name, &config).env("PATH", &path);
+        if let Some(first) = nodes.first() {
+            node.add_args(&["--join", &token(first, &["--role", "voter"])]);
+        }
+        node.up();
+        nodes.push(node);
+    }
+
+    let status = nodes[0].until(&words("cluster status"), "voters", |view| view["voters"] == 3);
+    let mut leader = nodes.remove(names.iter().position(|name| status["leader"] == *name).unwrap());
+    let client = &nodes[0];
+    let wait_for_alerts = |rule: &str, state: &str, count: usize| {
+        let matching = |alerts: &Value| -> Vec<Value> {
+            let mut alerts = alerts.as_array().unwrap().clone();
+            alerts
+                .retain(|alert| alert["spec"]["rule"] == rule && alert["status"]["state"] == state);
+            alerts.iter().map(|alert| alert["meta"]["uid"].clone()).collect()
+        };
+        let what = format!("{count} {state} alerts of {rule}");
+        matching(&client.until(&words("alert list"), &what, |all| matching(all).len() == count))
+    };
+
+    client.run(&words("alert-rule create warm-up --expr vector(1)"));
+    wait_for_alerts("warm-up", "firing", 1);
+    let before = wait_for_alerts("disk-failing", "firing", 3);
+
+    // The new leader's first evaluation gets no answer from the old one.
+    leader.stop();
+    wait_for_alerts("quorum-at-risk", "pending", 1);
+    leader.up();
+
+    // This alert ends with the new leader's warm-up. The next one proves a further evaluation.
+    client.run(&words("alert-rule set warm-up --expr vector(1)>1"));
+    wait_for_alerts("warm-up", "firing", 0);
+    client.run(&words("alert-rule create marker --expr vector(1)"));
+    wait_for_alerts("marker", "firing", 1);
+
+    assert_eq!(wait_for_alerts("disk-failing", "firing", 3), before);
 }
 
 #[test]
