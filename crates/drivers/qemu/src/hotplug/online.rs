@@ -53,13 +53,26 @@ impl Guest {
 
     /// Brings the last `added` of `total` CPUs online.
     pub(super) async fn online_cpus(&self, total: usize, added: usize) {
-        let online = async {
-            let mut cpus = self.list_when("guest-get-vcpus", |cpus| cpus.len() >= total).await?;
+        let new_cpus = |cpus: &[Value]| -> Vec<Value> {
+            let mut cpus = cpus.to_vec();
             cpus.sort_by_key(|cpu| cpu["logical-id"].as_u64());
+            cpus.into_iter().skip(total.saturating_sub(added)).collect()
+        };
+        // Linux creates a CPU's directory before its file `online`. In between, the agent reports
+        // the CPU as online, and as one that cannot be taken offline.
+        let is_complete = |cpus: &[Value]| {
+            cpus.len() >= total && new_cpus(cpus).iter().all(|cpu| cpu["can-offline"] == true)
+        };
 
-            let new = cpus.iter().skip(total.saturating_sub(added));
+        let online = async {
+            self.require_running().await?;
+
+            // The agent for Windows, whose list would never be complete, refuses this command.
+            self.agent("guest-set-vcpus", json!({"vcpus": []})).await?;
+
+            let cpus = self.list_when("guest-get-vcpus", is_complete).await?;
             // A call may set only some of the CPUs in its list, so each gets its own.
-            for cpu in new.filter(|cpu| cpu["online"] == false) {
+            for cpu in new_cpus(&cpus).iter().filter(|cpu| cpu["online"] == false) {
                 let vcpus = json!([{"logical-id": cpu["logical-id"], "online": true}]);
                 self.agent("guest-set-vcpus", json!({"vcpus": vcpus})).await?;
             }
@@ -95,7 +108,7 @@ impl Guest {
         // the boot memory may be movable. Modules beyond that limit are left to the fallback. So is
         // a paused guest, whose agent would not respond.
         let movable_end = dimms[0].address + self.movable_bytes(&dimms).await;
-        if end > movable_end || !self.run_state().await.is_ok_and(|state| state == "running") {
+        if end > movable_end || self.require_running().await.is_err() {
             return false;
         }
 
@@ -172,16 +185,19 @@ impl Guest {
         written.and(closed).map(drop)
     }
 
+    /// Fails at once for a paused guest, whose agent would not respond.
+    async fn require_running(&self) -> Result<(), QgaError> {
+        let is_running = self.run_state().await.is_ok_and(|state| state == "running");
+        if is_running { Ok(()) } else { Err(QgaError::NoResponse) }
+    }
+
     /// Repeats a query until its list is complete, and returns the last list.
     async fn list_when(
         &self,
         command: &str,
         is_complete: impl Fn(&[Value]) -> bool,
     ) -> Result<Vec<Value>, QgaError> {
-        // The agent of a paused guest does not respond.
-        if !self.run_state().await.is_ok_and(|state| state == "running") {
-            return Err(QgaError::NoResponse);
-        }
+        self.require_running().await?;
 
         let started = Instant::now();
         loop {

@@ -131,3 +131,28 @@ fn cpus_memory_and_nics_are_unplugged_under_kvm() {
         assert_eq!(exec_in_guest(&mut host, &format!("sleep 2; {SIZE}")), size, "{change}");
     }
 }
+
+/// Shows the guest agent the directory of CPU 1 without its file `online`, as Linux does for a
+/// moment, until two seconds after that CPU has appeared.
+const DELAY_CPU_FILES: &str = "set -e
+    cpus=/sys/devices/system/cpu
+    mkdir -p /tmp/real /tmp/incomplete/cpu0 /tmp/incomplete/cpu1
+    cat $cpus/possible > /tmp/incomplete/possible
+    mount --bind $cpus /tmp/real
+    mount --bind /tmp/incomplete $cpus
+    {
+        until [ -e /tmp/real/cpu1/online ]; do sleep 0.1; done
+        sleep 2
+        umount -l $cpus
+    } > /dev/null 2>&1 &";
+
+#[test]
+fn a_cpu_that_the_guest_registers_slowly_is_brought_online() {
+    let daemon = Daemon::start();
+    launch(&daemon);
+    daemon.sh("web", DELAY_CPU_FILES);
+
+    daemon.run(&["set", "web", "--cpus", "2"]);
+
+    wait_for_size(&daemon, "2 256 1 1");
+}
