@@ -1,6 +1,6 @@
 namespace: novacron
 name: core
-version: 0.4.0-dev
+version: 0.5.0-dev
 description: Inventory, connection and modules for NovaCron
 readme: README.md
 authors: [NovaCron maintainers]

@@ -68,7 +68,7 @@ impl Workspace {
     fn new(vms: usize) -> Result<Self> {
         let dir = tempfile::tempdir()?;
         let mirror = dir.path().join("mirror");
-        let package = mirror.join(SOURCE).join("0.4.0/linux_amd64");
+        let package = mirror.join(SOURCE).join("0.5.0/linux_amd64");
         fs::create_dir_all(&package)?;
         fs::copy(binary().with_file_name(PROVIDER), package.join(PROVIDER))
             .context("run `make terraform-provider` first")?;

@@ -50,7 +50,7 @@ impl Workspace {
     pub fn new(daemon: &Daemon, resources: &str) -> Self {
         let workspace = Self { dir: tempfile::tempdir().unwrap(), data: daemon.data().to_owned() };
         let mirror = workspace.path().join("mirror");
-        let package = mirror.join(SOURCE).join("0.4.0/linux_amd64");
+        let package = mirror.join(SOURCE).join("0.5.0/linux_amd64");
         fs::create_dir_all(&package).unwrap();
         let built = Path::new(env!("CARGO_BIN_EXE_novacron")).with_file_name(PROVIDER);
         fs::copy(built, package.join(PROVIDER)).unwrap();
