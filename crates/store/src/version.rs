@@ -7,7 +7,7 @@ use crate::state::State;
 pub const FIRST: u32 = 1;
 /// The newest version that this binary supports. `docs/cluster/upgrading.md` lists what each one
 /// added.
-pub const KNOWN: u32 = 6;
+pub const KNOWN: u32 = 7;
 /// Added identity providers, data key rotation, and quotas of users and grants.
 pub const SSO_AND_KEY_ROTATION: u32 = 3;
 /// Added the promotion of a worker to a replica.
@@ -192,6 +192,9 @@ pub const VALIDATIONS: u32 = 6;
 pub const SITES: u32 = 6;
 /// Added isolated networks.
 pub const ISOLATED_NETWORKS: u32 = 6;
+/// Added the known defects of QEMU to the reports on nodes, guests and volumes, and the workarounds
+/// and offloads to a guest's platform.
+pub const QEMU_DEFECTS: u32 = 7;
 
 /// Key of the record that holds the active version.
 pub const ACTIVE: &str = "version/active";
