@@ -31,7 +31,7 @@ pub(super) struct Backend {
 pub(super) struct Choice<'a> {
     pub client: IpAddr,
     pub url: &'a str,
-    /// The target hash in the client's cookie.
+    /// The hash of the target that has the client's sign-in, or that its cookie names.
     pub sticky: Option<u64>,
     /// Targets that have already failed for this request.
     pub tried: &'a [u64],

@@ -11,6 +11,7 @@ use std::task::Waker;
 use tokio::task::AbortHandle;
 
 use super::accept::Listener;
+use super::http::sign_in::BoundConnections;
 use super::limits::{Permit, Violation};
 use super::{Server, TICK};
 use crate::config::Protection;
@@ -52,6 +53,7 @@ pub(super) struct Connection {
     /// The bytes that have arrived since the last request began.
     pub bytes_since_request: Cell<u32>,
     pub transfer: Transfer,
+    pub bound: BoundConnections,
     cancelled: Cell<u16>,
     /// Woken when the connection should release its buffers or shut down.
     pub waker: RefCell<Option<Waker>>,
@@ -165,6 +167,7 @@ impl Connection {
     fn tick(&self, limits: &Protection) {
         self.quiet.set(self.quiet.get().saturating_add(1));
         self.cancelled.set(self.cancelled.get().saturating_sub(CANCELS_PER_TICK));
+        self.bound.sweep();
 
         let exceeds = |seconds: u64| u64::from(self.quiet.get()) * TICK > seconds * 1000;
         if self.phase.get() == Phase::Http && self.transfer.sent.get() > 0 && !self.is_idle() {
@@ -301,6 +304,7 @@ impl Connections {
             requests: Cell::new(0),
             bytes_since_request: Cell::new(0),
             transfer: Transfer::default(),
+            bound: BoundConnections::default(),
             cancelled: Cell::new(0),
             waker: RefCell::default(),
             task: RefCell::default(),

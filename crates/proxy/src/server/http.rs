@@ -9,6 +9,7 @@ mod forwarded;
 mod headers;
 pub(super) mod http1;
 mod routing;
+pub(super) mod sign_in;
 pub(super) mod upstream;
 
 use std::cell::{Cell, RefCell};

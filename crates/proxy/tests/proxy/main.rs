@@ -10,6 +10,7 @@ mod host;
 mod http;
 mod lifecycle;
 mod protection;
+mod sign_in;
 mod target;
 mod target_tls;
 mod threads;

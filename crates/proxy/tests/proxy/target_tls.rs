@@ -9,6 +9,7 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, 
 use rustls::pki_types::PrivateKeyDer;
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;
+use tokio_rustls::TlsAcceptor;
 
 use crate::client::{self, connect, get, read_until, spread};
 use crate::fixture::Proxy;
@@ -23,14 +24,18 @@ fn authority(name: &str) -> Authority {
     CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
 }
 
-pub async fn serve(certificate: &rcgen::Certificate, key: &KeyPair) -> Arc<Target> {
+pub fn acceptor(certificate: &rcgen::Certificate, key: &KeyPair) -> TlsAcceptor {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let builder = rustls::ServerConfig::builder_with_provider(provider);
     let builder = builder.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
     let key = PrivateKeyDer::try_from(key.serialize_der()).unwrap();
     let mut config = builder.with_single_cert(vec![certificate.der().clone()], key).unwrap();
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-    Target::start_with("a", Some(Arc::new(config).into())).await
+    Arc::new(config).into()
+}
+
+pub async fn serve(certificate: &rcgen::Certificate, key: &KeyPair) -> Arc<Target> {
+    Target::start_with("a", Some(acceptor(certificate, key))).await
 }
 
 /// A target with a certificate for `shop.test`.

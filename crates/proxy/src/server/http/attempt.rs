@@ -9,13 +9,15 @@ use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use http::{Request, Response};
+use http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
+use http::{Request, Response, StatusCode};
 use tokio::time::{Instant, Sleep, sleep, timeout};
 
 use super::body::{Content, RequestBody, Upload};
 use super::exchange::Exchange;
 use super::http1::Http1;
-use super::upstream::{self, Http2};
+use super::sign_in::has_connection_scheme;
+use super::upstream::{self, Http2, Reuse, Upstream};
 use crate::config::{self, BackendProtocol};
 use crate::server::backend::{Backend, Unavailable};
 use crate::server::proxy_protocol;
@@ -45,13 +47,8 @@ pub(super) struct Attempt<'a> {
     pub exchange: &'a Exchange,
     pub backend: &'a Backend,
     pub config: &'a config::Backend,
-    pub target: &'a Target,
+    pub target: &'a Rc<Target>,
     pub now: u64,
-}
-
-enum Upstream {
-    Http1(Box<Http1>),
-    Http2(Http2),
 }
 
 enum SendError {
@@ -72,19 +69,22 @@ impl Attempt<'_> {
         &self,
         request: &mut Request<RequestBody>,
     ) -> Result<Response<Content>, Failed> {
-        let reused = self.reuse();
+        let is_sign_in = has_connection_scheme(request.headers(), &AUTHORIZATION);
+        let reused = self.reuse(is_sign_in);
         let is_reused = reused.is_some();
         let unconnected = |failure| Failed { failure, can_retry: true, is_stale: false };
         let upstream = match reused {
             Some(upstream) => upstream,
-            None => Box::pin(self.connect()).await.map_err(unconnected)?,
+            None => Box::pin(self.connect(is_sign_in)).await.map_err(unconnected)?,
         };
 
         let limit = Duration::from_secs(self.config.response_timeout);
         let timeout = ResponseTimeout { limit, upload: request.body().state() };
         let is_repeatable = timeout.upload.is_none() && request.method().is_idempotent();
         let result = match upstream {
-            Upstream::Http1(connection) => send_http1(connection, request, &timeout).await,
+            Upstream::Http1(connection) => {
+                self.send_http1(connection, request, is_sign_in, &timeout).await
+            }
             Upstream::Http2(sender) => Box::pin(send_http2(sender, request, &timeout)).await,
         };
 
@@ -100,7 +100,13 @@ impl Attempt<'_> {
         })
     }
 
-    fn reuse(&self) -> Option<Upstream> {
+    /// The client's own connection to the target, or else a shared one if the request allows it.
+    fn reuse(&self, is_sign_in: bool) -> Option<Upstream> {
+        let own = self.exchange.session.connection.bound.take(self.target, self.exchange.client());
+        if own.is_some() || is_sign_in {
+            return own;
+        }
+
         let pool = self.target.pool();
         if self.config.protocol != BackendProtocol::Http2 {
             return pool.take(self.now).map(Upstream::Http1);
@@ -108,8 +114,8 @@ impl Attempt<'_> {
         pool.http2.borrow().clone().filter(|sender| !sender.is_closed()).map(Upstream::Http2)
     }
 
-    /// Opens a connection to the target. An HTTP/2 connection is pooled at once for other requests.
-    async fn connect(&self) -> Result<Upstream, Failure> {
+    /// Opens a connection to the target. An HTTP/2 connection is offered to other requests at once.
+    async fn connect(&self, is_sign_in: bool) -> Result<Upstream, Failure> {
         let Self { exchange, backend, config, target, .. } = self;
         let session = &exchange.session;
         let client = SocketAddr::new(exchange.client(), session.connection.client.get().port());
@@ -119,13 +125,14 @@ impl Attempt<'_> {
             let stream = target.connect(None, &preamble, backend.tls().as_deref()).await?;
             if config.protocol == BackendProtocol::Http2 {
                 let sender = upstream::http2_handshake(stream).await?;
-                target.pool().http2.replace(Some(sender.clone()));
+                self.keep_http2(sender.clone(), is_sign_in);
                 return io::Result::Ok(Upstream::Http2(sender));
             }
 
             let mut connection = Http1::new(stream);
-            // A PROXY header names one client, so no other may reuse the connection.
-            connection.is_private = !preamble.is_empty();
+            if !preamble.is_empty() {
+                connection.reuse = Reuse::Never;
+            }
             Ok(Upstream::Http1(connection))
         });
 
@@ -142,21 +149,59 @@ impl Attempt<'_> {
             _ => Err(Failure::Connect),
         }
     }
+
+    fn keep_http2(&self, sender: Http2, is_sign_in: bool) {
+        let pool = self.target.pool();
+        if is_sign_in {
+            let bound = &self.exchange.session.connection.bound;
+            let client = self.exchange.client();
+            bound.keep(self.target, client, pool.generation(), Upstream::Http2(sender));
+        } else {
+            pool.http2.replace(Some(sender));
+        }
+    }
+
+    /// Sends a request over HTTP/1, and waits for the head of its response. Credentials or a challenge
+    /// of a sign-in reserve the connection for this client.
+    async fn send_http1(
+        &self,
+        mut connection: Box<Http1>,
+        request: &mut Request<RequestBody>,
+        is_sign_in: bool,
+        timeout: &ResponseTimeout,
+    ) -> Result<Response<Content>, SendError> {
+        let generation = self.target.pool().generation();
+        connection.begin(request);
+        connection.timer.as_mut().reset(Instant::now() + timeout.limit);
+
+        let head = poll_fn(|context| match connection.poll_head(context, request) {
+            Poll::Ready(head) => Poll::Ready(head.map_err(|_| SendError::Broken)),
+            Poll::Pending => timeout.poll_expired(connection.timer.as_mut(), context).map(Err),
+        });
+        let head = head.await?;
+
+        if is_sign_in || has_connection_scheme(head.headers(), &WWW_AUTHENTICATE) {
+            connection.reuse = Reuse::SameClient { generation };
+        }
+
+        // The next step needs both connections, and an unfinished request would close them.
+        if is_sign_in && head.status() == StatusCode::UNAUTHORIZED {
+            finish_request(&mut connection, timeout).await?;
+        }
+        Ok(head.map(|()| Content::Http1(connection)))
+    }
 }
 
-async fn send_http1(
-    mut connection: Box<Http1>,
-    request: &mut Request<RequestBody>,
+/// Sends the rest of an answered request, for as long as the target reads it.
+async fn finish_request(
+    connection: &mut Http1,
     timeout: &ResponseTimeout,
-) -> Result<Response<Content>, SendError> {
-    connection.begin(request);
-    connection.timer.as_mut().reset(Instant::now() + timeout.limit);
-
-    let head = poll_fn(|context| match connection.poll_head(context, request) {
-        Poll::Ready(head) => Poll::Ready(head.map_err(|_| SendError::Broken)),
-        Poll::Pending => timeout.poll_expired(connection.timer.as_mut(), context).map(Err),
-    });
-    Ok(head.await?.map(|()| Content::Http1(connection)))
+) -> Result<(), SendError> {
+    poll_fn(|context| match connection.poll_finish_request(context) {
+        Poll::Ready(result) => Poll::Ready(result.map_err(|_| SendError::Broken)),
+        Poll::Pending => timeout.poll_expired(connection.timer.as_mut(), context).map(|_| Ok(())),
+    })
+    .await
 }
 
 /// Sends a request over HTTP/2, and waits for the head of its response.

@@ -11,6 +11,8 @@ use hyper::body::{Body, Frame, Incoming, SizeHint};
 use super::Session;
 use super::exchange::Exchange;
 use super::http1::Http1;
+use super::upstream::{Reuse, Upstream};
+use crate::server::target::Lease;
 
 type BodyError = Box<dyn std::error::Error + Send + Sync>;
 type NextFrame = Poll<Option<Result<Frame<Bytes>, BodyError>>>;
@@ -206,10 +208,21 @@ impl Drop for ResponseBody {
 
         if let Content::Http1(connection) =
             std::mem::replace(&mut self.content, Content::Local(None))
-            && let Some(lease) = &self.exchange.lease
-            && lease.0.is_enabled()
+            && let Some(Lease(target)) = &self.exchange.lease
+            && target.is_enabled()
+            && connection.is_reusable()
         {
-            lease.0.pool().put_back(connection, client.server.millis_at(self.exchange.started));
+            match connection.reuse {
+                Reuse::AnyClient => {
+                    let used = client.server.millis_at(self.exchange.started);
+                    target.pool().put_back(connection, used);
+                }
+                Reuse::SameClient { generation } => {
+                    let upstream = Upstream::Http1(connection);
+                    client.bound.keep(target, self.exchange.client(), generation, upstream);
+                }
+                Reuse::Never => {}
+            }
         }
     }
 }

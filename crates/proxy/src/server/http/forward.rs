@@ -245,6 +245,7 @@ async fn send_with_retries(
     let session = exchange.session.clone();
     let server = &session.connection.server;
     let client = exchange.client();
+    let sticky = session.connection.bound.target_in(backend, client).or(sticky);
 
     let mut tried = Vec::new();
     let mut stale_retries = 0;

@@ -22,6 +22,7 @@ use tokio::time::{Sleep, sleep};
 use super::HEAD_MAX;
 use super::batch::Batched;
 use super::body::RequestBody;
+use super::upstream::Reuse;
 use crate::server::stream::Rewind;
 use crate::server::target_stream::TargetStream;
 use request::BodyEncoder;
@@ -50,8 +51,7 @@ pub(in crate::server) struct Http1 {
     spare_headers: HeaderMap,
     /// For the response timeout. Postponing a timer is much cheaper than starting one.
     pub timer: Pin<Box<Sleep>>,
-    /// It belongs to one client, because it began with a PROXY protocol header.
-    pub is_private: bool,
+    pub reuse: Reuse,
 }
 
 impl Http1 {
@@ -68,7 +68,7 @@ impl Http1 {
             keeps_alive: false,
             spare_headers: HeaderMap::new(),
             timer: Box::pin(sleep(Duration::ZERO)),
-            is_private: false,
+            reuse: Reuse::AnyClient,
         })
     }
 
@@ -107,6 +107,12 @@ impl Http1 {
         }
     }
 
+    /// Sends the rest of a request that the target has answered early, unless the target will close
+    /// the connection anyway.
+    pub fn poll_finish_request(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.keeps_alive { self.poll_upload(context) } else { Poll::Ready(Ok(())) }
+    }
+
     /// The next part of the response's body.
     pub fn poll_frame(
         &mut self,
@@ -133,7 +139,7 @@ impl Http1 {
     pub fn is_reusable(&self) -> bool {
         let is_sent = self.upload.is_none() && self.unsent.is_empty() && !self.has_write_failed;
         let is_received = self.remaining_bytes() == Some(0) && self.unread.is_empty();
-        is_sent && is_received && self.keeps_alive && !self.is_private
+        is_sent && is_received && self.keeps_alive
     }
 
     /// Whether the target has neither closed an idle connection nor sent anything on it.
