@@ -10,16 +10,20 @@ use std::process::Command;
 use novacron_lab::Netns;
 use serde_json::Value;
 
+use crate::backup::fixture::{MIB, assert_same, volume_content};
+use crate::migration::live::parse_ticks;
 use crate::release::interface;
-use crate::support::daemon::{Daemon, novacron, run_on_host, state_of};
+use crate::support::daemon::{Daemon, eventually, novacron, run_on_host, state_of};
 
 pub const V0_1: Release = Release("a6c3975");
 pub const V0_2: Release = Release("c8a99f56");
 pub const V0_3: Release = Release("e0785e07");
-pub const RELEASES: [Release; 3] = [V0_1, V0_2, V0_3];
+pub const V0_4: Release = Release("93c30884");
+pub const RELEASES: [Release; 4] = [V0_1, V0_2, V0_3, V0_4];
 
 /// The start of the fixtures' disks.
 const DISK_CONTENT: &[u8] = b"written by the release";
+const KIB: usize = 1 << 10;
 
 /// A release, by its commit.
 #[derive(Debug, Clone, Copy)]
@@ -79,8 +83,8 @@ impl Node {
     }
 
     /// Every object has its metadata and spec, and the API token is valid.
-    fn assert_objects_are_kept(&self, release: Release) {
-        for (noun, recorded) in release.json("objects.json").as_object().unwrap() {
+    fn assert_objects_are_kept(&self, release: Release, objects: &Value) {
+        for (noun, recorded) in objects.as_object().unwrap() {
             let list: Vec<&str> = noun.split(' ').chain(["list"]).collect();
             let mut listed = self.daemon.json(&list);
             // Newer cluster versions add built-in rules.
@@ -156,7 +160,7 @@ fn every_released_setting_is_read() {
 fn a_released_data_directory_opens_with_its_disks_secrets_and_history() {
     for release in RELEASES {
         let node = Node::with_data_of(release);
-        node.assert_objects_are_kept(release);
+        node.assert_objects_are_kept(release, &release.json("objects.json"));
         let daemon = &node.daemon;
         daemon.run(&["audit", "verify"]);
         assert!(daemon.run(&["audit", "list", "--limit", "200"]).contains("snapshot.create"));
@@ -170,7 +174,7 @@ fn a_released_data_directory_opens_with_its_disks_secrets_and_history() {
 
 #[test]
 fn a_released_metrics_store_returns_its_samples() {
-    for release in [V0_2, V0_3] {
+    for release in [V0_2, V0_3, V0_4] {
         let recorded = release.json("metrics.json");
         let command = recorded["command"].as_array().unwrap();
         let command: Vec<&str> = command.iter().map(|word| word.as_str().unwrap()).collect();
@@ -183,15 +187,11 @@ fn a_released_metrics_store_returns_its_samples() {
 
 #[test]
 fn a_released_backup_repository_is_restored_with_its_key() {
-    for release in [V0_2, V0_3] {
-        let daemon = Daemon::start();
+    for (release, format) in [(V0_2, 1), (V0_3, 1), (V0_4, 2)] {
         let dir = tempfile::tempdir().unwrap();
-        release.unpack("repository.tar.gz", dir.path());
-        let vault = dir.path().join("vault");
-        daemon.run(&["repository", "create", "vault", "--path", vault.to_str().unwrap()]);
-        daemon.run(&["backup", "key", "import", release.fixture("backup.key").to_str().unwrap()]);
-        daemon.run(&["backup", "scan"]);
-        daemon.run(&["backup", "verify"]);
+        let daemon = start_with_repository_of(release, dir.path());
+        let repository = daemon.json(&["repository", "show", "vault"]);
+        assert_eq!(repository["status"]["check"]["format_version"], format);
 
         daemon.run(&["group", "create", "web", "--policy", "anti-affinity"]);
         daemon.run(&["backup", "restore", "monday", "--as", "copy"]);
@@ -205,19 +205,107 @@ fn a_released_backup_repository_is_restored_with_its_key() {
     }
 }
 
+/// A new cluster that has found and verified the release's backups in `dir`.
+fn start_with_repository_of(release: Release, dir: &Path) -> Daemon {
+    let daemon = Daemon::start();
+    release.unpack("repository.tar.gz", dir);
+
+    let vault = dir.join("vault");
+    daemon.run(&["repository", "create", "vault", "--path", vault.to_str().unwrap()]);
+    daemon.run(&["backup", "key", "import", release.fixture("backup.key").to_str().unwrap()]);
+    daemon.run(&["backup", "scan"]);
+    daemon.run(&["backup", "verify"]);
+    daemon
+}
+
 #[test]
 fn a_released_encrypted_volume_and_saved_memory_open() {
-    let node = Node::with_data_of(V0_3);
-    let daemon = &node.daemon;
-    daemon.run(&["start", "encrypted"]);
-    daemon.run(&["stop", "encrypted", "--force", "--timeout", "1s"]);
-    daemon.run(&["volume", "clone", "encrypted-root", "plain", "--encrypted=false"]);
-    assert_volume_is_kept(daemon, "plain");
+    for release in [V0_3, V0_4] {
+        let node = Node::with_data_of(release);
+        let daemon = &node.daemon;
+        daemon.run(&["start", "encrypted"]);
+        daemon.run(&["stop", "encrypted", "--force", "--timeout", "1s"]);
+        daemon.run(&["volume", "clone", "encrypted-root", "plain", "--encrypted=false"]);
+        assert_same(&volume_content(daemon, "plain"), &root_disk(), "the decrypted volume");
 
-    daemon.run(&["snapshot", "restore", "suspended", "live", "--yes"]);
-    assert_eq!(state_of(&daemon.vm("suspended")), "running");
-    let log = daemon.run(&["logs", "suspended", "--source", "agent"]);
-    assert!(log.contains("restore snapshot suspended.live with memory"), "{log}");
+        daemon.run(&["snapshot", "restore", "suspended", "live", "--yes"]);
+        assert_eq!(state_of(&daemon.vm("suspended")), "running");
+        let log = daemon.run(&["logs", "suspended", "--source", "agent"]);
+        assert!(log.contains("restore snapshot suspended.live with memory"), "{log}");
+    }
+}
+
+#[test]
+fn a_released_volume_with_subclusters_keeps_its_data_and_its_snapshot() {
+    let node = Node::with_data_of(V0_4);
+    let daemon = &node.daemon;
+    let file = file_of(daemon, &daemon.json(&["volume", "show", "subclusters"]));
+    let info = run_on_host("qemu-img", &["info", "-U", "-f", "qcow2", file.to_str().unwrap()]);
+    assert!(info.contains("extended l2: true"), "{info}");
+
+    daemon.run(&["start", "subclusters"]);
+    daemon.run(&["stop", "subclusters", "--force", "--timeout", "1s"]);
+    assert_same(&volume_content(daemon, "subclusters"), &subclusters_now(), "the volume");
+
+    daemon.run(&["snapshot", "restore", "subclusters", "before", "--yes"]);
+    assert_same(&volume_content(daemon, "subclusters"), &subclusters_before(), "the snapshot");
+}
+
+#[test]
+fn a_released_backup_of_a_volume_with_subclusters_is_restored() {
+    let dir = tempfile::tempdir().unwrap();
+    let daemon = start_with_repository_of(V0_4, dir.path());
+    daemon.run(&["backup", "restore", "subclusters", "--as", "copy"]);
+    assert_same(&root_disk_content(&daemon, "copy"), &subclusters_now(), "the backup");
+}
+
+/// What `record-release` wrote to the volume `subclusters` before it took the snapshot.
+fn subclusters_before() -> Vec<u8> {
+    let mut content = vec![0; 8 * MIB];
+    content[..256 * KIB].fill(0xa1);
+    content[4100 * KIB..][..4 * KIB].fill(0xa2);
+    content
+}
+
+fn subclusters_now() -> Vec<u8> {
+    let mut content = subclusters_before();
+    content[60 * KIB..][..8 * KIB].fill(0xb1);
+    content[128 * KIB..][..64 * KIB].fill(0);
+    content[7 * MIB..][..4 * KIB].fill(0xb2);
+    content
+}
+
+#[test]
+fn a_released_suspended_guest_continues() {
+    let node = Node::with_data_of(V0_4);
+    let daemon = &node.daemon;
+    assert_eq!(daemon.vm("ticker")["status"]["suspended"], true);
+
+    daemon.run(&["start", "ticker"]);
+    let ticks = || parse_ticks(&daemon.run(&["logs", "ticker"]));
+    eventually("some ticks", || ticks().len() > 3);
+
+    // It was suspended after tick 100. A guest that has booted counts from 0.
+    let ticks = ticks();
+    assert!(ticks[0] > 100 && ticks.windows(2).all(|pair| pair[1] == pair[0] + 1), "{ticks:?}");
+}
+
+#[test]
+fn a_released_standby_fails_over_with_the_change_in_its_journal() {
+    let mut node = Node::stopped();
+    V0_4.unpack("data.tar.gz", node.dir.path());
+
+    // Only the journal has the change so far, and the source is gone.
+    let objects = V0_4.json("objects.json");
+    let file = file_of(&node.daemon, find_object(&objects["volume"], "replicated-root").unwrap());
+    let read_zeros = ["-r", "-f", "qcow2", "-c", "read -P 0 1M 64k", file.to_str().unwrap()];
+    run_on_host("qemu-io", &read_zeros);
+
+    node.daemon.up();
+    node.daemon.run(&["dr", "failover", "replicated", "--yes"]);
+    let mut expected = root_disk();
+    expected[MIB..][..64 * KIB].fill(0xc1);
+    assert_same(&root_disk_content(&node.daemon, "replicated"), &expected, "after the failover");
 }
 
 #[test]
@@ -239,7 +327,19 @@ fn a_released_state_backup_is_restored() {
         let mut node = Node::stopped();
         node.daemon.run(&["state", "restore", release.fixture("state.backup").to_str().unwrap()]);
         node.daemon.up();
-        node.assert_objects_are_kept(release);
+
+        // A restore discards the memory of a suspended VM, whose disks may be newer than the state.
+        let mut objects = release.json("objects.json");
+        if let Some(vm) = find_object(&objects["vm"], "ticker") {
+            let uid = vm["meta"]["uid"].clone();
+            let is_kept =
+                |volume: &Value| volume["meta"]["annotations"]["novacron/memory-of"] != uid;
+            objects["volume"].as_array_mut().unwrap().retain(is_kept);
+            node.daemon.until(&["volume", "list"], "no saved memory", |volumes| {
+                volumes.as_array().unwrap().iter().all(is_kept)
+            });
+        }
+        node.assert_objects_are_kept(release, &objects);
     }
 }
 
@@ -259,14 +359,30 @@ fn a_released_vm_export_is_imported() {
     }
 }
 
-fn assert_root_disk_is_kept(daemon: &Daemon, vm: &str) {
-    let vm = daemon.vm(vm);
-    assert_volume_is_kept(daemon, vm["spec"]["disks"][0]["volume"].as_str().unwrap());
+/// The content of the fixtures' root disks: a boot sector that starts with a text.
+fn root_disk() -> Vec<u8> {
+    let mut content = vec![0; 2 * MIB];
+    content[..DISK_CONTENT.len()].copy_from_slice(DISK_CONTENT);
+    content[510..512].copy_from_slice(&[0x55, 0xaa]);
+    content
 }
 
-fn assert_volume_is_kept(daemon: &Daemon, volume: &str) {
-    let output = daemon.cli(&["volume", "export", volume, "-", "--format", "raw"]);
-    assert!(output.stdout.starts_with(DISK_CONTENT), "{}", String::from_utf8_lossy(&output.stderr));
+fn root_disk_content(daemon: &Daemon, vm: &str) -> Vec<u8> {
+    volume_content(daemon, daemon.vm(vm)["spec"]["disks"][0]["volume"].as_str().unwrap())
+}
+
+fn assert_root_disk_is_kept(daemon: &Daemon, vm: &str) {
+    assert_same(&root_disk_content(daemon, vm), &root_disk(), vm);
+}
+
+fn find_object<'a>(list: &'a Value, name: &str) -> Option<&'a Value> {
+    list.as_array()?.iter().find(|object| object["meta"]["name"] == name)
+}
+
+/// The file of a qcow2 volume in the default pool.
+fn file_of(daemon: &Daemon, volume: &Value) -> PathBuf {
+    let uid = volume["meta"]["uid"].as_str().unwrap();
+    daemon.data().join(format!("pools/default/volumes/{uid}.qcow2"))
 }
 
 /// `actual` equals `expected`, except that its objects may have more fields.

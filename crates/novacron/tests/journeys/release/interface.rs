@@ -224,6 +224,11 @@ fn setting_items(path: &str, value: &Value, items: &mut Interface) {
 fn metrics(daemon: &Daemon, items: &mut Interface) {
     let scrape = || fetch(daemon, "/metrics", &[]);
     eventually("metrics of the VM", || scrape().contains("\"web\""));
+    // These come from the guest agent, which is polled on another schedule.
+    if items.contains("cli vm filesystems") {
+        eventually("metrics of its file systems", || scrape().contains("mountpoint="));
+    }
+
     for line in scrape().lines().filter(|line| line.starts_with("novacron_")) {
         let (name, rest) = line.split_once(['{', ' ']).unwrap();
         items.insert(format!("metric {name}"));

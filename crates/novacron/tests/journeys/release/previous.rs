@@ -8,7 +8,7 @@ use novacron_store::version::KNOWN;
 
 use crate::cluster::membership::{server, token};
 use crate::migration::live::{assert_counts_beyond, count, node_of, ticks};
-use crate::release::compatibility::{Release, V0_1, V0_2, V0_3};
+use crate::release::compatibility::{Release, V0_1, V0_2, V0_3, V0_4};
 use crate::release::interface;
 use crate::support::daemon::{Daemon, checkout, pid_of, state_of};
 
@@ -47,6 +47,11 @@ fn the_recorded_interface_is_that_of_release_0_3() {
 }
 
 #[test]
+fn the_recorded_interface_is_that_of_release_0_4() {
+    check_recorded_interface(V0_4);
+}
+
+#[test]
 fn a_cluster_of_release_0_1_is_upgraded_under_running_guests() {
     upgrade_one_node_at_a_time(V0_1, |upgraded| {
         let message =
@@ -62,6 +67,13 @@ fn a_cluster_of_release_0_2_is_upgraded_under_running_guests() {
         let created =
             upgraded.json(&["repository", "create", "vault", "--path", path.to_str().unwrap()]);
         assert!(created["status"]["check"]["succeeded_at"].is_null(), "a field of version 5");
+    });
+}
+
+#[test]
+fn a_cluster_of_release_0_4_is_upgraded_under_running_guests() {
+    upgrade_one_node_at_a_time(V0_4, |upgraded| {
+        assert_eq!(upgraded.json(&["cluster", "status"])["version"]["active"], 6);
     });
 }
 
