@@ -158,7 +158,7 @@ fn settings_for_large_guests_and_volumes_wait_for_cluster_version_6() {
     world.create::<Volume>("new", json!({"size": "1TiB"})).unwrap();
     let [old, new] = ["old", "new"].map(|name| world.get::<Volume>(name));
     assert_eq!((old.spec.cluster_size, old.status.warnings.len()), (None, 1));
-    assert_eq!((new.spec.cluster_size, new.status.warnings.len()), (Some(Bytes::mib(2)), 0));
+    assert_eq!((new.spec.cluster_size, new.status.warnings.len()), (Some(Bytes(256 << 10)), 0));
 }
 
 #[test]

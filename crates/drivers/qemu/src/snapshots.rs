@@ -218,7 +218,7 @@ fn failed_drive<'a>(error: &Error, nodes: &[Value], drives: &'a [Drive]) -> Opti
 
 /// How long creating or deleting a snapshot of a block node may take on slow storage.
 fn snapshot_time(node: &Value) -> Duration {
-    const SLOWDOWN: u64 = 32;
+    const SLOWDOWN: u64 = 96;
 
     let size = node["image"]["virtual-size"].as_u64().unwrap_or(0);
     let cluster_size = node["image"]["cluster-size"].as_u64().unwrap_or(0);

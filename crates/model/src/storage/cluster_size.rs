@@ -1,7 +1,8 @@
 //! The cluster size of qcow2 volumes.
 //!
-//! QEMU pauses a guest while it changes the refcount of every cluster for a snapshot, so large
-//! volumes get large clusters. Decision 38 has the trade-off.
+//! QEMU pauses a guest while it changes the refcount of every cluster for a snapshot, and copies a
+//! whole cluster at the first write to it afterwards. So only large volumes get large clusters.
+//! Decision 38 has the trade-off.
 
 use super::volume::{DiskFormat, VolumeSpec};
 use crate::{Bytes, Error, Result};
@@ -12,9 +13,9 @@ pub const MIN: Bytes = Bytes(64 << 10);
 pub const MAX: Bytes = Bytes::mib(2);
 
 /// A new volume has at most this many clusters, as far as [`MAX`] allows.
-const DEFAULT_CLUSTERS: u64 = 1 << 19;
+const DEFAULT_CLUSTERS: u64 = 1 << 22;
 /// About how many clusters QEMU adds to or removes from a snapshot per second.
-pub const SNAPSHOT_CLUSTERS_PER_SECOND: u64 = 1 << 20;
+pub const SNAPSHOT_CLUSTERS_PER_SECOND: u64 = 3 << 20;
 /// The expected pause from which a volume has a warning.
 const WARNING_SECONDS: u64 = 3;
 
@@ -65,7 +66,7 @@ mod tests {
 
     #[test]
     fn clusters_grow_with_the_volume() {
-        let kib = [0, 32, 33, 500, 1024, 65_536].map(|gib| recommended(Bytes::gib(gib)).0 >> 10);
-        assert_eq!(kib, [64, 64, 128, 1024, 2048, 2048]);
+        let kib = [0, 256, 257, 1024, 4096, 65_536].map(|gib| recommended(Bytes::gib(gib)).0 >> 10);
+        assert_eq!(kib, [64, 64, 128, 256, 1024, 2048]);
     }
 }

@@ -73,7 +73,7 @@ impl Kind for Volume {
                 .hint(CHANGE_HINT),
             FieldRule::new("cluster_size", Mutability::ByVerbs(&["move"])).server_default().hint(
                 "move the volume, and choose the cluster size then \
-                 (CLI: `novacron volume move {name} --pool POOL --cluster-size 2MiB`)",
+                 (CLI: `novacron volume move {name} --pool POOL --cluster-size 256KiB`)",
             ),
             FieldRule::immutable("image").hint(CHANGE_HINT),
             FieldRule::immutable("source").hint(CHANGE_HINT),

@@ -147,9 +147,10 @@ async fn reflink(from: &BackingImage, to: &Path, cluster_size: Bytes) -> Result<
         let source = File::open(&from.path).map_err(io_error::at(&from.path, "read"))?;
         if from.format == DiskFormat::Qcow2 {
             // A reflink would copy the internal snapshots, which belong to the original's VM, and
-            // cannot change the cluster size.
+            // can neither change the cluster size nor drop subclusters.
             let header = qcow2::Header::read(&source)?;
-            if header.snapshots > 0 || header.cluster_size != cluster_size {
+            if header.snapshots > 0 || header.cluster_size != cluster_size || header.has_subclusters
+            {
                 return Ok(false);
             }
         }

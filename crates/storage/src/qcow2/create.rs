@@ -14,7 +14,6 @@ use novacron_model::storage::encryption::VolumeKey;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::units::Bytes;
 
-use super::header::EXTENDED_L2;
 use super::{MAGIC, extension, luks};
 
 /// Larger disks would need an L1 table of more than 4 MiB.
@@ -22,6 +21,7 @@ pub const SIZE_MAX: Bytes = Bytes(256 << 40);
 
 const CRYPT_LUKS: u32 = 2;
 const HEADER_LENGTH: u32 = 104;
+const L2_ENTRY_BYTES: u64 = 8;
 /// Limit of the format.
 const BACKING_NAME_MAX: usize = 1023;
 
@@ -39,14 +39,8 @@ impl Geometry {
         Self { size, cluster_size: cluster_size::MIN }
     }
 
-    /// Subclusters keep a small write from filling the whole of a large cluster.
-    fn has_subclusters(self) -> bool {
-        self.cluster_size > cluster_size::MIN
-    }
-
     fn l1_entries(self) -> u64 {
-        let l2_entry_bytes = if self.has_subclusters() { 16 } else { 8 };
-        let l2_entries = self.cluster_size.0 / l2_entry_bytes;
+        let l2_entries = self.cluster_size.0 / L2_ENTRY_BYTES;
         self.size.0.div_ceil(l2_entries * self.cluster_size.0)
     }
 }
@@ -111,7 +105,6 @@ fn header(
 ) -> Vec<u8> {
     let Geometry { size, cluster_size: Bytes(cluster_bytes) } = geometry;
     let crypt_method = if luks_at.is_some() { CRYPT_LUKS } else { 0 };
-    let incompatible_features = if geometry.has_subclusters() { EXTENDED_L2 } else { 0 };
     let extensions = extensions(backing.map(|(_, format)| format), luks_at);
     let name = backing.map_or("", |(name, _)| name).as_bytes();
     let name_at = if name.is_empty() { 0 } else { HEADER_LENGTH as usize + extensions.len() };
@@ -132,8 +125,7 @@ fn header(
     out.extend(1_u32.to_be_bytes()); // its clusters
     out.extend([0; 4 + 8]); // no snapshots
 
-    out.extend(incompatible_features.to_be_bytes());
-    out.extend([0; 2 * 8]); // no compatible or autoclear features
+    out.extend([0; 3 * 8]); // no incompatible, compatible or autoclear features
     out.extend(4_u32.to_be_bytes()); // refcounts of 2^4 bits
     out.extend(HEADER_LENGTH.to_be_bytes());
 

@@ -36,6 +36,8 @@ pub struct Header {
     pub version: u32,
     pub virtual_size: Bytes,
     pub cluster_size: Bytes,
+    /// It has extended L2 entries, as the large volumes of release 0.4.0 do.
+    pub has_subclusters: bool,
     /// It was not closed properly; its reference counts may be wrong.
     pub dirty: bool,
     /// QEMU has found its tables damaged.
@@ -97,6 +99,7 @@ impl Header {
             version,
             virtual_size: Bytes(fields.u64(field::SIZE)),
             cluster_size: Bytes(cluster_size),
+            has_subclusters: incompatible & EXTENDED_L2 != 0,
             dirty: incompatible & DIRTY != 0,
             corrupt: incompatible & CORRUPT != 0,
             snapshots: fields.u32(field::NB_SNAPSHOTS),

@@ -152,19 +152,28 @@ mod tests {
 
     #[test]
     fn snapshot_size_counts_earlier_writes() {
+        let dir = tempfile::tempdir().unwrap();
         for kib in [64, 128, 2048] {
-            check_snapshot_sizes(Bytes(kib << 10));
+            let disk = dir.path().join(kib.to_string());
+            let geometry = Geometry { size: Bytes::gib(300), cluster_size: Bytes(kib << 10) };
+            create_with_key(&File::create_new(&disk).unwrap(), geometry, None, None).unwrap();
+            check_snapshot_sizes(&disk, geometry.cluster_size);
         }
     }
 
-    fn check_snapshot_sizes(cluster_size: Bytes) {
+    #[test]
+    fn snapshot_size_counts_subclusters() {
         let dir = tempfile::tempdir().unwrap();
         let disk = dir.path().join("disk");
-        let file = File::create_new(&disk).unwrap();
-        let geometry = Geometry { size: Bytes::gib(300), cluster_size };
-        create_with_key(&file, geometry, None, None).unwrap();
-        let write = |what: &str| run("qemu-io", &["-f", "qcow2", "-c", what], &disk);
-        let take = |name: &str| run("qemu-img", &["snapshot", "-c", name], &disk);
+        let options = "size=300G,cluster_size=2M,extended_l2=on";
+        run("qemu-img", &["create", "-f", "qcow2", "-o", options], &disk);
+        check_snapshot_sizes(&disk, Bytes(64 << 10));
+    }
+
+    /// `unit` is the space that a small write takes.
+    fn check_snapshot_sizes(disk: &std::path::Path, unit: Bytes) {
+        let write = |what: &str| run("qemu-io", &["-f", "qcow2", "-c", what], disk);
+        let take = |name: &str| run("qemu-img", &["snapshot", "-c", name], disk);
 
         take("empty");
         write("write 0 10M");
@@ -175,13 +184,13 @@ mod tests {
         write("write 0 20M");
         take("last");
         write("discard 0 20M");
-        run("qemu-img", &["check"], &disk);
+        run("qemu-img", &["check"], disk);
 
-        let file = File::open(&disk).unwrap();
+        let file = File::open(disk).unwrap();
         let snapshot_size = |name: &str| snapshot_size(&file, name).unwrap();
         assert_eq!(snapshot_size("empty"), Some(Bytes(0)));
-        assert_eq!(snapshot_size("a-longer-name"), Some(Bytes((10 << 20) + (64 << 10))));
-        assert_eq!(snapshot_size("last"), Some(Bytes((20 << 20) + (64 << 10))));
+        assert_eq!(snapshot_size("a-longer-name"), Some(Bytes((10 << 20) + unit.0)));
+        assert_eq!(snapshot_size("last"), Some(Bytes((20 << 20) + unit.0)));
         assert_eq!(snapshot_size("las"), None);
     }
 }

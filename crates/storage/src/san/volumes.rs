@@ -1,7 +1,7 @@
 //! The volumes of a SAN pool: qcow2 images, whose snapshots and dirty bitmaps are inside them.
 //!
-//! A new image refers to no cluster or subcluster until it has written all of it, so it never shows
-//! what a deleted volume has left in its extents.
+//! A new image refers to no cluster until it has written all of it, so it never shows what a
+//! deleted volume has left in its extents.
 
 use std::fs::File;
 use std::path::PathBuf;

@@ -103,8 +103,10 @@ pub fn measure_failback(report: &mut Report) -> Result<()> {
 fn start_large_writer(site: &Daemon, vm: &str, capacity: &str) -> Result<()> {
     site.run(&format!("create {vm} --cpus 1 --memory 64MiB --disk {capacity}iB --label app=shop"))?;
     let file = volume_file(site, &format!("{vm}-root"), "qcow2")?;
-    let options = "preallocation=metadata,cluster_size=2M,extended_l2=on";
-    qemu_img(&["create", "-q", "-f", "qcow2", "-o", options, text(&file)?, capacity])?;
+    let volume = site.client()?.get(&format!("/v1/projects/default/volumes/{vm}-root"))?;
+    let cluster_size = volume["spec"]["cluster_size"].as_u64().unwrap_or(64 << 10);
+    let options = format!("preallocation=metadata,cluster_size={cluster_size}");
+    qemu_img(&["create", "-q", "-f", "qcow2", "-o", &options, text(&file)?, capacity])?;
 
     let sector = site.data().join("sector");
     fs::write(&sector, writer::boot_sector(1))?;

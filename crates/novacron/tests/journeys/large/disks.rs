@@ -58,10 +58,7 @@ fn snapshot_and_back_up_a_full_terabyte(server_args: &[&str]) {
     run(&daemon, "volume create data --size 1TiB");
 
     // The tables of a disk that has been written once, without the data.
-    let options = format!(
-        "preallocation=metadata,extended_l2=on,cluster_size={}",
-        cluster_size(&daemon, "data")
-    );
+    let options = format!("preallocation=metadata,cluster_size={}", cluster_size(&daemon, "data"));
     let file = volume_file(&daemon, "data");
     run_on_host("qemu-img", &["create", "-f", "qcow2", "-o", &options, &file, "1T"]);
     run(&daemon, "launch micro web --cpus 1 --memory 256MiB --volume data");
@@ -89,7 +86,7 @@ fn snapshot_and_back_up_a_full_terabyte(server_args: &[&str]) {
     for (backup, byte) in [("full", b'A'), ("changes", b'B')] {
         run(&daemon, &format!("backup restore {backup} --disk data --name {backup}"));
         qemu_io(&daemon, backup, &format!("read -P {byte} 900000M 4"));
-        assert_eq!(cluster_size(&daemon, backup), 2 << 20);
+        assert_eq!(cluster_size(&daemon, backup), 256 << 10);
     }
 }
 
@@ -171,12 +168,33 @@ fn zeros_that_hide_an_image_survive_a_conversion() {
 }
 
 #[test]
+fn small_writes_after_a_snapshot_of_a_terabyte_copy_small_clusters() {
+    let daemon = Daemon::start();
+    run(&daemon, "vm create web --memory 64MiB --disk 1TiB");
+    let file = volume_file(&daemon, "web-root");
+    let info = run_on_host("qemu-img", &["info", &file]);
+    assert!(info.contains("extended l2: false"), "{info}");
+
+    qemu_io(&daemon, "web-root", "write -P 7 0 20M");
+    run(&daemon, "snapshot create web before");
+    let length = || std::fs::metadata(&file).unwrap().len();
+    let before = length();
+    for mib in (0..20).step_by(2) {
+        qemu_io(&daemon, "web-root", &format!("write -P 9 {mib}M 4k"));
+    }
+
+    // Ten clusters of data, and a copy of their L2 table.
+    let growth = length() - before;
+    assert!(growth <= 12 * (256 << 10), "{growth}");
+}
+
+#[test]
 fn a_copy_keeps_the_cluster_size_unless_it_names_another() {
     let daemon = Daemon::start();
-    run(&daemon, "volume create data --size 100GiB");
+    run(&daemon, "volume create data --size 300GiB");
     qemu_io(&daemon, "data", "write -P 7 99G 1000");
 
-    for (name, option, kib) in [("same", "", 256), ("other", " --cluster-size 1MiB", 1024)] {
+    for (name, option, kib) in [("same", "", 128), ("other", " --cluster-size 1MiB", 1024)] {
         run(&daemon, &format!("volume clone data {name}{option}"));
         assert_eq!(cluster_size(&daemon, name), kib << 10);
         qemu_io(&daemon, name, "read -P 7 99G 1000");
