@@ -17,5 +17,6 @@ pub mod keys;
 pub mod placement;
 pub mod profile;
 pub mod project_move;
+pub mod qemu_defect;
 pub mod search;
 pub mod vm;

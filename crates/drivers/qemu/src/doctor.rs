@@ -70,14 +70,15 @@ pub async fn examine(config: &Config) -> Vec<Finding> {
     let guests_start = matches!(test_vm, Some(Ok(_)));
     let is_root = rustix::process::geteuid().is_root();
 
-    let mut findings = vec![
-        checks::qemu(qemu_version.as_deref(), qemu_img_version.as_deref()),
+    let mut findings = vec![checks::qemu(qemu_version.as_deref(), qemu_img_version.as_deref())];
+    findings.extend(qemu_version.as_deref().map(checks::qemu_defects).unwrap_or_default());
+    findings.extend([
         checks::qemu_img(qemu_img_version.as_deref()),
         checks::firmware(uefi()),
         tpm(config, guests_start).await,
         checks::acceleration(hardware::accelerator(), &hardware::check_kvm_access(), is_root),
         checks::memory(Hardware::probe().memory),
-    ];
+    ]);
     findings.extend(config.listen.iter().map(|address| checks::port(*address, bind(*address))));
     findings.push(data_dir(&config.data_dir));
 

@@ -306,13 +306,16 @@ pub(super) async fn version(binary: &Path) -> Result<String> {
         timeout @ tool::Error::Timeout(_) => no_qemu(binary, &std::io::Error::other(timeout)),
     })?;
 
-    let text = output.stdout_text();
-    let mut args = text.split_whitespace().skip_while(|arg| *arg != "version");
-    let version = args.nth(1).map(str::to_owned);
+    let version = version_in(&output.stdout_text()).map(str::to_owned);
     version.ok_or_else(|| {
         Error::unsupported(format!("{} did not report a version", binary.display()))
             .hint("check that it is a QEMU binary")
     })
+}
+
+/// Finds the version in `QEMU emulator version 10.0.2 (…)`.
+pub(super) fn version_in(output: &str) -> Option<&str> {
+    output.split_whitespace().skip_while(|word| *word != "version").nth(1)
 }
 
 fn no_qemu(binary: &Path, error: &std::io::Error) -> Error {

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use novacron_model::Error;
+use novacron_model::compute::qemu_defect;
 use novacron_model::units::Bytes;
 
 use super::{Finding, Verdict};
@@ -36,6 +37,21 @@ pub fn qemu(version: Option<&str>, qemu_img: Option<&str>) -> Finding {
         Some(found) if found >= QEMU_MIN => ok(check, line),
         _ => warn(check, format!("{line} is older than 7.2, which is not tested"), "update QEMU"),
     }
+}
+
+/// A warning for each known defect of the QEMU that has printed this line of `--version`.
+pub fn qemu_defects(version_line: &str) -> Vec<Finding> {
+    let check = "QEMU defect";
+    let version = crate::start::version_in(version_line).unwrap_or_default();
+
+    let mut findings = Vec::new();
+    for defect in qemu_defect::ALL.iter().filter(|defect| defect.affects(version)) {
+        let sentence =
+            format!("{}: {}; to avoid that, {}", defect.id, defect.description, defect.workaround);
+        let todo = format!("update QEMU; the first fixed versions are {}", defect.fixed_versions());
+        findings.push(warn(check, sentence, todo));
+    }
+    findings
 }
 
 pub fn qemu_img(version: Option<&str>) -> Finding {
@@ -258,6 +274,16 @@ mod tests {
         assert_eq!(qemu(Some(debian), None).verdict, Verdict::Ok);
         assert_eq!(qemu(Some("QEMU emulator version 6.2.0"), None).verdict, Verdict::Warn);
         assert_eq!(kernel("5.4.0-generic").verdict, Verdict::Warn);
+    }
+
+    #[test]
+    fn each_defect_of_a_build_is_a_warning() {
+        let findings = qemu_defects("QEMU emulator version 10.0.10 (Debian 1:10.0.10+ds-1)");
+        let ids: Vec<_> = findings.iter().filter_map(|it| it.sentence.split(':').next()).collect();
+        assert_eq!(ids, ["subcluster-zero-write", "partial-zero-write"]);
+        assert!(findings.iter().all(|finding| finding.verdict == Verdict::Warn));
+
+        assert_eq!(qemu_defects("QEMU emulator version 11.1.4 (Debian 1:11.1.4+ds-1)"), []);
     }
 
     #[test]

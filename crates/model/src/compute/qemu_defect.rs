@@ -1,0 +1,181 @@
+//! The known defects of QEMU that lose data, or crash or hang a guest.
+//!
+//! The driver chooses its workarounds from this table. `doctor`, the problem list and the admission
+//! of migrations explain them from it. Distributions backport fixes without changing the version,
+//! so a build counts as affected unless its upstream version has the fix.
+
+/// An upstream version: major, minor and micro.
+type Version = [u32; 3];
+
+/// From this micro version on, a build is a snapshot or a release candidate of the next series.
+const FIRST_DEVELOPMENT_MICRO: u32 = 50;
+/// The start of a defect that is older than every supported QEMU.
+const ALWAYS: Version = [0, 0, 0];
+
+/// A defect of QEMU, and what avoids it.
+#[derive(Debug, PartialEq, Eq)]
+pub struct QemuDefect {
+    /// Its name in the API and the manual.
+    pub id: &'static str,
+    /// What triggers it, and the result.
+    pub description: &'static str,
+    /// What the driver does on an affected build.
+    pub workaround: &'static str,
+    /// QEMU's commits that fix it.
+    pub source: &'static str,
+    /// Whether ordinary use triggers it, rather than a rare coincidence.
+    pub is_likely: bool,
+    /// Whether a live migration applies the workaround. Otherwise it takes a cold start.
+    pub ends_with_migration: bool,
+    since: Version,
+    /// The first fixed version of each stable series that got the fix. The last entry is the
+    /// release from which all later series have it.
+    fixed_in: &'static [Version],
+}
+
+pub const SUBCLUSTER_ZERO_WRITE: QemuDefect = QemuDefect {
+    id: "subcluster-zero-write",
+    description: "after a snapshot, a volume with subclusters loses writes of zeros",
+    workaround: "a filter writes the zeros in a part of a cluster as data",
+    source: "b8bfb1478d, 1d47eb6898",
+    is_likely: true,
+    ends_with_migration: true,
+    since: ALWAYS,
+    fixed_in: &[[10, 0, 11], [10, 2, 4], [11, 0, 2], [11, 1, 0]],
+};
+
+/// The same race without subclusters, in a cluster that was zeroed before or has a backing image.
+pub const PARTIAL_ZERO_WRITE: QemuDefect = QemuDefect {
+    id: "partial-zero-write",
+    description: "concurrent writes of zeros and of data to one cluster can corrupt a qcow2 volume",
+    is_likely: false,
+    ..SUBCLUSTER_ZERO_WRITE
+};
+
+pub const SATA_TRIM_DEADLOCK: QemuDefect = QemuDefect {
+    id: "sata-trim-deadlock",
+    description: "a backup, snapshot or pause hangs a guest that is trimming a SATA disk",
+    workaround: "SATA disks do not offer TRIM",
+    source: "095c08a7ba",
+    is_likely: true,
+    // The guest keeps what the disk has told it at its boot.
+    ends_with_migration: false,
+    since: ALWAYS,
+    fixed_in: &[[10, 0, 10], [10, 2, 3], [11, 0, 1], [11, 1, 0]],
+};
+
+pub const IO_THREAD_RBD_CRASH: QemuDefect = QemuDefect {
+    id: "io-thread-rbd-crash",
+    description: "a backup or pause crashes a guest that writes to Ceph through an I/O thread",
+    workaround: NO_IO_THREADS,
+    source: "89d22536d1",
+    is_likely: true,
+    ends_with_migration: true,
+    since: [8, 2, 0],
+    fixed_in: &[[10, 0, 7], [10, 1, 3], [10, 2, 0]],
+};
+
+/// `blockdev-add` does not lock the I/O thread of the node that it builds on.
+pub const IO_THREAD_BACKUP_CRASH: QemuDefect = QemuDefect {
+    id: "io-thread-backup-crash",
+    description: "a backup crashes a guest that has an I/O thread",
+    workaround: NO_IO_THREADS,
+    source: "aa269ff888",
+    is_likely: true,
+    ends_with_migration: true,
+    since: ALWAYS,
+    fixed_in: &[[8, 1, 0]],
+};
+
+/// The main loop misses the wake-up from the last reader of the graph lock.
+pub const IO_THREAD_GRAPH_HANG: QemuDefect = QemuDefect {
+    id: "io-thread-graph-hang",
+    description: "a backup, volume move or hot-plug can hang a guest that has an I/O thread",
+    workaround: NO_IO_THREADS,
+    source: "e3082ab3b3",
+    is_likely: false,
+    ends_with_migration: true,
+    since: [8, 0, 0],
+    fixed_in: &[[10, 0, 10], [10, 2, 3], [11, 0, 1], [11, 1, 0]],
+};
+
+const NO_IO_THREADS: &str = "guests get no I/O threads";
+
+pub const ALL: &[&QemuDefect] = &[
+    &SUBCLUSTER_ZERO_WRITE,
+    &PARTIAL_ZERO_WRITE,
+    &SATA_TRIM_DEADLOCK,
+    &IO_THREAD_RBD_CRASH,
+    &IO_THREAD_BACKUP_CRASH,
+    &IO_THREAD_GRAPH_HANG,
+];
+
+/// `None` for an ID that only a later release knows.
+pub fn by_id(id: &str) -> Option<&'static QemuDefect> {
+    ALL.iter().copied().find(|defect| defect.id == id)
+}
+
+impl QemuDefect {
+    /// Whether a QEMU such as `10.0.2` may have the defect. One with an unreadable version may.
+    pub fn affects(&self, qemu_version: &str) -> bool {
+        let Some(version) = parse_version(qemu_version) else { return true };
+        let [major, minor, micro] = version;
+
+        let is_fixed_upstream = self.fixed_in.last().is_some_and(|release| version >= *release);
+        let is_fixed_in_series = micro < FIRST_DEVELOPMENT_MICRO
+            && self.fixed_in.iter().any(|fix| fix[..2] == [major, minor] && version >= *fix);
+        version >= self.since && !is_fixed_upstream && !is_fixed_in_series
+    }
+
+    /// The first fixed version of each series: `10.0.7, 10.1.3, 10.2.0`.
+    pub fn fixed_versions(&self) -> String {
+        let format = |[major, minor, micro]: &Version| format!("{major}.{minor}.{micro}");
+        self.fixed_in.iter().map(format).collect::<Vec<_>>().join(", ")
+    }
+
+    /// What gives a running guest the workaround.
+    pub fn remedy(&self) -> &'static str {
+        if self.ends_with_migration { "live-migrate or restart the VM" } else { "restart the VM" }
+    }
+}
+
+/// Reads the first three numbers. Some distributions append their own, as in `9.1.0-15.el9`.
+fn parse_version(text: &str) -> Option<Version> {
+    let mut numbers = text.split(|c: char| !c.is_ascii_digit()).map(str::parse);
+    Some([numbers.next()?.ok()?, numbers.next()?.ok()?, numbers.next()?.ok()?])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_later_series_can_lack_the_fix_of_an_earlier_one() {
+        for affected in ["7.2.22", "10.0.2", "10.0.10", "10.1.5", "10.2.2", "11.0.1"] {
+            assert!(SUBCLUSTER_ZERO_WRITE.affects(affected), "{affected}");
+        }
+        for fixed in ["10.0.11", "10.0.13", "10.2.4", "11.1.0", "12.0.0"] {
+            assert!(!SUBCLUSTER_ZERO_WRITE.affects(fixed), "{fixed}");
+        }
+    }
+
+    #[test]
+    fn a_build_that_is_not_known_to_be_fixed_is_affected() {
+        for unknown in ["", "master", "11.1", "10.0.92", "10.1.0-7.el9"] {
+            assert!(IO_THREAD_RBD_CRASH.affects(unknown), "{unknown}");
+        }
+    }
+
+    #[test]
+    fn a_build_from_before_a_defect_is_not_affected() {
+        assert!(!IO_THREAD_RBD_CRASH.affects("7.2.22"));
+    }
+
+    #[test]
+    fn the_last_fix_of_each_defect_is_a_main_release() {
+        for defect in ALL {
+            assert!(defect.fixed_in.is_sorted(), "{}", defect.id);
+            assert_eq!(defect.fixed_in.last().map(|release| release[2]), Some(0), "{}", defect.id);
+        }
+    }
+}
