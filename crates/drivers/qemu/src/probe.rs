@@ -47,8 +47,19 @@ pub(super) fn find_binary(configured: &Path) -> PathBuf {
 }
 
 pub(super) fn is_in_path(program: &str) -> bool {
+    program_file(Path::new(program)).is_some()
+}
+
+/// The file that runs for a program's path, or for a name that is looked up in `PATH`.
+pub(super) fn program_file(program: &Path) -> Option<PathBuf> {
+    if program.components().count() > 1 {
+        return Some(program.to_owned());
+    }
+
     let path = std::env::var_os("PATH").unwrap_or_default();
-    std::env::split_paths(&path).any(|directory| directory.join(program).is_file())
+    std::env::split_paths(&path)
+        .map(|directory| directory.join(program))
+        .find(|file| file.is_file())
 }
 
 /// Proves that QEMU can build a machine and load its BIOS, and that `qemu-img` runs.
