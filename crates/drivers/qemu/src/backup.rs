@@ -17,6 +17,7 @@ use novacron_driver::backup::{
     BackupServer, Backups, Capture, CaptureDisk, CapturePurpose, DirtyBitmap, DiskExport,
     DiskLayers, DiskWriter, Fill,
 };
+use novacron_model::compute::qemu_defect::{IO_THREAD_BACKUP_CRASH, IO_THREAD_RBD_CRASH};
 use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::{Bytes, Result};
@@ -128,8 +129,7 @@ impl Backups for QemuHypervisor {
         }
 
         let guest = self.guest(handle)?;
-        // A guest with I/O threads is refused in QEMU before 8.1, which a backup could crash.
-        guest.check_io_threads().await?;
+        guest.refuse_if_exposed(&[&IO_THREAD_BACKUP_CRASH, &IO_THREAD_RBD_CRASH]).await?;
         self.add_scratch_images(&guest, capture, &open_disks).await?;
 
         // The captures of the two purposes share a switch node.

@@ -70,6 +70,8 @@ impl Guest {
     /// Adds the block node of a Ceph image. Ceph's library opens its configuration by name, so the
     /// guest's user gets a copy for the duration of the command.
     async fn add_rbd_block(&self, mut block: Value, config: &Path) -> Result<()> {
+        self.check_can_open_rbd().await?;
+
         let copy = self.run.copy_for_guest(config)?;
         block["file"]["conf"] = copy.file_name().and_then(|name| name.to_str()).into();
 

@@ -77,9 +77,10 @@ impl Hotplug for QemuHypervisor {
         drive: &Drive,
     ) -> Result<()> {
         let guest = self.guest(handle)?;
-        let mut machine = self.shared.supported_machine(machine);
+        let workarounds = guest.workarounds().await?;
+        let mut machine = self.shared.supported_machine(machine, workarounds);
 
-        // The process may be of an older QEMU than the installed one, and have no I/O threads.
+        // An earlier release may have left the I/O threads out for another reason.
         if let Some(tuning) = &mut machine.tuning
             && !guest.has_io_threads().await?
         {
@@ -94,12 +95,15 @@ impl Hotplug for QemuHypervisor {
     }
 
     async fn set_memory(&self, handle: &Handle, machine: &Machine) -> Result<()> {
-        self.guest(handle)?.set_memory(&self.shared.supported_machine(machine)).await
+        let guest = self.guest(handle)?;
+        let machine = self.shared.supported_machine(machine, guest.workarounds().await?);
+        guest.set_memory(&machine).await
     }
 
     async fn set_nics(&self, handle: &Handle, machine: &Machine, keep: usize) -> Result<()> {
         let guest = self.guest(handle)?;
-        guest.set_nics(&self.shared, &self.shared.supported_machine(machine), keep).await
+        let machine = self.shared.supported_machine(machine, guest.workarounds().await?);
+        guest.set_nics(&self.shared, &machine, keep).await
     }
 
     async fn set_link(&self, handle: &Handle, nic: usize, is_up: bool) -> Result<()> {

@@ -11,6 +11,7 @@
 //! * `run_dir`, `log`: files on disk; `probe`, `platform`: features of a QEMU binary or process.
 //! * `command`, `cpu`, `disk_io`, `tuning`, `spawn`, `user`, `cgroup`: starting QEMU.
 //! * `guest`, `qmp`, `status`, `failure`: the state of a live process, and why it exited.
+//! * `workarounds`, `exposure`: the known defects of QEMU.
 //! * `vm_state`, `tpm`: VM state that persists across starts, and the TPM emulator.
 //! * `serial`, `vnc`, `agent` (`qga`), `snapshots`, `resize`, `hotplug` (`fdset`), `freeze`,
 //!   `control`, `metrics`, `migration` (`mirror`), `post_copy` (`oob_monitor`), `bridges`,
@@ -39,6 +40,7 @@ mod disk_source;
 pub mod doctor;
 mod environment;
 mod exec;
+mod exposure;
 mod failure;
 mod fdset;
 mod filesystems;
@@ -46,7 +48,6 @@ mod freeze;
 mod guest;
 mod hotplug;
 mod installed;
-mod io_threads;
 mod log;
 mod memory_snapshot;
 mod metrics;
@@ -73,6 +74,7 @@ mod tuning;
 mod user;
 pub(crate) mod vm_state;
 mod vnc;
+mod workarounds;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -191,8 +193,6 @@ struct Shared {
     features: probe::QemuFeatures,
     /// Why the kernel offers no `io_uring`.
     no_io_uring: Option<&'static str>,
-    /// Why guests cannot have I/O threads.
-    no_io_threads: Option<&'static str>,
     /// See [`user`].
     own_users: bool,
     /// `<data>/run`.
@@ -264,7 +264,6 @@ impl QemuHypervisor {
         // Dropping the driver cancels this token, which ends its tasks but not the guests.
         let stop = CancellationToken::new();
         let shared = Arc::new(Shared {
-            no_io_threads: io_threads::why_unavailable(&version),
             accelerator,
             features,
             no_io_uring: novacron_host::features::why_no_io_uring(),

@@ -65,8 +65,9 @@ impl Shared {
 
         // The record tells users which tuning options this host lacks, so it is made before
         // `supported_machine` drops them.
-        self.tuning_record(machine).write(&run)?;
-        let mut machine = self.supported_machine(machine);
+        let workarounds = self.workarounds().await;
+        self.tuning_record(machine, workarounds).write(&run)?;
+        let mut machine = self.supported_machine(machine, workarounds);
         // For a test boot, which must not change the disks, this substitutes throwaway overlays.
         super::overlays::create(&mut machine, &run)?;
         let machine = &machine;

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::Shared;
 use super::disk_io::DiskIo;
 use super::run_dir::{RunDir, io_failed};
+use super::workarounds::Workarounds;
 
 const RECORD: &str = "tuning.json";
 const NO_BRIDGED_NIC: &str = "the VM has no virtio NIC on a bridge";
@@ -51,11 +52,11 @@ impl TuningRecord {
 impl Shared {
     /// The machine without the options that this host lacks. The guest cannot see the difference,
     /// so it can migrate between hosts with and without them.
-    pub(super) fn supported_machine(&self, machine: &Machine) -> Machine {
+    pub(super) fn supported_machine(&self, machine: &Machine, workarounds: Workarounds) -> Machine {
         let tuning = machine.tuning.map(|wanted| ProfileSpec {
             io_uring: wanted.io_uring && self.why_no_io_uring().is_none(),
             vhost_net: wanted.vhost_net && self.why_no_vhost_net(machine).is_none(),
-            io_threads: if self.no_io_threads.is_some() { 0 } else { wanted.io_threads },
+            io_threads: if workarounds.no_io_threads { 0 } else { wanted.io_threads },
             ..wanted
         });
 
@@ -66,9 +67,13 @@ impl Shared {
 
     /// Records each tuning option that `machine` asks for: its name, its description for users, and
     /// the reason if it has no effect on this host.
-    pub(super) fn tuning_record(&self, machine: &Machine) -> TuningRecord {
+    pub(super) fn tuning_record(
+        &self,
+        machine: &Machine,
+        workarounds: Workarounds,
+    ) -> TuningRecord {
         let Some(wanted) = machine.tuning else { return TuningRecord::default() };
-        let mut states = self.disk_states(machine, &wanted);
+        let mut states = self.disk_states(machine, &wanted, workarounds);
 
         if wanted.net_queues > 1 {
             states.push(net_queues_state(machine));
@@ -100,17 +105,24 @@ impl Shared {
     }
 
     /// The state of each disk option that is `wanted`, with the reason if it has no effect.
-    fn disk_states(&self, machine: &Machine, wanted: &ProfileSpec) -> Vec<TuningState> {
+    fn disk_states(
+        &self,
+        machine: &Machine,
+        wanted: &ProfileSpec,
+        workarounds: Workarounds,
+    ) -> Vec<TuningState> {
         let mut states = Vec::new();
         let no_disk_reason = machine.drives.is_empty().then_some("the VM has no disk");
 
-        // `no_io_threads` has the reason if this QEMU cannot use them.
         if wanted.io_threads > 0 {
             let plural = if wanted.io_threads == 1 { "" } else { "s" };
             let text = format!("{} I/O thread{plural}", wanted.io_threads);
             let has_virtio = machine.drives.iter().any(|drive| drive.bus == DiskBus::Virtio);
-            let reason =
-                if has_virtio { self.no_io_threads } else { Some("the VM has no virtio disk") };
+            let reason = if has_virtio {
+                workarounds.no_io_threads.then_some("they are not safe with this version of QEMU")
+            } else {
+                Some("the VM has no virtio disk")
+            };
             states.push(TuningState::new("io_threads", text, reason));
         }
 

@@ -1,0 +1,62 @@
+//! Finds the defects of QEMU to which a running guest is exposed, and refuses the operations that
+//! would trigger them.
+//!
+//! A guest lacks a workaround if an earlier release has started it, or if it has come from a fixed
+//! QEMU. So everything here is read from the process, and nothing from what the driver intended.
+
+use novacron_model::compute::qemu_defect::{
+    IO_THREAD_BACKUP_CRASH, IO_THREAD_GRAPH_HANG, IO_THREAD_RBD_CRASH, QemuDefect,
+};
+use novacron_model::{Error, Result};
+
+use crate::guest::Guest;
+
+impl Guest {
+    /// The defects that the process has, and that nothing keeps its guest from triggering.
+    pub(super) async fn exposures(&self) -> Result<Vec<&'static QemuDefect>> {
+        let version = self.qemu_version().await?;
+        let nodes = self.block_nodes().await?;
+        let has_io_threads = self.has_io_threads().await?;
+        let has_rbd = nodes.iter().any(|node| node["drv"] == "rbd");
+
+        let triggers: [(&'static QemuDefect, bool); _] = [
+            (&IO_THREAD_RBD_CRASH, has_io_threads && has_rbd),
+            (&IO_THREAD_BACKUP_CRASH, has_io_threads),
+            (&IO_THREAD_GRAPH_HANG, has_io_threads),
+        ];
+        let mut exposures = Vec::new();
+        for (defect, has_trigger) in triggers {
+            if has_trigger && defect.affects(&version) {
+                exposures.push(defect);
+            }
+        }
+        Ok(exposures)
+    }
+
+    /// Refuses an operation if the guest is exposed to one of the `defects` that it would trigger.
+    pub(super) async fn refuse_if_exposed(&self, defects: &[&QemuDefect]) -> Result<()> {
+        for defect in self.exposures().await? {
+            if defects.contains(&defect) {
+                return Err(refusal(defect));
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuses to open a Ceph disk in a guest that it would expose.
+    pub(super) async fn check_can_open_rbd(&self) -> Result<()> {
+        let is_affected = IO_THREAD_RBD_CRASH.affects(&self.qemu_version().await?);
+        if is_affected && self.has_io_threads().await? {
+            return Err(refusal(&IO_THREAD_RBD_CRASH));
+        }
+        Ok(())
+    }
+}
+
+fn refusal(defect: &QemuDefect) -> Error {
+    let message = format!(
+        "the guest lacks the workaround for QEMU's defect {}: {}",
+        defect.id, defect.description
+    );
+    Error::unsupported(message).hint(format!("{} once", defect.remedy()))
+}

@@ -1,0 +1,51 @@
+//! Chooses the workarounds for the [known defects](novacron_model::compute::qemu_defect) of a QEMU.
+//!
+//! A new process gets those of the installed binary. A disk that is added to a running process gets
+//! those of that process, which may be older.
+
+use novacron_model::Result;
+use novacron_model::compute::qemu_defect::{
+    IO_THREAD_BACKUP_CRASH, IO_THREAD_GRAPH_HANG, IO_THREAD_RBD_CRASH,
+};
+use serde_json::Value;
+
+use crate::Shared;
+use crate::guest::Guest;
+
+/// The workarounds that one build of QEMU needs.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Workarounds {
+    /// Also for a guest without a Ceph disk, because its volumes can move there while it runs.
+    pub no_io_threads: bool,
+}
+
+impl Workarounds {
+    pub fn for_version(version: &str) -> Self {
+        let io_thread_defects = [IO_THREAD_BACKUP_CRASH, IO_THREAD_GRAPH_HANG, IO_THREAD_RBD_CRASH];
+        Self { no_io_threads: io_thread_defects.iter().any(|defect| defect.affects(version)) }
+    }
+}
+
+impl Shared {
+    /// The workarounds of a process that starts now: all of them if its version cannot be read.
+    pub(super) async fn workarounds(&self) -> Workarounds {
+        let version = self.installed.read(&self.config.binary).await;
+        Workarounds::for_version(&version.unwrap_or_default())
+    }
+}
+
+impl Guest {
+    pub(super) async fn workarounds(&self) -> Result<Workarounds> {
+        Ok(Workarounds::for_version(&self.qemu_version().await?))
+    }
+
+    pub(super) async fn qemu_version(&self) -> Result<String> {
+        let reply = self.call("query-version", Value::Null).await?;
+        let qemu = &reply["qemu"];
+        Ok(format!("{}.{}.{}", qemu["major"], qemu["minor"], qemu["micro"]))
+    }
+
+    pub(super) async fn has_io_threads(&self) -> Result<bool> {
+        Ok(self.call("query-iothreads", Value::Null).await?[0].is_object())
+    }
+}
