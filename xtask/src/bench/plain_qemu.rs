@@ -91,6 +91,7 @@ impl PlainQemu<'_> {
 /// Replaces the file of a `-blockdev` argument.
 fn with_file(blockdev: &str, file: &Path) -> Result<String> {
     let mut device: Value = serde_json::from_str(blockdev)?;
-    device["file"]["filename"] = text(file)?.into();
+    let disk = if device["driver"] == "blkdebug" { &mut device["image"] } else { &mut device };
+    disk["file"]["filename"] = text(file)?.into();
     Ok(device.to_string())
 }

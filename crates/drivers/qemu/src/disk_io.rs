@@ -14,6 +14,9 @@ use novacron_storage::qcow2::device::geometry;
 use rustix::fs::{FsWord, statfs};
 use serde_json::{Value, json};
 
+use crate::workarounds::Workarounds;
+use crate::zero_filter;
+
 /// The limit of a qcow2 disk's L2 cache. QEMU allocates no more than the disk needs, and frees idle
 /// entries. It covers 2 TiB of the smallest clusters, and 32 TiB of the largest.
 const L2_CACHE_MAX: Bytes = Bytes::mib(256);
@@ -31,6 +34,8 @@ pub(super) struct DiskIo {
     pub io_uring: bool,
     /// Present for a qcow2 disk whose header could be read.
     pub cluster_size: Option<Bytes>,
+    /// The disk gets the [`zero_filter`].
+    pub has_zero_filter: bool,
 }
 
 impl DiskIo {
@@ -50,10 +55,20 @@ impl DiskIo {
         };
 
         let is_safe = is_device || !statfs(path).is_ok_and(|found| needs_cache(found.f_type));
-        Self { direct: direct && is_safe && supports_direct(path), io_uring, cluster_size }
+        Self {
+            direct: direct && is_safe && supports_direct(path),
+            io_uring,
+            cluster_size,
+            has_zero_filter: false,
+        }
     }
 
-    /// Adds the options to a disk's block node.
+    pub fn with_workarounds(self, drive: &Drive, workarounds: Workarounds) -> Self {
+        let is_writable_qcow2 = drive.format == DiskFormat::Qcow2 && !drive.read_only;
+        Self { has_zero_filter: workarounds.zero_filter && is_writable_qcow2, ..self }
+    }
+
+    /// Adds the options to a disk's block node. Returns those of its top node.
     pub fn apply(self, mut block: Value) -> Value {
         if let Some(cluster_size) = self.cluster_size {
             // A flush writes each changed entry whole, which by default is a cluster.
@@ -71,6 +86,11 @@ impl DiskIo {
             if block["backing"].is_object() {
                 block["backing"]["cache"] = json!({"direct": false});
             }
+        }
+
+        if self.has_zero_filter {
+            // The largest cluster size is a multiple of every other.
+            return zero_filter::wrap(block, self.cluster_size.unwrap_or(cluster_size::MAX));
         }
         block
     }

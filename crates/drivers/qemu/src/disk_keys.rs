@@ -19,9 +19,14 @@ pub(crate) fn encrypt_option(node: &str) -> Value {
 
 impl Guest {
     /// Like [`Self::add_block`], for a disk that may be encrypted.
-    pub(crate) async fn add_disk_block(&self, block: Value, key: Option<&VolumeKey>) -> Result<()> {
+    pub(crate) async fn add_disk_block(
+        &self,
+        mut block: Value,
+        key: Option<&VolumeKey>,
+    ) -> Result<()> {
         let Some(key) = key else { return self.add_block(block).await };
-        let node = block["node-name"].as_str().unwrap_or_default().to_owned();
+        let disk = crate::zero_filter::disk_options(&mut block);
+        let node = disk["node-name"].as_str().unwrap_or_default().to_owned();
         self.set_key(&node, key).await?;
 
         let added = self.add_block(block).await;
@@ -31,9 +36,9 @@ impl Guest {
         added
     }
 
-    /// Deletes a block node, and its key if it has one.
+    /// Deletes a block node, and its filter and its key if it has them.
     pub(crate) async fn delete_block(&self, node: &str) -> Result<()> {
-        self.call("blockdev-del", json!({"node-name": node})).await?;
+        self.call("blockdev-del", json!({"node-name": self.top_node(node).await?})).await?;
         self.forget_key(node).await
     }
 

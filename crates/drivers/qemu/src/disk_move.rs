@@ -131,8 +131,9 @@ impl DiskMoves for QemuHypervisor {
         let guest = self.guest(handle)?;
         let Some(node) = guest.node_at(disk).await? else { return Ok(true) };
 
+        let top = guest.top_node(&node).await?;
         let devices = guest.call("query-block", Value::Null).await?;
-        if items(&devices).any(|device| device["inserted"]["node-name"] == node) {
+        if items(&devices).any(|device| device["inserted"]["node-name"] == top) {
             return Ok(false);
         }
 
@@ -191,7 +192,8 @@ impl Guest {
 
         // The job must not switch to the target before the caller has committed the move.
         let job = json!({
-            "job-id": job_id(plan.id), "device": node, "target": target, "sync": sync,
+            "job-id": job_id(plan.id), "sync": sync,
+            "device": self.top_node(&node).await?, "target": self.top_node(&target).await?,
             "speed": plan.bandwidth.map_or(0, |limit| limit.0),
             "auto-finalize": false, "auto-dismiss": false,
         });
@@ -240,6 +242,7 @@ impl Guest {
             target.source.path().is_some() && TuningRecord::read(&self.run)?.uses_io_uring();
         let tuning_profile = None;
         let io = DiskIo { io_uring, ..DiskIo::for_drive(&target, tuning_profile) };
+        let io = io.with_workarounds(&target, self.workarounds().await?);
 
         let name = next_name(node);
         let block = io.apply(command::disk_block(&name, &target)?);

@@ -5,9 +5,11 @@
 //! QEMU. So everything here is read from the process, and nothing from what the driver intended.
 
 use novacron_model::compute::qemu_defect::{
-    IO_THREAD_BACKUP_CRASH, IO_THREAD_GRAPH_HANG, IO_THREAD_RBD_CRASH, QemuDefect,
+    IO_THREAD_BACKUP_CRASH, IO_THREAD_GRAPH_HANG, IO_THREAD_RBD_CRASH, PARTIAL_ZERO_WRITE,
+    QemuDefect, SUBCLUSTER_ZERO_WRITE,
 };
 use novacron_model::{Error, Result};
+use serde_json::Value;
 
 use crate::guest::Guest;
 
@@ -19,7 +21,18 @@ impl Guest {
         let has_io_threads = self.has_io_threads().await?;
         let has_rbd = nodes.iter().any(|node| node["drv"] == "rbd");
 
+        // The filter takes over the detection of zeros. Scratch images never had it.
+        let is_unfiltered = |node: &&Value| {
+            node["drv"] == "qcow2" && node["ro"] == false && node["detect_zeroes"] != "off"
+        };
+        let (with_subclusters, plain): (Vec<&Value>, Vec<&Value>) = nodes
+            .iter()
+            .filter(is_unfiltered)
+            .partition(|node| node["image"]["format-specific"]["data"]["extended-l2"] == true);
+
         let triggers: [(&'static QemuDefect, bool); _] = [
+            (&SUBCLUSTER_ZERO_WRITE, !with_subclusters.is_empty()),
+            (&PARTIAL_ZERO_WRITE, !plain.is_empty()),
             (&IO_THREAD_RBD_CRASH, has_io_threads && has_rbd),
             (&IO_THREAD_BACKUP_CRASH, has_io_threads),
             (&IO_THREAD_GRAPH_HANG, has_io_threads),

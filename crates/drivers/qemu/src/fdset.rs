@@ -16,6 +16,7 @@ use sha2::{Digest, Sha256};
 use super::failure::Refusal;
 use super::guest::Guest;
 use super::run_dir::io_failed;
+use super::zero_filter;
 
 /// Whether QEMU's `name` refers to `path`, either directly (opened at startup) or by its fdset.
 pub(super) fn refers_to(path: &Path, name: &Value) -> bool {
@@ -46,7 +47,9 @@ impl Guest {
         let added = async {
             for part in ["/file", "/backing/file"] {
                 // The backing image may be absent, and a network source has no file to open.
-                let Some(file) = block.pointer_mut(part) else { continue };
+                let Some(file) = zero_filter::disk_options(&mut block).pointer_mut(part) else {
+                    continue;
+                };
                 let Some(path) = file["filename"].as_str().map(PathBuf::from) else { continue };
 
                 let flags = if file["cache"]["direct"] == true { libc::O_DIRECT } else { 0 };

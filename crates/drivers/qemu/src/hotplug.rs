@@ -21,6 +21,7 @@ use novacron_model::{Code, Error, Result};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
+use super::disk_io::DiskIo;
 use super::failure::Refusal;
 use super::guest::Guest;
 use super::qmp::items;
@@ -135,8 +136,11 @@ impl Guest {
         check_bus(drive)?;
 
         if self.device_backed_by(&drive.source).await?.is_none() {
-            let disk = command::slots::disk_options(machine, drive)?;
-            if self.node_at(&drive.source).await?.is_none() {
+            let mut disk = command::slots::disk_options(machine, drive, self.workarounds().await?)?;
+            if let Some(node) = self.node_at(&drive.source).await? {
+                // An interrupted attempt has opened the disk.
+                disk.device["drive"] = json!(self.top_node(&node).await?);
+            } else {
                 disk_source::link_sockets(&self.run, drive)?;
                 self.add_disk_block(disk.backend, drive.key.as_ref()).await?;
             }
@@ -202,7 +206,7 @@ impl Guest {
         }
 
         let node = format!("plug-{}", drive.serial);
-        let io = super::disk_io::DiskIo::for_drive(drive, None);
+        let io = DiskIo::for_drive(drive, None).with_workarounds(drive, self.workarounds().await?);
         disk_source::link_sockets(&self.run, drive)?;
         let block = io.apply(command::disk_block(&node, drive)?);
         self.add_disk_block(block, drive.key.as_ref()).await?;
@@ -211,7 +215,7 @@ impl Guest {
 
     /// Plugs a disk into the first free port.
     async fn plug_in(&self, node: &str, drive: &Drive) -> Result<()> {
-        let mut device = command::disk_device(node, drive);
+        let mut device = command::disk_device(&self.top_node(node).await?, drive);
         device["driver"] = json!("virtio-blk-pci");
 
         for port in 0..command::SPARE_PORTS {
@@ -514,8 +518,9 @@ impl Guest {
     /// Returns the QOM path or id of the device backed by `disk`.
     async fn device_backed_by(&self, disk: &DiskSource) -> Result<Option<String>> {
         let Some(node) = self.node_at(disk).await? else { return Ok(None) };
+        let top = self.top_node(&node).await?;
         let blocks = self.call("query-block", Value::Null).await?;
-        let block = items(&blocks).find(|block| block["inserted"]["node-name"] == *node);
+        let block = items(&blocks).find(|block| block["inserted"]["node-name"] == top);
         Ok(block.and_then(|block| block["qdev"].as_str()).map(str::to_owned))
     }
 

@@ -11,7 +11,7 @@
 //! * `run_dir`, `log`: files on disk; `probe`, `platform`: features of a QEMU binary or process.
 //! * `command`, `cpu`, `disk_io`, `tuning`, `spawn`, `user`, `cgroup`: starting QEMU.
 //! * `guest`, `qmp`, `status`, `failure`: the state of a live process, and why it exited.
-//! * `workarounds`, `exposure`: the known defects of QEMU.
+//! * `workarounds`, `zero_filter`, `exposure`: the known defects of QEMU.
 //! * `vm_state`, `tpm`: VM state that persists across starts, and the TPM emulator.
 //! * `serial`, `vnc`, `agent` (`qga`), `snapshots`, `resize`, `hotplug` (`fdset`), `freeze`,
 //!   `control`, `metrics`, `migration` (`mirror`), `post_copy` (`oob_monitor`), `bridges`,
@@ -75,6 +75,7 @@ mod user;
 pub(crate) mod vm_state;
 mod vnc;
 mod workarounds;
+mod zero_filter;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -79,7 +79,8 @@ impl Guest {
         // Copy only the top layer: the target has the same backing image, if there is one. The job
         // stays until it is dismissed, so that its error can be read.
         let job = json!({
-            "job-id": name, "device": node, "target": name, "sync": "top", "auto-dismiss": false,
+            "job-id": name, "device": self.top_node(node).await?, "target": name, "sync": "top",
+            "auto-dismiss": false,
         });
         self.call("blockdev-mirror", job).await?;
         tracing::debug!(
@@ -186,7 +187,8 @@ impl Guest {
         }
 
         let export = json!({
-            "type": "nbd", "id": node, "node-name": node, "name": node, "writable": true,
+            "type": "nbd", "id": node, "node-name": self.top_node(&node).await?, "name": node,
+            "writable": true,
         });
         self.call("block-export-add", export).await?;
 

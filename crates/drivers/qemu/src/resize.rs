@@ -22,7 +22,9 @@ impl OnlineResize for QemuHypervisor {
         }
 
         guest.remove_inconsistent_bitmaps().await?;
-        let resized = guest.call("block_resize", json!({"node-name": node, "size": size.0})).await;
+        // A filter keeps its old size if the node below it is resized.
+        let top = guest.top_node(&node).await?;
+        let resized = guest.call("block_resize", json!({"node-name": top, "size": size.0})).await;
         resized.map_err(|error| match disk.path() {
             Some(path) if Refusal::NoSpace.matches(&error) => io_error::full(path),
             _ => error,

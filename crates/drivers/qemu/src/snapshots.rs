@@ -6,6 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use novacron_base::task::spawn_blocking;
 use novacron_base::tool::{self, Kill, Limit};
+use novacron_model::compute::qemu_defect::SUBCLUSTER_ZERO_WRITE;
 use novacron_model::storage::cluster_size;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::{Bytes, Error, Result};
@@ -154,7 +155,7 @@ impl Guest {
             extra_time += snapshot_time(node);
             actions.push(json!({
                 "type": "blockdev-snapshot-internal-sync",
-                "data": {"device": node["node-name"], "name": tag.to_string()},
+                "data": {"device": root_node(&nodes, node), "name": tag.to_string()},
             }));
         }
 
@@ -162,6 +163,8 @@ impl Guest {
         if already_taken == drives.len() {
             return Ok(());
         }
+
+        self.refuse_if_exposed(&[&SUBCLUSTER_ZERO_WRITE]).await?;
 
         // Snapshots left by a failed earlier attempt are from a different point in time.
         for drive in drives {
@@ -184,7 +187,7 @@ impl Guest {
             return Ok(());
         }
 
-        let arguments = json!({"device": node["node-name"], "name": tag.to_string()});
+        let arguments = json!({"device": root_node(&nodes, node), "name": tag.to_string()});
         self.call_slow("blockdev-snapshot-delete-internal-sync", arguments, snapshot_time(node))
             .await
             .map(drop)
@@ -197,6 +200,10 @@ impl Guest {
         }
     }
 
+    pub(super) async fn node_names(&self) -> Result<Vec<String>> {
+        Ok(names_of(&self.block_nodes().await?))
+    }
+
     fn node_of<'a>(&self, nodes: &'a [Value], drive: &Drive) -> Result<&'a Value> {
         node_backed_by(nodes, &drive.source).ok_or_else(|| {
             Error::conflict(format!(
@@ -207,12 +214,21 @@ impl Guest {
     }
 }
 
+/// The name by which QEMU's snapshot commands know a disk: they accept only its top node.
+fn root_node(nodes: &[Value], disk: &Value) -> String {
+    crate::zero_filter::top_node(disk["node-name"].as_str().unwrap_or_default(), &names_of(nodes))
+}
+
+/// The names of the nodes that `query-named-block-nodes` lists.
+fn names_of(nodes: &[Value]) -> Vec<String> {
+    nodes.iter().filter_map(|node| node["node-name"].as_str().map(str::to_owned)).collect()
+}
+
 /// The drive that the error of a snapshot transaction names, if any.
 fn failed_drive<'a>(error: &Error, nodes: &[Value], drives: &'a [Drive]) -> Option<&'a Drive> {
     drives.iter().find(|drive| {
         let node = node_backed_by(nodes, &drive.source);
-        let name = node.and_then(|node| node["node-name"].as_str());
-        name.is_some_and(|name| names_block_node(error, name))
+        node.is_some_and(|node| names_block_node(error, &root_node(nodes, node)))
     })
 }
 

@@ -20,6 +20,7 @@ use super::guest::{CONNECT_TIMEOUT, Guest, allocation_time};
 use super::run_dir::{AGENT, Marker, QMP, RunDir, SERIAL, io_failed};
 use super::spawn::Launch;
 use super::vm_state::VmStateDir;
+use super::workarounds::Workarounds;
 use super::{
     LOG_MARK, Shared, affinity, command, failure, handle_of, oob_monitor, qemu_log, qemu_output,
     tpm, user,
@@ -72,7 +73,7 @@ impl Shared {
         super::overlays::create(&mut machine, &run)?;
         let machine = &machine;
 
-        let process = self.spawn_process(machine, &run).await?;
+        let process = self.spawn_process(machine, workarounds, &run).await?;
         let pid = process.pid;
         tracing::info!(
             vm = %machine.name,
@@ -113,12 +114,18 @@ impl Shared {
 
     /// Opens the guest's taps, claims its host devices and spawns QEMU. The devices return to the
     /// host if QEMU does not start.
-    async fn spawn_process(&self, machine: &Machine, run: &RunDir) -> Result<Process> {
+    async fn spawn_process(
+        &self,
+        machine: &Machine,
+        workarounds: Workarounds,
+        run: &RunDir,
+    ) -> Result<Process> {
         let taps = self.taps(machine).await?;
         let user = self.own_users.then(|| user::uid_for(machine.uid));
         let claimed = self.devices.claim(machine.uid, &machine.devices, user).await;
 
-        let launched = claimed.and_then(|devices| self.launch(machine, run, taps, devices));
+        let launched =
+            claimed.and_then(|devices| self.launch(machine, workarounds, run, taps, devices));
         if launched.is_err() {
             self.devices.release_all(machine.uid).await;
         }
@@ -136,6 +143,7 @@ impl Shared {
     fn launch(
         &self,
         machine: &Machine,
+        workarounds: Workarounds,
         run: &RunDir,
         taps: BTreeMap<usize, Tap>,
         host_devices: Vec<ClaimedDevice>,
@@ -177,7 +185,7 @@ impl Shared {
             firmware,
             tpm: tpm.as_ref().map(AsRawFd::as_raw_fd),
             taps: &taps,
-            backends: self.backends(machine, host_devices, &key_pipes),
+            backends: self.backends(machine, workarounds, host_devices, &key_pipes),
             pid_file: &run.pid_file(),
             serial_log: serial_log.live_path(),
             qmp,
@@ -220,13 +228,15 @@ impl Shared {
     fn backends(
         &self,
         machine: &Machine,
+        workarounds: Workarounds,
         host_devices: Vec<ClaimedDevice>,
         key_pipes: &BTreeMap<String, OwnedFd>,
     ) -> command::Backends {
         let key_pipes =
             key_pipes.iter().map(|(source, pipe)| (source.clone(), pipe.as_raw_fd())).collect();
-        let disks =
-            machine.drives.iter().map(|drive| DiskIo::for_drive(drive, machine.tuning.as_ref()));
+        let disks = machine.drives.iter().map(|drive| {
+            DiskIo::for_drive(drive, machine.tuning.as_ref()).with_workarounds(drive, workarounds)
+        });
         let no_json_netdev = self.features.no_json_netdev;
         command::Backends { no_json_netdev, host_devices, disks: disks.collect(), key_pipes }
     }

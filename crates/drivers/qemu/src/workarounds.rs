@@ -5,7 +5,7 @@
 
 use novacron_model::Result;
 use novacron_model::compute::qemu_defect::{
-    IO_THREAD_BACKUP_CRASH, IO_THREAD_GRAPH_HANG, IO_THREAD_RBD_CRASH,
+    IO_THREAD_BACKUP_CRASH, IO_THREAD_GRAPH_HANG, IO_THREAD_RBD_CRASH, PARTIAL_ZERO_WRITE,
 };
 use serde_json::Value;
 
@@ -17,12 +17,17 @@ use crate::guest::Guest;
 pub(super) struct Workarounds {
     /// Also for a guest without a Ceph disk, because its volumes can move there while it runs.
     pub no_io_threads: bool,
+    /// Writable qcow2 disks get the [filter](crate::zero_filter), with or without subclusters.
+    pub zero_filter: bool,
 }
 
 impl Workarounds {
     pub fn for_version(version: &str) -> Self {
         let io_thread_defects = [IO_THREAD_BACKUP_CRASH, IO_THREAD_GRAPH_HANG, IO_THREAD_RBD_CRASH];
-        Self { no_io_threads: io_thread_defects.iter().any(|defect| defect.affects(version)) }
+        Self {
+            no_io_threads: io_thread_defects.iter().any(|defect| defect.affects(version)),
+            zero_filter: PARTIAL_ZERO_WRITE.affects(version),
+        }
     }
 }
 

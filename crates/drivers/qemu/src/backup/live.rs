@@ -29,6 +29,7 @@ use sha2::{Digest, Sha256};
 use super::bitmaps::exported_name;
 use crate::guest::Guest;
 use crate::qmp::items;
+use crate::zero_filter;
 
 /// How long a guest's write may wait for the scratch file, in seconds.
 const COPY_TIMEOUT: u32 = 5;
@@ -48,10 +49,10 @@ pub(crate) fn helper(purpose: CapturePurpose, role: &str, disk: &str) -> String 
     format!("{}{role}-{suffix:08x}", prefix(purpose))
 }
 
-/// The node on which a capture's switch and filter are built.
-fn node_below(purpose: CapturePurpose, disk: &str) -> String {
+/// The node on which a capture's switch and filter are built. `names` lists the guest's nodes.
+fn node_below(purpose: CapturePurpose, disk: &str, names: &[String]) -> String {
     match purpose {
-        Backup => disk.to_owned(),
+        Backup => zero_filter::top_node(disk, names),
         Replication => helper(Backup, "switch", disk),
     }
 }
@@ -62,8 +63,8 @@ fn switch_options(purpose: CapturePurpose, disk: &str, target: &str) -> Value {
 }
 
 /// The options that point a disk's switch node past its filter.
-fn filter_bypass_options(purpose: CapturePurpose, disk: &str) -> Value {
-    switch_options(purpose, disk, &node_below(purpose, disk))
+fn filter_bypass_options(purpose: CapturePurpose, disk: &str, names: &[String]) -> Value {
+    switch_options(purpose, disk, &node_below(purpose, disk, names))
 }
 
 impl Guest {
@@ -71,19 +72,19 @@ impl Guest {
     pub(super) async fn prepare_capture(&self, node: &str, purpose: CapturePurpose) -> Result<()> {
         let names = self.node_names().await?;
         if !names.contains(&helper(Backup, "switch", node)) {
-            self.call("blockdev-add", filter_bypass_options(Backup, node)).await?;
+            self.call("blockdev-add", filter_bypass_options(Backup, node, &names)).await?;
         }
         if purpose == Replication {
-            self.call("blockdev-add", filter_bypass_options(Replication, node)).await?;
+            self.call("blockdev-add", filter_bypass_options(Replication, node, &names)).await?;
         }
 
         // The device stays where it is if it uses the replication's switch already.
-        let below = [node.to_owned(), node_below(purpose, node)];
+        let below = [node_below(Backup, node, &names), node_below(purpose, node, &names)];
         self.redirect_device(&below, &helper(purpose, "switch", node)).await?;
 
         let filter = json!({
             "driver": "copy-before-write", "node-name": helper(purpose, "filter", node),
-            "file": node_below(purpose, node), "target": helper(purpose, "scratch", node),
+            "file": node_below(purpose, node, &names), "target": helper(purpose, "scratch", node),
             "discard": "unmap", "on-cbw-error": "break-snapshot", "cbw-timeout": COPY_TIMEOUT,
         });
         self.call("blockdev-add", filter).await.map(drop)
@@ -98,11 +99,6 @@ impl Guest {
 
         let change = json!({"path": block["qdev"], "property": "drive", "value": to});
         self.call("qom-set", change).await.map(drop)
-    }
-
-    pub(super) async fn node_names(&self) -> Result<Vec<String>> {
-        let nodes = self.block_nodes().await?;
-        Ok(nodes.iter().filter_map(|node| node["node-name"].as_str().map(str::to_owned)).collect())
     }
 
     /// Points all switches at their filters in one command, so that the disks' views are from the
@@ -212,7 +208,7 @@ impl Guest {
             self.delete_block(&helper(purpose, "view", node)).await?;
         }
         if exists(purpose, "switch") {
-            let options = [filter_bypass_options(purpose, node)];
+            let options = [filter_bypass_options(purpose, node, names)];
             self.call("blockdev-reopen", json!({"options": options})).await?;
         }
 
@@ -241,7 +237,11 @@ impl Guest {
             return Ok(());
         }
 
-        let top = if keeps_backup_switch { helper(Backup, "switch", node) } else { node.into() };
+        let top = if keeps_backup_switch {
+            helper(Backup, "switch", node)
+        } else {
+            zero_filter::top_node(node, names)
+        };
         self.redirect_device(&switches, &top).await?;
         for name in &switches {
             self.delete_block(name).await?;

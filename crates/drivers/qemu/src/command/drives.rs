@@ -26,7 +26,7 @@ impl Args {
     pub(super) fn drive(&mut self, index: usize, drive: &Drive) -> Result<()> {
         let node = format!("disk{index}");
         let io = self.backends.disks.get(index).copied().unwrap_or_default();
-        let mut block = io.apply(disk_block(&node, drive)?);
+        let mut block = disk_block(&node, drive)?;
 
         if let Some(pipe) = self.backends.key_pipes.get(&drive.source.to_string()) {
             let id = secret_id(&node);
@@ -38,14 +38,15 @@ impl Args {
             }
         }
 
+        let block = io.apply(block);
+        let device = disk_device(block["node-name"].as_str().unwrap_or_default(), drive);
         self.json("-blockdev", block);
-        self.disk_device(index, &node, drive);
+        self.add_disk_device(index, device, drive);
         Ok(())
     }
 
     /// Adds the device of a disk, and first the port or controller that it needs.
-    fn disk_device(&mut self, index: usize, node: &str, drive: &Drive) {
-        let mut device = disk_device(node, drive);
+    fn add_disk_device(&mut self, index: usize, mut device: Value, drive: &Drive) {
         device["bootindex"] = json!(drive.boot_index);
 
         if drive.bus == DiskBus::Sata {

@@ -21,6 +21,7 @@ use serde_json::{Value, json};
 use super::drives::BLK_DISKS;
 use super::{Args, backend, tuning};
 use crate::disk_io::DiskIo;
+use crate::workarounds::Workarounds;
 
 pub(crate) const BRIDGE: &str = "hotplug";
 /// The bridge's slot on the root bus, below those of the root ports.
@@ -191,10 +192,15 @@ pub(crate) fn dimm_options(machine: &Machine, slot: usize, size: Bytes) -> Devic
     DeviceOptions { backend: tuning::page_size(machine, options), device }
 }
 
-pub(crate) fn disk_options(machine: &Machine, drive: &Drive) -> Result<DeviceOptions> {
+pub(crate) fn disk_options(
+    machine: &Machine,
+    drive: &Drive,
+    workarounds: Workarounds,
+) -> Result<DeviceOptions> {
     let mut args = Args::for_hotplug(machine);
     let slot = args.disk_slot(0, drive)?;
-    args.backends.disks = vec![DiskIo::for_drive(drive, machine.tuning.as_ref()); slot + 1];
+    let io = DiskIo::for_drive(drive, machine.tuning.as_ref()).with_workarounds(drive, workarounds);
+    args.backends.disks = vec![io; slot + 1];
     args.drive(slot, drive)?;
 
     let mut device = args.last_json("-device");
