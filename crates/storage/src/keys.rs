@@ -62,8 +62,13 @@ pub fn pass<'a>(
 /// The suffix of `--image-opts` for a qcow2 disk whose key was [passed](pass). With it, QEMU refuses
 /// a disk that is not encrypted.
 pub fn options(key: Option<&VolumeKey>) -> String {
+    child_options("", key)
+}
+
+/// Like [`options`], for a disk whose options have this prefix.
+pub(crate) fn child_options(prefix: &str, key: Option<&VolumeKey>) -> String {
     let Some(key) = key else { return String::new() };
-    format!(",encrypt.format=luks,encrypt.key-secret={}", secret_id(key))
+    format!(",{prefix}encrypt.format=luks,{prefix}encrypt.key-secret={}", secret_id(key))
 }
 
 fn secret_id(key: &VolumeKey) -> String {

@@ -4,9 +4,10 @@
 use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 
+use novacron_model::storage::cluster_size;
 use novacron_model::storage::disk_source::{DiskLayers, DiskSource};
 use novacron_model::storage::volume::DiskFormat;
-use novacron_model::{Code, Error, Result};
+use novacron_model::{Bytes, Code, Error, Result};
 use serde_json::{Value, json};
 
 use crate::{keys, qcow2};
@@ -72,23 +73,56 @@ pub fn source_options(
     disk: (&DiskSource, DiskFormat),
     backing: Option<(&DiskSource, DiskFormat)>,
 ) -> Result<String> {
+    prefixed_options("", disk, backing)
+}
+
+fn prefixed_options(
+    prefix: &str,
+    disk: (&DiskSource, DiskFormat),
+    backing: Option<(&DiskSource, DiskFormat)>,
+) -> Result<String> {
     let mut options = Vec::new();
-    for (prefix, layer) in [("", Some(disk)), ("backing.", backing)] {
+    for (layer_prefix, layer) in [("", Some(disk)), ("backing.", backing)] {
         let Some((source, format)) = layer else { continue };
         let node = json!({"driver": format.as_str(), "file": protocol_node(source)?});
-        flatten(prefix, &node, &mut options);
+        flatten(&format!("{prefix}{layer_prefix}"), &node, &mut options);
     }
     Ok(options.join(","))
 }
 
 /// The options for a disk whose header names no other file. Its key must be [passed](keys::pass).
 pub fn checked_options(disk: &DiskLayers) -> Result<String> {
+    checked_child_options("", disk)
+}
+
+/// Like [`checked_options`], for a tool that writes data and zeros concurrently.
+///
+/// Many versions of QEMU then lose writes to a qcow2 cluster that gets both (see
+/// [`PARTIAL_ZERO_WRITE`](novacron_model::compute::qemu_defect::PARTIAL_ZERO_WRITE)). `blkdebug`
+/// passes on only whole clusters of zeros, and has the others written as data. The tools may be of
+/// another version than the guests' QEMU, so they always get it.
+pub fn writer_options(disk: &DiskLayers) -> Result<String> {
+    if disk.format != DiskFormat::Qcow2 {
+        return checked_options(disk);
+    }
+
+    // The largest cluster size is a multiple of every other. The tool reports an unreadable header.
+    let geometry = disk.source.path().and_then(|path| qcow2::device::geometry(path).ok().flatten());
+    let Bytes(alignment) = geometry.map_or(cluster_size::MAX, |found| found.cluster_size);
+
+    let image = checked_child_options("image.", disk)?;
+    Ok(format!("driver=blkdebug,opt-write-zero={alignment},{image}"))
+}
+
+/// [`checked_options`] with a prefix, which names the disk as the child of another node.
+fn checked_child_options(prefix: &str, disk: &DiskLayers) -> Result<String> {
     if let Some(path) = disk.source.path() {
         qcow2::check_external_files((path, disk.format), disk.backing.is_some())?;
     }
 
     let backing = disk.backing.as_ref().map(|(source, format)| (source, *format));
-    Ok(source_options((&disk.source, disk.format), backing)? + &keys::options(disk.key.as_ref()))
+    let layers = prefixed_options(prefix, (&disk.source, disk.format), backing)?;
+    Ok(layers + &keys::child_options(prefix, disk.key.as_ref()))
 }
 
 /// Appends the fields of a JSON object as options with dotted names, such as `file.driver=rbd`.

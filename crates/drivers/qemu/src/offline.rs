@@ -14,7 +14,7 @@ use novacron_driver::backup::DiskLayers;
 use novacron_driver::offline::{OfflineDisks, OpenDisk};
 use novacron_model::compute::vm::Firmware;
 use novacron_model::{Code, Error, Result};
-use novacron_storage::io_error;
+use novacron_storage::{io_error, layers};
 use tokio::process::Child;
 use uuid::Uuid;
 
@@ -37,9 +37,14 @@ struct ServedDisk {
 impl OfflineDisks for QemuHypervisor {
     async fn open(&self, vm: Uuid, disk: &DiskLayers, writable: bool) -> Result<Box<dyn OpenDisk>> {
         let run = RunDir::new(&self.shared.runs, vm);
-        let option = if writable { "--discard=unmap" } else { "--read-only" };
+        let (image, option) = if writable {
+            (layers::writer_options(disk)?, "--discard=unmap")
+        } else {
+            (layers::checked_options(disk)?, "--read-only")
+        };
         let qemu_img = &self.shared.config.qemu_img;
-        let (server, stream) = start_server(qemu_img, &run, SOCKET, disk, &[option.into()]).await?;
+        let (server, stream) =
+            start_server(qemu_img, &run, SOCKET, disk, &image, &[option.into()]).await?;
 
         let client = NbdClient::connect(stream, "", None).await;
         let client = client.map_err(|error| Error::unavailable(error.to_string()))?;

@@ -14,7 +14,7 @@ use novacron_driver::backup::{CapturePurpose, DiskLayers, NbdExport};
 use novacron_model::storage::cluster_size;
 use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::{Bytes, Error, Result};
-use novacron_storage::io_error;
+use novacron_storage::{io_error, layers};
 use serde_json::{Value, json};
 
 use super::live::helper;
@@ -126,8 +126,10 @@ pub(super) async fn fill_stopped(qemu_img: &Path, disk: &DiskLayers) -> Result<(
     let directory = RunDir::at(backup.with_file_name(""));
     let socket = format!("fill-{}", backup.file_name().unwrap_or_default().display());
     let options = ["--allocation-depth", "--cache=writeback"].map(str::to_owned);
+    // QEMU serializes its own copying with other writes to a cluster, so it needs no filter.
+    let image = layers::checked_options(disk)?;
     let (child, stream) =
-        offline::start_server(qemu_img, &directory, &socket, disk, &options).await?;
+        offline::start_server(qemu_img, &directory, &socket, disk, &image, &options).await?;
 
     let export = NbdExport { stream: Box::new(stream), name: String::new() };
     copy_backing(export, &disk.source, None).await?;

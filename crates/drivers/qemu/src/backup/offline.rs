@@ -36,7 +36,9 @@ pub(super) async fn export(
     }
     options.push("--read-only".to_owned());
 
-    let (mut child, stream) = start_server(qemu_img, run, SOCKET, &disk.layers, &options).await?;
+    let image = layers::checked_options(&disk.layers)?;
+    let (mut child, stream) =
+        start_server(qemu_img, run, SOCKET, &disk.layers, &image, &options).await?;
     Ok(DiskExport {
         view: NbdExport { stream: Box::new(stream), name: String::new() },
         bitmap: disk.base_bitmap.clone(),
@@ -48,12 +50,13 @@ pub(super) async fn export(
 }
 
 /// Starts `qemu-nbd` for one client, and connects to it through `socket` in the run directory.
-/// Dropping the returned child kills the server.
+/// `image` has the disk's `--image-opts`. Dropping the returned child kills the server.
 pub(crate) async fn start_server(
     qemu_img: &Path,
     run: &RunDir,
     socket: &str,
     disk: &DiskLayers,
+    image: &str,
     options: &[String],
 ) -> Result<(Child, UnixStream)> {
     run.create()?;
@@ -63,7 +66,7 @@ pub(crate) async fn start_server(
     // The directory's own path may be too long for a socket.
     command.current_dir(run.path()).arg(format!("--socket=/proc/self/cwd/{socket}"));
     keys::pass(&mut command, &disk.key)?;
-    command.args(options).arg("--image-opts").arg(layers::checked_options(disk)?);
+    command.args(options).arg("--image-opts").arg(image);
     let mut child = spawn(command.stdin(Stdio::null()), "qemu-nbd")?;
 
     // The socket accepts a connection only once the tool has started.
@@ -114,7 +117,7 @@ pub(super) fn write(qemu_img: &Path, disk: &DiskLayers, is_empty: bool) -> Resul
     }
     keys::pass(&mut command, &disk.key)?;
     // The source is the socket on the child's standard input, descriptor 0.
-    command.arg("driver=nbd,server.type=fd,server.str=0").arg(layers::checked_options(disk)?);
+    command.arg("driver=nbd,server.type=fd,server.str=0").arg(layers::writer_options(disk)?);
 
     let child = spawn(command.stdin(remote), "qemu-img")?;
     let source = disk.source.clone();
