@@ -17,7 +17,9 @@ use novacron_driver::backup::{
     BackupServer, Backups, Capture, CaptureDisk, CapturePurpose, DirtyBitmap, DiskExport,
     DiskLayers, DiskWriter, Fill,
 };
-use novacron_model::compute::qemu_defect::{IO_THREAD_BACKUP_CRASH, IO_THREAD_RBD_CRASH};
+use novacron_model::compute::qemu_defect::{
+    IO_THREAD_BACKUP_CRASH, IO_THREAD_RBD_CRASH, SATA_TRIM_DEADLOCK,
+};
 use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::{Bytes, Result};
@@ -129,7 +131,8 @@ impl Backups for QemuHypervisor {
         }
 
         let guest = self.guest(handle)?;
-        guest.refuse_if_exposed(&[&IO_THREAD_BACKUP_CRASH, &IO_THREAD_RBD_CRASH]).await?;
+        let triggered = [&IO_THREAD_BACKUP_CRASH, &IO_THREAD_RBD_CRASH, &SATA_TRIM_DEADLOCK];
+        guest.refuse_if_exposed(&triggered).await?;
         self.add_scratch_images(&guest, capture, &open_disks).await?;
 
         // The captures of the two purposes share a switch node.

@@ -19,12 +19,13 @@ use std::net::IpAddr;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::path::Path;
 
-use novacron_model::compute::vm::platform::ETHERNET_MTU;
+use novacron_model::compute::vm::platform::{ETHERNET_MTU, SATA_TRIM};
 use novacron_model::compute::vm::{NicModel, NumaPolicy, Preset, Protocol};
 use novacron_model::{Error, Result};
 use serde_json::{Value, json};
 
 use super::disk_io::DiskIo;
+use super::workarounds::Workarounds;
 use super::{address_bits, cpu};
 use novacron_driver::{Boot, Forward, GuestCell, Machine, NicPort};
 use novacron_host::hardware::Accelerator;
@@ -68,6 +69,7 @@ pub(super) struct LaunchContext<'a> {
     /// Inherited tap devices, keyed by NIC index.
     pub taps: &'a BTreeMap<usize, Tap>,
     pub backends: Backends,
+    pub workarounds: Workarounds,
 }
 
 /// How the host backs the guest's devices. The guest cannot see these options.
@@ -92,6 +94,7 @@ pub(super) fn arguments(machine: &Machine, context: &LaunchContext<'_>) -> Resul
         io_threads: tuning::io_threads(machine),
         is_isolated: machine.test_boot.is_some(),
         nic_mtus: machine.platform.iter().flat_map(|platform| platform.nic_mtus.clone()).collect(),
+        no_sata_trim: is_disabled(machine, SATA_TRIM, context.workarounds.no_sata_trim),
         ..Args::default()
     };
 
@@ -150,6 +153,13 @@ pub(super) fn arguments(machine: &Machine, context: &LaunchContext<'_>) -> Resul
     Ok(args.items)
 }
 
+/// Whether the guest is not offered a feature of its devices. A guest that has run in another
+/// process keeps what it knows; at a cold start, this host's `wish` counts too.
+fn is_disabled(machine: &Machine, feature: &str, wish: bool) -> bool {
+    let is_recorded = machine.platform.as_ref().is_some_and(|platform| platform.disables(feature));
+    is_recorded || (wish && !machine.incoming)
+}
+
 #[derive(Default)]
 struct Args {
     items: Vec<OsString>,
@@ -159,6 +169,7 @@ struct Args {
     nic_mtus: Vec<u32>,
     /// Each NIC is alone on a hub.
     is_isolated: bool,
+    no_sata_trim: bool,
     has_scsi: bool,
     /// The number of SATA ports assigned so far.
     sata: usize,

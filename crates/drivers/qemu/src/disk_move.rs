@@ -11,6 +11,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use novacron_driver::disk_move::{DiskMove, DiskMoves, MirrorStatus};
 use novacron_driver::{Drive, Handle};
+use novacron_model::compute::qemu_defect::{IO_THREAD_RBD_CRASH, SATA_TRIM_DEADLOCK};
 use novacron_model::compute::vm::DiskBus;
 use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::volume::{DiskFormat, IoLimits};
@@ -184,6 +185,7 @@ impl Guest {
     async fn start_move(&self, plan: &DiskMove) -> Result<()> {
         let missing = || Error::conflict(format!("the guest has no disk {}", plan.from.source));
         let node = self.node_at(&plan.from.source).await?.ok_or_else(missing)?;
+        self.refuse_if_exposed(&[&IO_THREAD_RBD_CRASH, &SATA_TRIM_DEADLOCK]).await?;
         let target = self.open_move_target(&node, plan).await?;
 
         // With `full`, QEMU first zeroes the whole target, which fills a thin volume.

@@ -6,12 +6,13 @@
 
 use novacron_model::compute::qemu_defect::{
     IO_THREAD_BACKUP_CRASH, IO_THREAD_GRAPH_HANG, IO_THREAD_RBD_CRASH, PARTIAL_ZERO_WRITE,
-    QemuDefect, SUBCLUSTER_ZERO_WRITE,
+    QemuDefect, SATA_TRIM_DEADLOCK, SUBCLUSTER_ZERO_WRITE,
 };
 use novacron_model::{Error, Result};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::guest::Guest;
+use crate::qmp::items;
 
 impl Guest {
     /// The defects that the process has, and that nothing keeps its guest from triggering.
@@ -33,6 +34,7 @@ impl Guest {
         let triggers: [(&'static QemuDefect, bool); _] = [
             (&SUBCLUSTER_ZERO_WRITE, !with_subclusters.is_empty()),
             (&PARTIAL_ZERO_WRITE, !plain.is_empty()),
+            (&SATA_TRIM_DEADLOCK, self.can_trim_sata()?),
             (&IO_THREAD_RBD_CRASH, has_io_threads && has_rbd),
             (&IO_THREAD_BACKUP_CRASH, has_io_threads),
             (&IO_THREAD_GRAPH_HANG, has_io_threads),
@@ -49,11 +51,25 @@ impl Guest {
     /// Refuses an operation if the guest is exposed to one of the `defects` that it would trigger.
     pub(super) async fn refuse_if_exposed(&self, defects: &[&QemuDefect]) -> Result<()> {
         for defect in self.exposures().await? {
-            if defects.contains(&defect) {
+            // Many guests never trim, and should keep their backups until their next start.
+            let is_dormant = *defect == SATA_TRIM_DEADLOCK && !self.has_trimmed().await?;
+            if defects.contains(&defect) && !is_dormant {
                 return Err(refusal(defect));
             }
         }
         Ok(())
+    }
+
+    /// Whether the guest has trimmed a SATA disk since this process started.
+    async fn has_trimmed(&self) -> Result<bool> {
+        let statistics = self.call("query-blockstats", Value::Null).await?;
+        for device in items(&statistics).filter(|device| device["stats"]["unmap_operations"] != 0) {
+            let kind = json!({"path": device["qdev"], "property": "type"});
+            if self.call("qom-get", kind).await? == "ide-hd" {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Refuses to open a Ceph disk in a guest that it would expose.

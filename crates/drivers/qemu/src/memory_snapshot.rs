@@ -9,6 +9,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::StreamExt;
 use novacron_driver::{Handle, MemorySnapshots, Migration};
+use novacron_model::compute::qemu_defect::{SATA_TRIM_DEADLOCK, SUBCLUSTER_ZERO_WRITE};
 use novacron_model::compute::vm::MigrationMethod;
 use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::snapshot::SavedMemory;
@@ -41,6 +42,8 @@ impl MemorySnapshots for QemuHypervisor {
     ) -> Result<SavedMemory> {
         let guest = self.guest(handle)?;
         guest.check_as_started().map_err(|error| error.hint("restart the VM first"))?;
+
+        guest.refuse_if_exposed(&[&SUBCLUSTER_ZERO_WRITE, &SATA_TRIM_DEADLOCK]).await?;
 
         let saved = guest.save_memory(path_of(volume)?, capacity).await;
         // After a migration, QEMU opens the disks again only when the guest continues.

@@ -1,12 +1,15 @@
 //! Reads the platform of a running guest.
 
 use novacron_model::compute::vm::Platform;
-use novacron_model::compute::vm::platform::ETHERNET_MTU;
+use novacron_model::compute::vm::platform::{ETHERNET_MTU, SATA_TRIM};
 use novacron_model::{Error, Result};
 use serde_json::json;
 
 use super::guest::Guest;
 use super::qmp::items;
+
+/// On the command line of a guest whose SATA disks do not offer TRIM.
+const NO_TRIM: &str = r#""discard_granularity":0"#;
 
 impl Guest {
     /// Asks the process itself, because it may be older than the installed QEMU.
@@ -20,7 +23,21 @@ impl Guest {
             pvpanic_pci: self.has_argument(r#""driver":"pvpanic-pci""#)?,
             nic_mtus: self.nic_mtus().await?,
             address_bits: self.address_bits().await?,
+            disabled_features: self.disabled_features()?,
         })
+    }
+
+    fn disabled_features(&self) -> Result<Vec<String>> {
+        let mut features = Vec::new();
+        if self.has_argument(NO_TRIM)? {
+            features.push(SATA_TRIM.to_owned());
+        }
+        Ok(features)
+    }
+
+    /// Whether the guest has SATA disks that offer TRIM. They cannot be hot-plugged.
+    pub(super) fn can_trim_sata(&self) -> Result<bool> {
+        Ok(self.has_argument(r#""driver":"ide-hd""#)? && !self.has_argument(NO_TRIM)?)
     }
 
     fn has_argument(&self, text: &str) -> Result<bool> {

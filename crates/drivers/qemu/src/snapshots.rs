@@ -6,7 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use novacron_base::task::spawn_blocking;
 use novacron_base::tool::{self, Kill, Limit};
-use novacron_model::compute::qemu_defect::SUBCLUSTER_ZERO_WRITE;
+use novacron_model::compute::qemu_defect::{SATA_TRIM_DEADLOCK, SUBCLUSTER_ZERO_WRITE};
 use novacron_model::storage::cluster_size;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::{Bytes, Error, Result};
@@ -164,7 +164,7 @@ impl Guest {
             return Ok(());
         }
 
-        self.refuse_if_exposed(&[&SUBCLUSTER_ZERO_WRITE]).await?;
+        self.refuse_if_exposed(&[&SUBCLUSTER_ZERO_WRITE, &SATA_TRIM_DEADLOCK]).await?;
 
         // Snapshots left by a failed earlier attempt are from a different point in time.
         for drive in drives {

@@ -186,6 +186,7 @@ impl Shared {
             tpm: tpm.as_ref().map(AsRawFd::as_raw_fd),
             taps: &taps,
             backends: self.backends(machine, workarounds, host_devices, &key_pipes),
+            workarounds,
             pid_file: &run.pid_file(),
             serial_log: serial_log.live_path(),
             qmp,

@@ -6,6 +6,7 @@
 use novacron_model::Result;
 use novacron_model::compute::qemu_defect::{
     IO_THREAD_BACKUP_CRASH, IO_THREAD_GRAPH_HANG, IO_THREAD_RBD_CRASH, PARTIAL_ZERO_WRITE,
+    SATA_TRIM_DEADLOCK,
 };
 use serde_json::Value;
 
@@ -19,6 +20,8 @@ pub(super) struct Workarounds {
     pub no_io_threads: bool,
     /// Writable qcow2 disks get the [filter](crate::zero_filter), with or without subclusters.
     pub zero_filter: bool,
+    /// The guest sees this, so it applies only to a cold start.
+    pub no_sata_trim: bool,
 }
 
 impl Workarounds {
@@ -27,6 +30,7 @@ impl Workarounds {
         Self {
             no_io_threads: io_thread_defects.iter().any(|defect| defect.affects(version)),
             zero_filter: PARTIAL_ZERO_WRITE.affects(version),
+            no_sata_trim: SATA_TRIM_DEADLOCK.affects(version),
         }
     }
 }

@@ -393,7 +393,7 @@ impl Actor {
         let (cpu, platform) =
             if may_start { self.cpu_and_platform(state, vm) } else { (None, None) };
         if is_placed_here && let Some(guest) = &guest {
-            self.record_hardware(vm, guest).await;
+            self.record_hardware(state, vm, guest).await;
         }
 
         let is_paused_on_io_error = |guest: &Guest| guest.observed.phase == Phase::PausedOnIoError;
@@ -501,22 +501,27 @@ impl Actor {
             return (None, None);
         }
         let baseline = self.node.baseline.get(self.node.config.hypervisor.capabilities(), state);
-        (cpu::for_new_guest(&baseline, vm), super::platform::for_new_guest(&baseline, vm))
+        (
+            cpu::for_new_guest(&baseline, vm),
+            super::platform::for_new_guest(&self.node, &baseline, vm),
+        )
     }
 
-    /// Reads the machine type and the tuning of this node's guest, once per process and
-    /// after a change of its NICs.
-    async fn record_hardware(&mut self, vm: &Object<Vm>, guest: &Guest) {
-        let is_due = vm.status.migration.is_none()
-            && (!self.local_state.platform_read || platform::lacks_mtus(&self.node, &self.runtime));
-        if !is_due {
+    /// Reads the platform and the tuning of this node's guest, once per process and cluster version,
+    /// and after a change of its NICs.
+    async fn record_hardware(&mut self, state: &Snapshot, vm: &Object<Vm>, guest: &Guest) {
+        let node = &self.node;
+        let runtime = &mut self.runtime;
+        let cluster_version = version::active(state.state());
+        let is_due = self.local_state.platform_read_in != Some(cluster_version)
+            || platform::lacks_mtus(node, runtime);
+        if !is_due || vm.status.migration.is_some() {
             return;
         }
 
-        let node = &self.node;
-        let runtime = &mut self.runtime;
-        self.local_state.platform_read = platform::record(node, guest, runtime).await
+        let is_read = platform::record(node, guest, runtime).await
             && tuning::record(node, vm, guest, runtime).await;
+        self.local_state.platform_read_in = is_read.then_some(cluster_version);
     }
 
     /// The inputs of a decision, without `hold`, `predecessor` and `site_blocker`, which the caller sets.

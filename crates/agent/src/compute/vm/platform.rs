@@ -4,7 +4,7 @@ use novacron_driver::Phase;
 use novacron_model::compute::vm::platform::ETHERNET_MTU;
 use novacron_model::compute::vm::{Platform, Runtime};
 use novacron_model::{Node as NodeKind, Object, Vm};
-use novacron_store::version::{LARGE_GUESTS, NETWORK_SETTINGS};
+use novacron_store::version::{LARGE_GUESTS, NETWORK_SETTINGS, QEMU_DEFECTS};
 use novacron_store::{Snapshot, object};
 
 use super::view::Guest;
@@ -12,8 +12,12 @@ use crate::cluster::baseline::Baseline;
 use crate::node::Node;
 
 /// The platform of a guest that starts now.
-pub(super) fn for_new_guest(baseline: &Baseline, vm: &Object<Vm>) -> Option<Platform> {
-    let common = baseline.platform.clone()?;
+pub(super) fn for_new_guest(node: &Node, baseline: &Baseline, vm: &Object<Vm>) -> Option<Platform> {
+    let mut common = baseline.platform.clone()?;
+    if !node.has_version(QEMU_DEFECTS) {
+        common.disabled_features.clear();
+    }
+
     let machine_type = vm.spec.machine_type.clone().unwrap_or(common.machine_type);
     Some(Platform { machine_type, ..common })
 }
@@ -54,6 +58,9 @@ pub(super) async fn record(node: &Node, guest: &Guest, runtime: &mut Runtime) ->
         platform.nic_mtus.resize(count, ETHERNET_MTU);
         if !node.has_version(LARGE_GUESTS) {
             platform.address_bits = None;
+        }
+        if !node.has_version(QEMU_DEFECTS) {
+            platform.disabled_features.clear();
         }
         hardware.platform = Some(platform);
     }

@@ -164,8 +164,9 @@ pub struct ActorState {
     /// The live process has loaded all of the saved state.
     pub is_state_loaded: bool,
     pub io_retry: Option<IoRetry>,
-    /// The live guest's machine type and tuning have been read from its driver.
-    pub platform_read: bool,
+    /// The cluster version under which the live guest's platform and tuning were read from its
+    /// driver. A later version can store more of them.
+    pub platform_read_in: Option<u32>,
     /// Why NICs could not be plugged in.
     pub nic_attach_failure: Option<NicAttachFailure>,
     /// Refused hot-plug changes since the last successful one, by device.

@@ -52,6 +52,9 @@ impl Args {
         if drive.bus == DiskBus::Sata {
             device["driver"] = json!("ide-hd");
             device["bus"] = json!(self.sata_port());
+            if self.no_sata_trim {
+                device["discard_granularity"] = json!(0);
+            }
         } else if self.slots.is_some() {
             // A guest with hot-plug slots has a fixed address for each disk.
             self.place_disk(index, &mut device);

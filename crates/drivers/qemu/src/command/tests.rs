@@ -67,6 +67,7 @@ fn args_with(machine: &Machine, taps: &BTreeMap<usize, Tap>) -> Vec<String> {
     let context = LaunchContext {
         accelerator: Accelerator::Tcg,
         user: None,
+        workarounds: Workarounds::default(),
         pid_file: Path::new("/data/run/7/pid"),
         serial_log: Path::new("/data/run/7/serial.live"),
         qmp: 10,
@@ -187,6 +188,7 @@ fn port_forwards_use_slirp_syntax() {
     let context = LaunchContext {
         accelerator: Accelerator::Kvm,
         user: None,
+        workarounds: Workarounds::default(),
         pid_file: Path::new("/p"),
         serial_log: Path::new("/s"),
         qmp: 1,
@@ -237,6 +239,7 @@ fn secure_boot_protects_uefi_variables() {
     let context = LaunchContext {
         accelerator: Accelerator::Tcg,
         user: None,
+        workarounds: Workarounds::default(),
         pid_file: Path::new("/p"),
         serial_log: Path::new("/s"),
         qmp: 1,

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::cluster::node::HypervisorReport;
+use crate::compute::qemu_defect::{QemuDefect, SATA_TRIM_DEADLOCK};
 
 /// In a hypervisor's `lacks`: it has no PCI device with which a guest reports a kernel panic.
 pub const PVPANIC_PCI: &str = "pvpanic_pci";
@@ -16,6 +17,9 @@ pub const ZSTD: &str = "zstd";
 pub const POST_COPY_PREEMPT: &str = "post_copy_preempt";
 /// In a hypervisor's `lacks`: `virt-v2v` is not installed.
 pub const VIRT_V2V: &str = "virt_v2v";
+
+/// In a platform's `disabled_features`: the TRIM command of SATA disks.
+pub const SATA_TRIM: &str = "sata_trim";
 
 /// The MTU that a guest assumes unless its NIC announces another.
 pub const ETHERNET_MTU: u32 = 1500;
@@ -34,11 +38,25 @@ pub struct Platform {
     /// The physical address bits of the guest's CPU, if it needs other than QEMU's default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address_bits: Option<u32>,
+    /// Features of its devices that the guest is not offered: `sata_trim`.
+    /// Empty before cluster version 7.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub disabled_features: Vec<String>,
 }
 
 impl Platform {
     pub fn new(machine_type: String, pvpanic_pci: bool) -> Self {
-        Self { machine_type, pvpanic_pci, nic_mtus: Vec::new(), address_bits: None }
+        Self {
+            machine_type,
+            pvpanic_pci,
+            nic_mtus: Vec::new(),
+            address_bits: None,
+            disabled_features: Vec::new(),
+        }
+    }
+
+    pub fn disables(&self, feature: &str) -> bool {
+        self.disabled_features.iter().any(|disabled| disabled == feature)
     }
 
     /// The newest of the `local` machine types (newest first) that the most `peers` can run.
@@ -46,7 +64,13 @@ impl Platform {
         let runs = |name: &str| peers.iter().filter(|peer| peer.has_machine_type(name)).count();
         let machine_type = local.iter().min_by_key(|name| Reverse(runs(name)))?.clone();
         let pvpanic_pci = pvpanic_pci && peers.iter().all(|peer| peer.has(PVPANIC_PCI));
-        Some(Self::new(machine_type, pvpanic_pci))
+        let mut platform = Self::new(machine_type, pvpanic_pci);
+
+        // A guest that trims could not migrate to such a peer.
+        if peers.iter().any(|peer| peer.has_defect(&SATA_TRIM_DEADLOCK)) {
+            platform.disabled_features.push(SATA_TRIM.to_owned());
+        }
+        Some(platform)
     }
 
     /// Why a guest with this platform cannot migrate to `target`, if it cannot.
@@ -73,6 +97,10 @@ impl HypervisorReport {
     /// Whether `feature` is not among those that the hypervisor lacks.
     pub fn has(&self, feature: &str) -> bool {
         self.lacks.iter().all(|missing| missing != feature)
+    }
+
+    pub fn has_defect(&self, defect: &QemuDefect) -> bool {
+        self.driver == "qemu" && defect.affects(&self.version)
     }
 
     /// The platform of a guest that runs on this hypervisor, given the one that was `recorded`.
@@ -136,6 +164,13 @@ mod tests {
         let older = Platform::new("pc-q35-7.2".to_owned(), true);
         assert!(older.mismatch(&previous).is_some());
         assert_eq!(common(&[qemu("10.0.2", &NEW, &[]), previous]).machine_type, "pc-q35-9.2");
+    }
+
+    #[test]
+    fn trim_is_disabled_everywhere_if_it_hangs_the_qemu_of_one_node() {
+        let (fixed, affected) = (qemu("10.0.13", &NEW, &[]), qemu("10.0.2", &NEW, &[]));
+        assert!(!common(std::slice::from_ref(&fixed)).disables(SATA_TRIM));
+        assert!(common(&[fixed, affected]).disables(SATA_TRIM));
     }
 
     #[test]
