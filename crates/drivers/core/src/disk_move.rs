@@ -45,7 +45,8 @@ pub trait DiskMoves: Send + Sync {
     /// Whether the guest has this disk open.
     async fn has_disk(&self, handle: &Handle, disk: &DiskSource) -> Result<bool>;
 
-    /// Starts to mirror a live disk.
+    /// Starts to mirror a live disk, without its backing image. A target that does not have that
+    /// image must already hold a copy of it.
     async fn start_mirror(&self, handle: &Handle, plan: &DiskMove) -> Result<()>;
 
     /// `None` if there is no such mirror.

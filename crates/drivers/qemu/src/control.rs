@@ -19,7 +19,11 @@ impl Control for QemuHypervisor {
     async fn pause(&self, handle: &Handle) -> Result<()> {
         let guest = self.guest(handle)?;
         match guest.phase().await? {
-            Phase::Running => guest.call("stop", Value::Null).await.map(drop),
+            Phase::Running => {
+                // The end of the driver's own pause must not undo this one.
+                let _lock = guest.run_state_lock.lock().await;
+                guest.call("stop", Value::Null).await.map(drop)
+            }
             Phase::Paused => Ok(()),
             phase => Err(guest.wrong_phase("cannot be paused", phase)),
         }
@@ -31,6 +35,9 @@ impl Control for QemuHypervisor {
             Phase::Running => Ok(()),
             Phase::Paused | Phase::PausedOnIoError => {
                 guest.stop_nbd_server().await?;
+
+                let _lock = guest.run_state_lock.lock().await;
+                guest.await_scans().await?;
                 guest.call("cont", Value::Null).await.map(drop)
             }
             phase => Err(guest.wrong_phase("cannot be resumed", phase)),

@@ -6,6 +6,7 @@
 //! A node cannot be renamed, so a disk's node alternates between `NAME` and `NAME_`. Migration uses
 //! [`initial_name`], which is the name in a new process.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -87,11 +88,7 @@ impl DiskMoves for QemuHypervisor {
     }
 
     async fn synchronize_writes(&self, handle: &Handle, id: Uuid) -> Result<()> {
-        let change = json!({"id": job_id(id), "type": "mirror", "copy-mode": "write-blocking"});
-        // QEMU before 8.2 cannot do this, and the job may have ended.
-        if let Err(error) = self.guest(handle)?.call("block-job-change", change).await {
-            tracing::debug!(uid = %handle.uid, %error, "the mirror stays asynchronous");
-        }
+        self.guest(handle)?.synchronize_job(&job_id(id)).await;
         Ok(())
     }
 
@@ -182,28 +179,23 @@ impl Guest {
     }
 
     /// Opens the target of a move, and starts the job that mirrors the disk into it.
-    async fn start_move(&self, plan: &DiskMove) -> Result<()> {
+    async fn start_move(self: &Arc<Self>, plan: &DiskMove) -> Result<()> {
         let missing = || Error::conflict(format!("the guest has no disk {}", plan.from.source));
         let node = self.node_at(&plan.from.source).await?.ok_or_else(missing)?;
         self.refuse_if_exposed(&[&IO_THREAD_RBD_CRASH, &SATA_TRIM_DEADLOCK]).await?;
         let target = self.open_move_target(&node, plan).await?;
 
-        // With `full`, QEMU first zeroes the whole target, which fills a thin volume.
-        let is_flattened = plan.from.backing.is_some() && plan.to.backing.is_none();
-        let sync = if is_flattened { "full" } else { "top" };
-
-        // The job must not switch to the target before the caller has committed the move.
+        // The target shows the backing image already, so only the top layer is copied. The job must
+        // not switch to the target before the caller has committed the move.
         let job = json!({
-            "job-id": job_id(plan.id), "sync": sync,
-            "device": self.top_node(&node).await?, "target": self.top_node(&target).await?,
+            "job-id": job_id(plan.id), "target": self.top_node(&target).await?, "sync": "top",
             "speed": plan.bandwidth.map_or(0, |limit| limit.0),
             "auto-finalize": false, "auto-dismiss": false,
         });
-        self.call("blockdev-mirror", job).await?;
+        self.start_job(&node, job).await?;
         tracing::debug!(
             uid = %self.handle.uid,
             job = %job_id(plan.id),
-            sync,
             "started the mirror job of a move"
         );
         Ok(())

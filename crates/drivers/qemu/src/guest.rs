@@ -60,6 +60,8 @@ pub(super) struct Guest {
     pub events: broadcast::Sender<GuestEvent>,
     pub link: watch::Sender<Option<Arc<Qmp>>>,
     pub agent: Mutex<AgentCache>,
+    /// Held while the driver has paused the guest for a moment, and while it resumes the guest.
+    pub run_state_lock: tokio::sync::Mutex<()>,
     /// Held while QEMU is queried for its counters.
     pub stats_query: Arc<tokio::sync::Mutex<()>>,
     /// The scratch space of its captures.
@@ -250,8 +252,14 @@ impl Guest {
         done.map(drop)
     }
 
-    /// The run state as QEMU names it.
+    /// The run state as QEMU names it. Waits for the end of a pause that only the driver needs.
     pub async fn run_state(&self) -> Result<String> {
+        let _lock = self.run_state_lock.lock().await;
+        self.query_run_state().await
+    }
+
+    /// Like [`Self::run_state`], for the holder of its lock.
+    pub async fn query_run_state(&self) -> Result<String> {
         let response = self.call("query-status", Value::Null).await?;
         Ok(response["status"].as_str().unwrap_or("unknown").to_owned())
     }

@@ -11,7 +11,7 @@
 //! * `run_dir`, `log`: files on disk; `probe`, `platform`: features of a QEMU binary or process.
 //! * `command`, `cpu`, `disk_io`, `tuning`, `spawn`, `user`, `cgroup`: starting QEMU.
 //! * `guest`, `qmp`, `status`, `failure`: the state of a live process, and why it exited.
-//! * `workarounds`, `zero_filter`, `exposure`: the known defects of QEMU.
+//! * `workarounds`, `zero_filter`, `mirror_job`, `exposure`: the known defects of QEMU.
 //! * `vm_state`, `tpm`: VM state that persists across starts, and the TPM emulator.
 //! * `serial`, `vnc`, `agent` (`qga`), `snapshots`, `resize`, `hotplug` (`fdset`), `freeze`,
 //!   `control`, `metrics`, `migration` (`mirror`), `post_copy` (`oob_monitor`), `bridges`,
@@ -53,6 +53,7 @@ mod memory_snapshot;
 mod metrics;
 mod migration;
 mod mirror;
+mod mirror_job;
 mod offline;
 mod oob_monitor;
 mod overlays;
@@ -731,6 +732,7 @@ impl Shared {
             events: self.events.clone(),
             link: tokio::sync::watch::channel(None).0,
             agent: Mutex::default(),
+            run_state_lock: tokio::sync::Mutex::default(),
             stats_query: Arc::default(),
             scratch_claims: Mutex::default(),
         });

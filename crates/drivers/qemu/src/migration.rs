@@ -97,7 +97,9 @@ impl Migration for QemuHypervisor {
         // The caller has started a mirror job for each disk that moves. From now on they write to
         // both sides at once, so that little is left to copy during the downtime.
         let mirrors = guest.mirrors().await?;
-        guest.keep_in_sync(&mirrors).await;
+        for job in &mirrors {
+            guest.synchronize_job(&job.id).await;
+        }
         let with_disks = !mirrors.is_empty();
 
         guest.configure_outgoing(params, with_disks).await?;

@@ -34,7 +34,7 @@ const LAST_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(20);
 /// A job that copies a disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Job {
-    id: String,
+    pub id: String,
     pub ready: bool,
     concluded: bool,
     pub done: Bytes,
@@ -59,7 +59,7 @@ impl Guest {
 
     /// Starts the job that mirrors block node `node` to the target of a migration. `socket` is the
     /// name under which QEMU holds the connection to the target's NBD server.
-    async fn start_mirror_job(&self, node: &str, socket: &str) -> Result<()> {
+    async fn start_mirror_job(self: &Arc<Self>, node: &str, socket: &str) -> Result<()> {
         let name = format!("{MIRROR}{node}");
 
         // A daemon that died between `blockdev-add` and `blockdev-mirror` has left a block node
@@ -78,11 +78,8 @@ impl Guest {
 
         // Copy only the top layer: the target has the same backing image, if there is one. The job
         // stays until it is dismissed, so that its error can be read.
-        let job = json!({
-            "job-id": name, "device": self.top_node(node).await?, "target": name, "sync": "top",
-            "auto-dismiss": false,
-        });
-        self.call("blockdev-mirror", job).await?;
+        let job = json!({"job-id": name, "target": name, "sync": "top", "auto-dismiss": false});
+        self.start_job(node, job).await?;
         tracing::debug!(
             uid = %self.handle.uid,
             job = %name,
@@ -94,16 +91,6 @@ impl Guest {
     pub(super) async fn mirrors(&self) -> Result<Vec<Job>> {
         let jobs = self.call("query-jobs", Value::Null).await?;
         Ok(items(&jobs).filter_map(parse_job).collect())
-    }
-
-    /// Switches the mirrors to synchronous writes, if this QEMU supports it.
-    pub(super) async fn keep_in_sync(&self, mirrors: &[Job]) {
-        for job in mirrors {
-            let change = json!({"id": job.id, "type": "mirror", "copy-mode": "write-blocking"});
-            if let Err(error) = self.call("block-job-change", change).await {
-                tracing::debug!(uid = %self.handle.uid, %error, "the mirror stays asynchronous");
-            }
-        }
     }
 
     /// Brings the disks to the same state on both sides. Call it while the guest is paused for

@@ -99,6 +99,29 @@ pub const IO_THREAD_GRAPH_HANG: QemuDefect = QemuDefect {
     fixed_in: &[[10, 0, 10], [10, 2, 3], [11, 0, 1], [11, 1, 0]],
 };
 
+/// A mirror job records no writes until it has scanned its source for allocated clusters.
+pub const MIRROR_LOST_WRITE: QemuDefect = QemuDefect {
+    id: "mirror-lost-write",
+    description: "a live volume move or storage migration loses the writes of its first moments",
+    workaround: "the guest is paused while the copy scans the volume's tables",
+    source: "0f51f9c342",
+    is_likely: true,
+    ends_with_migration: true,
+    since: [8, 2, 0],
+    fixed_in: &[[10, 0, 9], [10, 1, 5], [10, 2, 2], [11, 0, 0]],
+};
+
+pub const MIRROR_ZERO_CRASH: QemuDefect = QemuDefect {
+    id: "mirror-zero-crash",
+    description: "a small write of zeros crashes a guest whose writes wait for a mirror",
+    workaround: "a volume move or storage migration does not slow the guest's writes",
+    source: "4a7b1bd18d",
+    is_likely: true,
+    ends_with_migration: true,
+    since: [10, 1, 0],
+    fixed_in: &[[10, 1, 5], [10, 2, 2], [11, 0, 0]],
+};
+
 const NO_IO_THREADS: &str = "guests get no I/O threads";
 
 pub const ALL: &[&QemuDefect] = &[
@@ -108,6 +131,8 @@ pub const ALL: &[&QemuDefect] = &[
     &IO_THREAD_RBD_CRASH,
     &IO_THREAD_BACKUP_CRASH,
     &IO_THREAD_GRAPH_HANG,
+    &MIRROR_LOST_WRITE,
+    &MIRROR_ZERO_CRASH,
 ];
 
 /// `None` for an ID that only a later release knows.

@@ -220,6 +220,13 @@ impl Mover<'_> {
     }
 
     async fn start_mirror(&self, guest: &Handle, plan: &DiskMove) -> Result<()> {
+        // The backing image never changes, so a target without it gets its data first. A mirror of
+        // both layers would begin by zeroing the whole target, which fills a thin volume.
+        if let (Some((source, format)), None) = (plan.from.backing.clone(), &plan.to.backing) {
+            let image = DiskLayers { source, format, backing: None, key: None };
+            self.convert(&DiskMove { from: image, ..plan.clone() }).await?;
+        }
+
         let uid = self.volume.meta.uid;
         let pool = self.pool(&self.moving.to).await?;
         if matches!(plan.to.source, DiskSource::Block(_)) {

@@ -1,0 +1,127 @@
+//! Starts and synchronizes the mirror jobs of volume moves and storage migrations, without
+//! triggering the defects of QEMU's mirror.
+//!
+//! A job begins with a scan of its source for allocated clusters. An affected QEMU records no writes
+//! until that has ended, so it never copies a cluster that the guest allocates behind the scan. The
+//! guest is therefore paused for the scan, which reads only the qcow2 tables.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use novacron_base::task::spawn;
+use novacron_model::compute::qemu_defect::{MIRROR_LOST_WRITE, MIRROR_ZERO_CRASH};
+use novacron_model::{Error, Result};
+use serde_json::{Value, json};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep};
+
+use crate::guest::Guest;
+use crate::qmp::items;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// A job that scans for longer is cancelled, so that its guest can continue.
+const SCAN_TIMEOUT: Duration = Duration::from_secs(20);
+
+impl Guest {
+    /// Starts a mirror of the disk with block node `node`. `job` has the other arguments of
+    /// `blockdev-mirror`.
+    pub(super) async fn start_job(self: &Arc<Self>, node: &str, mut job: Value) -> Result<()> {
+        job["device"] = json!(self.top_node(node).await?);
+
+        // All of a raw disk counts as allocated, so no write can get behind its scan.
+        let nodes = self.block_nodes().await?;
+        let is_raw = nodes.iter().any(|info| info["node-name"] == node && info["drv"] == "raw");
+        if is_raw || !MIRROR_LOST_WRITE.affects(&self.qemu_version().await?) {
+            return self.call("blockdev-mirror", job).await.map(drop);
+        }
+
+        // A separate task owns the pause, so that the guest continues even if this one is dropped.
+        let (paused_tx, paused_rx) = oneshot::channel();
+        let (started_tx, started_rx) = oneshot::channel();
+        let pause = spawn(Arc::clone(self).pause_for_scan(paused_tx, started_rx));
+
+        let mut started = Ok(());
+        if paused_rx.await.is_ok() {
+            started = self.call("blockdev-mirror", job).await.map(drop);
+        }
+        drop(started_tx);
+
+        pause.await.map_err(|error| Error::internal(error.to_string()))??;
+        started
+    }
+
+    /// Pauses the guest and reports that on `paused`. Once `started` is closed and no job scans any
+    /// more, the guest continues.
+    async fn pause_for_scan(
+        self: Arc<Self>,
+        paused: oneshot::Sender<()>,
+        started: oneshot::Receiver<()>,
+    ) -> Result<()> {
+        // Nothing else may resume the guest, or report this pause as its state.
+        let _lock = self.run_state_lock.lock().await;
+        let was_running = self.query_run_state().await? == "running";
+        if was_running {
+            self.call("stop", Value::Null).await?;
+        }
+
+        // The caller may be gone.
+        let _ = paused.send(());
+        let _ = started.await;
+
+        let is_complete = self.await_scans().await?;
+        if was_running {
+            self.call("cont", Value::Null).await?;
+        }
+
+        if !is_complete {
+            let seconds = SCAN_TIMEOUT.as_secs();
+            let message = format!("the copy did not begin within a pause of {seconds} s");
+            return Err(Error::unavailable(message).hint("stop the VM first, or update QEMU"));
+        }
+        Ok(())
+    }
+
+    /// Returns when the guest's writes can no longer be lost by a scan. Returns `false` if a job had
+    /// to be cancelled for that. A daemon that has died during a scan leaves the guest paused, so
+    /// whatever resumes a guest calls this first.
+    pub(super) async fn await_scans(&self) -> Result<bool> {
+        let deadline = Instant::now() + SCAN_TIMEOUT;
+        loop {
+            let jobs = self.call("query-jobs", Value::Null).await?;
+            let scanning: Vec<&Value> = items(&jobs).filter(|job| is_scanning(job)).collect();
+            if scanning.is_empty() || !MIRROR_LOST_WRITE.affects(&self.qemu_version().await?) {
+                return Ok(true);
+            }
+
+            if Instant::now() > deadline {
+                for job in scanning {
+                    self.call("job-cancel", json!({"id": job["id"]})).await?;
+                }
+                return Ok(false);
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Makes the guest's writes wait for the target of a job, if this QEMU can do that safely.
+    pub(super) async fn synchronize_job(&self, id: &str) {
+        let synchronize = async {
+            if MIRROR_ZERO_CRASH.affects(&self.qemu_version().await?) {
+                return Err(Error::unsupported(MIRROR_ZERO_CRASH.description));
+            }
+            let change = json!({"id": id, "type": "mirror", "copy-mode": "write-blocking"});
+            self.call("block-job-change", change).await
+        };
+
+        // QEMU before 8.2 lacks the command, and the job may have ended.
+        if let Err(error) = synchronize.await {
+            tracing::debug!(uid = %self.handle.uid, %error, "the mirror stays asynchronous");
+        }
+    }
+}
+
+/// A mirror first states its total after the scan. One with nothing to copy becomes ready instead.
+fn is_scanning(job: &Value) -> bool {
+    let is_starting = matches!(job["status"].as_str(), Some("created" | "running" | "paused"));
+    job["type"] == "mirror" && is_starting && job["total-progress"] == 0
+}
