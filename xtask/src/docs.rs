@@ -8,6 +8,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
+use novacron_model::compute::qemu_defect;
 use novacron_model::monitoring::catalog;
 use serde_json::Value;
 
@@ -66,6 +67,7 @@ fn references(root: &Path) -> Result<Vec<(&'static str, String)>> {
         ("docs/reference/cli.md", stdout_of(&novacron, &["reference"])?),
         ("docs/reference/settings.md", settings(root)?),
         ("docs/reference/drivers.md", drivers()),
+        ("docs/reference/qemu-defects.md", qemu_defects()?),
         ("docs/reference/metrics.md", metrics()?),
     ])
 }
@@ -117,6 +119,25 @@ fn drivers() -> String {
         "# Driver capabilities\n\nGenerated from the code. A request that needs a missing \
          capability is refused. See [Drivers](../compute/drivers.md).\n\n{table}"
     )
+}
+
+fn qemu_defects() -> Result<String> {
+    let mut text = String::from(
+        "# Known defects of QEMU\n\nGenerated from the code. \
+         [Defects of QEMU](../compute/qemu-defects.md) explains what to do about them. A fixed \
+         version counts for its own series; the last one also counts for all later series.\n\n\
+         | Name | Trigger and result | Since | Fixed in | Workaround | QEMU's fix |\n\
+         |---|---|---|---|---|---|\n",
+    );
+    for defect in qemu_defect::ALL {
+        let name = format!("`{}`", defect.id);
+        let since = defect.first_version().unwrap_or_default();
+        let fixed = defect.fixed_versions();
+        let workaround = defect.workaround.unwrap_or("none");
+        let cells = [&name, defect.description, &since, &fixed, workaround, defect.source];
+        writeln!(text, "| {} |", cells.join(" | "))?;
+    }
+    Ok(text)
 }
 
 fn metrics() -> Result<String> {

@@ -5,14 +5,15 @@
 //! QEMU. So everything here is read from the process, and nothing from what the driver intended.
 
 use novacron_model::compute::qemu_defect::{
-    IO_THREAD_BACKUP_CRASH, IO_THREAD_GRAPH_HANG, IO_THREAD_RBD_CRASH, PARTIAL_ZERO_WRITE,
-    QemuDefect, SATA_TRIM_DEADLOCK, SUBCLUSTER_ZERO_WRITE,
+    IO_THREAD_BACKUP_CRASH, IO_THREAD_RACES, IO_THREAD_RBD_CRASH, IO_URING_STALL,
+    PARTIAL_ZERO_WRITE, QemuDefect, SATA_TRIM_DEADLOCK, SUBCLUSTER_ZERO_WRITE,
 };
 use novacron_model::{Error, Result};
 use serde_json::{Value, json};
 
 use crate::guest::Guest;
 use crate::qmp::items;
+use crate::tuning::TuningRecord;
 
 impl Guest {
     /// The defects that the process has, and that nothing keeps its guest from triggering.
@@ -37,7 +38,8 @@ impl Guest {
             (&SATA_TRIM_DEADLOCK, self.can_trim_sata()?),
             (&IO_THREAD_RBD_CRASH, has_io_threads && has_rbd),
             (&IO_THREAD_BACKUP_CRASH, has_io_threads),
-            (&IO_THREAD_GRAPH_HANG, has_io_threads),
+            (&IO_THREAD_RACES, has_io_threads),
+            (&IO_URING_STALL, TuningRecord::read(&self.run)?.uses_io_uring()),
         ];
         let mut exposures = Vec::new();
         for (defect, has_trigger) in triggers {

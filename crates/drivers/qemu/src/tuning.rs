@@ -18,6 +18,7 @@ use super::run_dir::{RunDir, io_failed};
 use super::workarounds::Workarounds;
 
 const RECORD: &str = "tuning.json";
+const UNSAFE_IN_QEMU: &str = "this version of QEMU has a known defect";
 const NO_BRIDGED_NIC: &str = "the VM has no virtio NIC on a bridge";
 
 /// The options that a guest was started with.
@@ -54,7 +55,7 @@ impl Shared {
     /// so it can migrate between hosts with and without them.
     pub(super) fn supported_machine(&self, machine: &Machine, workarounds: Workarounds) -> Machine {
         let tuning = machine.tuning.map(|wanted| ProfileSpec {
-            io_uring: wanted.io_uring && self.why_no_io_uring().is_none(),
+            io_uring: wanted.io_uring && self.why_no_io_uring(workarounds).is_none(),
             vhost_net: wanted.vhost_net && self.why_no_vhost_net(machine).is_none(),
             io_threads: if workarounds.no_io_threads { 0 } else { wanted.io_threads },
             ..wanted
@@ -119,7 +120,7 @@ impl Shared {
             let text = format!("{} I/O thread{plural}", wanted.io_threads);
             let has_virtio = machine.drives.iter().any(|drive| drive.bus == DiskBus::Virtio);
             let reason = if has_virtio {
-                workarounds.no_io_threads.then_some("they are not safe with this version of QEMU")
+                workarounds.no_io_threads.then_some(UNSAFE_IN_QEMU)
             } else {
                 Some("the VM has no virtio disk")
             };
@@ -127,7 +128,7 @@ impl Shared {
         }
 
         if wanted.io_uring {
-            let reason = no_disk_reason.or_else(|| self.why_no_io_uring());
+            let reason = no_disk_reason.or_else(|| self.why_no_io_uring(workarounds));
             states.push(TuningState::new("io_uring", "io_uring", reason));
         }
 
@@ -143,7 +144,10 @@ impl Shared {
         states
     }
 
-    fn why_no_io_uring(&self) -> Option<&'static str> {
+    fn why_no_io_uring(&self, workarounds: Workarounds) -> Option<&'static str> {
+        if workarounds.no_io_uring {
+            return Some(UNSAFE_IN_QEMU);
+        }
         self.no_io_uring.or(self.features.no_io_uring.then_some("QEMU was built without io_uring"))
     }
 

@@ -5,8 +5,8 @@
 
 use novacron_model::Result;
 use novacron_model::compute::qemu_defect::{
-    IO_THREAD_BACKUP_CRASH, IO_THREAD_GRAPH_HANG, IO_THREAD_RBD_CRASH, PARTIAL_ZERO_WRITE,
-    SATA_TRIM_DEADLOCK,
+    IO_THREAD_BACKUP_CRASH, IO_THREAD_RACES, IO_THREAD_RBD_CRASH, IO_URING_STALL,
+    PARTIAL_ZERO_WRITE, SATA_TRIM_DEADLOCK,
 };
 use serde_json::Value;
 
@@ -18,6 +18,7 @@ use crate::guest::Guest;
 pub(super) struct Workarounds {
     /// Also for a guest without a Ceph disk, because its volumes can move there while it runs.
     pub no_io_threads: bool,
+    pub no_io_uring: bool,
     /// Writable qcow2 disks get the [filter](crate::zero_filter), with or without subclusters.
     pub zero_filter: bool,
     /// The guest sees this, so it applies only to a cold start.
@@ -26,9 +27,10 @@ pub(super) struct Workarounds {
 
 impl Workarounds {
     pub fn for_version(version: &str) -> Self {
-        let io_thread_defects = [IO_THREAD_BACKUP_CRASH, IO_THREAD_GRAPH_HANG, IO_THREAD_RBD_CRASH];
+        let io_thread_defects = [IO_THREAD_BACKUP_CRASH, IO_THREAD_RACES, IO_THREAD_RBD_CRASH];
         Self {
             no_io_threads: io_thread_defects.iter().any(|defect| defect.affects(version)),
+            no_io_uring: IO_URING_STALL.affects(version),
             zero_filter: PARTIAL_ZERO_WRITE.affects(version),
             no_sata_trim: SATA_TRIM_DEADLOCK.affects(version),
         }

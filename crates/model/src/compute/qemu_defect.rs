@@ -19,9 +19,9 @@ pub struct QemuDefect {
     pub id: &'static str,
     /// What triggers it, and the result.
     pub description: &'static str,
-    /// What the driver does on an affected build.
-    pub workaround: &'static str,
-    /// QEMU's commits that fix it.
+    /// What the driver does on an affected build, if anything avoids the defect.
+    pub workaround: Option<&'static str>,
+    /// QEMU's commits that fix it, by hash or by subject.
     pub source: &'static str,
     /// Whether ordinary use triggers it, rather than a rare coincidence.
     pub is_likely: bool,
@@ -36,7 +36,7 @@ pub struct QemuDefect {
 pub const SUBCLUSTER_ZERO_WRITE: QemuDefect = QemuDefect {
     id: "subcluster-zero-write",
     description: "after a snapshot, a volume with subclusters loses writes of zeros",
-    workaround: "a filter writes the zeros in a part of a cluster as data",
+    workaround: Some("a filter writes the zeros in a part of a cluster as data"),
     source: "b8bfb1478d, 1d47eb6898",
     is_likely: true,
     ends_with_migration: true,
@@ -55,7 +55,7 @@ pub const PARTIAL_ZERO_WRITE: QemuDefect = QemuDefect {
 pub const SATA_TRIM_DEADLOCK: QemuDefect = QemuDefect {
     id: "sata-trim-deadlock",
     description: "a backup, snapshot or pause hangs a guest that is trimming a SATA disk",
-    workaround: "SATA disks do not offer TRIM",
+    workaround: Some("SATA disks do not offer TRIM"),
     source: "095c08a7ba",
     is_likely: true,
     // The guest keeps what the disk has told it at its boot.
@@ -67,7 +67,7 @@ pub const SATA_TRIM_DEADLOCK: QemuDefect = QemuDefect {
 pub const IO_THREAD_RBD_CRASH: QemuDefect = QemuDefect {
     id: "io-thread-rbd-crash",
     description: "a backup or pause crashes a guest that writes to Ceph through an I/O thread",
-    workaround: NO_IO_THREADS,
+    workaround: Some(NO_IO_THREADS),
     source: "89d22536d1",
     is_likely: true,
     ends_with_migration: true,
@@ -79,7 +79,7 @@ pub const IO_THREAD_RBD_CRASH: QemuDefect = QemuDefect {
 pub const IO_THREAD_BACKUP_CRASH: QemuDefect = QemuDefect {
     id: "io-thread-backup-crash",
     description: "a backup crashes a guest that has an I/O thread",
-    workaround: NO_IO_THREADS,
+    workaround: Some(NO_IO_THREADS),
     source: "aa269ff888",
     is_likely: true,
     ends_with_migration: true,
@@ -87,23 +87,35 @@ pub const IO_THREAD_BACKUP_CRASH: QemuDefect = QemuDefect {
     fixed_in: &[[8, 1, 0]],
 };
 
-/// The main loop misses the wake-up from the last reader of the graph lock.
-pub const IO_THREAD_GRAPH_HANG: QemuDefect = QemuDefect {
-    id: "io-thread-graph-hang",
-    description: "a backup, volume move or hot-plug can hang a guest that has an I/O thread",
-    workaround: NO_IO_THREADS,
-    source: "e3082ab3b3",
+/// Several races between an I/O thread and the main loop, when that drains a disk or changes the
+/// block graph.
+pub const IO_THREAD_RACES: QemuDefect = QemuDefect {
+    id: "io-thread-races",
+    description: "a backup, snapshot or hot-plug can hang or crash a guest that has an I/O thread",
+    workaround: Some(NO_IO_THREADS),
+    source: "e3082ab3b3, 8eeaa706ba, 9c8430f5d6, e554413bd2",
     is_likely: false,
     ends_with_migration: true,
-    since: [8, 0, 0],
-    fixed_in: &[[10, 0, 10], [10, 2, 3], [11, 0, 1], [11, 1, 0]],
+    since: ALWAYS,
+    fixed_in: &[[10, 0, 10], [11, 1, 0]],
+};
+
+pub const IO_URING_STALL: QemuDefect = QemuDefect {
+    id: "io-uring-stall",
+    description: "a request that io_uring has to repeat can hang a guest's disk",
+    workaround: Some("disks do not use io_uring"),
+    source: "block/io_uring: avoid potentially getting stuck after resubmit",
+    is_likely: false,
+    ends_with_migration: true,
+    since: ALWAYS,
+    fixed_in: &[[10, 0, 7], [10, 1, 3], [10, 2, 0]],
 };
 
 /// A mirror job records no writes until it has scanned its source for allocated clusters.
 pub const MIRROR_LOST_WRITE: QemuDefect = QemuDefect {
     id: "mirror-lost-write",
     description: "a live volume move or storage migration loses the writes of its first moments",
-    workaround: "the guest is paused while the copy scans the volume's tables",
+    workaround: Some("the guest is paused while the copy scans the volume's tables"),
     source: "0f51f9c342",
     is_likely: true,
     ends_with_migration: true,
@@ -114,12 +126,73 @@ pub const MIRROR_LOST_WRITE: QemuDefect = QemuDefect {
 pub const MIRROR_ZERO_CRASH: QemuDefect = QemuDefect {
     id: "mirror-zero-crash",
     description: "a small write of zeros crashes a guest whose writes wait for a mirror",
-    workaround: "a volume move or storage migration does not slow the guest's writes",
+    workaround: Some("a volume move or storage migration does not slow the guest's writes"),
     source: "4a7b1bd18d",
     is_likely: true,
     ends_with_migration: true,
     since: [10, 1, 0],
     fixed_in: &[[10, 1, 5], [10, 2, 2], [11, 0, 0]],
+};
+
+/// The defaults of a rare defect that only an update of QEMU avoids.
+const UNAVOIDABLE: QemuDefect = QemuDefect {
+    id: "",
+    description: "",
+    workaround: None,
+    source: "",
+    is_likely: false,
+    ends_with_migration: true,
+    since: ALWAYS,
+    fixed_in: &[],
+};
+
+const REBOOT_DURING_JOB: QemuDefect = QemuDefect {
+    id: "reboot-during-move",
+    description: "a guest with an I/O thread can crash if it reboots while its disk is being moved",
+    source: "2667133c27",
+    fixed_in: &[[10, 0, 14], [11, 1, 2], [11, 2, 0]],
+    ..UNAVOIDABLE
+};
+
+const CDROM_READ_DEADLOCK: QemuDefect = QemuDefect {
+    id: "cdrom-read-deadlock",
+    description: "a pause, snapshot or migration can hang a guest that reads a CD-ROM without DMA",
+    source: "hw/ide/atapi: read the whole elementary transfer asynchronously",
+    fixed_in: &[[10, 0, 13], [11, 1, 1], [11, 2, 0]],
+    ..UNAVOIDABLE
+};
+
+const SATA_READ_ERROR_CRASH: QemuDefect = QemuDefect {
+    id: "sata-read-error-crash",
+    description: "a failed read without DMA crashes a guest whose SATA disk is in a SAN pool",
+    source: "59c1d31136",
+    fixed_in: &[[10, 0, 10], [10, 2, 3], [11, 0, 0]],
+    ..UNAVOIDABLE
+};
+
+const SATA_RESET_OVERWRITE: QemuDefect = QemuDefect {
+    id: "sata-reset-overwrite",
+    description: "a reset of a busy SATA disk can overwrite its first sector",
+    source: "hw/ide: reset: cancel async DMA operation before resetting state",
+    fixed_in: &[[7, 2, 7], [8, 2, 0]],
+    ..UNAVOIDABLE
+};
+
+const SCSI_ABORT_DEADLOCK: QemuDefect = QemuDefect {
+    id: "scsi-abort-deadlock",
+    description: "a guest with more than twelve disks hangs if it aborts a request to a SCSI disk",
+    source: "6910f04aa6",
+    since: [10, 0, 0],
+    fixed_in: &[[10, 0, 7], [10, 1, 3], [10, 2, 0]],
+    ..UNAVOIDABLE
+};
+
+const BACKUP_OVERLAP_CRASH: QemuDefect = QemuDefect {
+    id: "backup-overlap-crash",
+    description: "overlapping requests of a backup can crash the guest",
+    source: "block/reqlist: allow adding overlapping requests",
+    fixed_in: &[[7, 2, 15], [9, 2, 0]],
+    ..UNAVOIDABLE
 };
 
 const NO_IO_THREADS: &str = "guests get no I/O threads";
@@ -130,9 +203,16 @@ pub const ALL: &[&QemuDefect] = &[
     &SATA_TRIM_DEADLOCK,
     &IO_THREAD_RBD_CRASH,
     &IO_THREAD_BACKUP_CRASH,
-    &IO_THREAD_GRAPH_HANG,
+    &IO_THREAD_RACES,
+    &IO_URING_STALL,
     &MIRROR_LOST_WRITE,
     &MIRROR_ZERO_CRASH,
+    &REBOOT_DURING_JOB,
+    &CDROM_READ_DEADLOCK,
+    &SATA_READ_ERROR_CRASH,
+    &SATA_RESET_OVERWRITE,
+    &SCSI_ABORT_DEADLOCK,
+    &BACKUP_OVERLAP_CRASH,
 ];
 
 /// `None` for an ID that only a later release knows.
@@ -152,16 +232,24 @@ impl QemuDefect {
         version >= self.since && !is_fixed_upstream && !is_fixed_in_series
     }
 
+    /// The first affected version; `None` if it is older than every supported one.
+    pub fn first_version(&self) -> Option<String> {
+        (self.since != ALWAYS).then(|| format_version(self.since))
+    }
+
     /// The first fixed version of each series: `10.0.7, 10.1.3, 10.2.0`.
     pub fn fixed_versions(&self) -> String {
-        let format = |[major, minor, micro]: &Version| format!("{major}.{minor}.{micro}");
-        self.fixed_in.iter().map(format).collect::<Vec<_>>().join(", ")
+        self.fixed_in.iter().copied().map(format_version).collect::<Vec<_>>().join(", ")
     }
 
     /// What gives a running guest the workaround.
     pub fn remedy(&self) -> &'static str {
         if self.ends_with_migration { "live-migrate or restart the VM" } else { "restart the VM" }
     }
+}
+
+fn format_version([major, minor, micro]: Version) -> String {
+    format!("{major}.{minor}.{micro}")
 }
 
 /// Reads the first three numbers. Some distributions append their own, as in `9.1.0-15.el9`.

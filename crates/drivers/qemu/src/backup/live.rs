@@ -31,8 +31,9 @@ use crate::guest::Guest;
 use crate::qmp::items;
 use crate::zero_filter;
 
-/// How long a guest's write may wait for the scratch file, in seconds.
-const COPY_TIMEOUT: u32 = 5;
+/// How long a guest's write may wait for the scratch file, in seconds. QEMU before 9.1 keeps
+/// it as nanoseconds in 32 bits, where more would overflow.
+const COPY_TIMEOUT: u32 = 4;
 
 /// The start of the names of a capture's nodes and exports.
 pub(super) fn prefix(purpose: CapturePurpose) -> &'static str {

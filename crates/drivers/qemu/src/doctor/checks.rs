@@ -39,17 +39,28 @@ pub fn qemu(version: Option<&str>, qemu_img: Option<&str>) -> Finding {
     }
 }
 
-/// A warning for each known defect of the QEMU that has printed this line of `--version`.
+/// The known defects of the QEMU that has printed this line of `--version`: one warning for those
+/// with a workaround, and one for each of the others.
 pub fn qemu_defects(version_line: &str) -> Vec<Finding> {
-    let check = "QEMU defect";
+    let check = "QEMU defects";
     let version = crate::start::version_in(version_line).unwrap_or_default();
 
     let mut findings = Vec::new();
+    let mut avoided = Vec::new();
     for defect in qemu_defect::ALL.iter().filter(|defect| defect.affects(version)) {
-        let sentence =
-            format!("{}: {}; to avoid that, {}", defect.id, defect.description, defect.workaround);
-        let todo = format!("update QEMU; the first fixed versions are {}", defect.fixed_versions());
-        findings.push(warn(check, sentence, todo));
+        if defect.workaround.is_some() {
+            avoided.push(defect.id);
+        } else {
+            let todo =
+                format!("update QEMU; {} is fixed in {}", defect.id, defect.fixed_versions());
+            findings.push(warn(check, defect.description, todo));
+        }
+    }
+
+    if !avoided.is_empty() {
+        let sentence = format!("guests need workarounds for {}", avoided.join(", "));
+        let todo = "update QEMU to avoid their cost (docs/compute/qemu-defects.md)";
+        findings.insert(0, warn(check, sentence, todo));
     }
     findings
 }
@@ -277,10 +288,10 @@ mod tests {
     }
 
     #[test]
-    fn each_defect_of_a_build_is_a_warning() {
+    fn the_defects_of_a_build_are_warnings() {
         let findings = qemu_defects("QEMU emulator version 10.0.10 (Debian 1:10.0.10+ds-1)");
-        let ids: Vec<_> = findings.iter().filter_map(|it| it.sentence.split(':').next()).collect();
-        assert_eq!(ids, ["subcluster-zero-write", "partial-zero-write"]);
+        let avoided = "guests need workarounds for subcluster-zero-write, partial-zero-write";
+        assert_eq!((findings[0].sentence.as_str(), findings.len()), (avoided, 3));
         assert!(findings.iter().all(|finding| finding.verdict == Verdict::Warn));
 
         assert_eq!(qemu_defects("QEMU emulator version 11.1.4 (Debian 1:11.1.4+ds-1)"), []);
