@@ -15,6 +15,7 @@ import { Tabs } from '../../components/Tabs'
 import { endpoints } from '../../components/vm/connect'
 import { driverOf, supports, type Capability } from '../../components/vm/driver'
 import { OutdatedHypervisor } from './OutdatedHypervisor'
+import { QemuDefects } from './QemuDefects'
 import { Pending } from './Pending'
 import { VmActions } from './VmActions'
 import { VmEvents } from './VmEvents'
@@ -111,6 +112,7 @@ export function VmPage() {
             <Reason vm={current} />
             <ImportLock vm={current} />
             <OutdatedHypervisor vm={current} />
+            <QemuDefects vm={current} />
             <Pending vm={current} />
             <Tabs
               label="VM"

@@ -31,6 +31,7 @@ use async_trait::async_trait;
 use futures::stream::BoxStream;
 use novacron_model::Result;
 use novacron_model::compute::profile::TuningState;
+use novacron_model::compute::qemu_defect::QemuDefect;
 use novacron_model::compute::vm::{Cpu, Platform};
 use uuid::Uuid;
 
@@ -125,6 +126,11 @@ pub trait Hypervisor: Send + Sync + 'static {
     /// Returns the machine type of a live guest, if the driver has machine types.
     async fn platform(&self, _handle: &Handle) -> Result<Option<Platform>> {
         Ok(None)
+    }
+
+    /// Returns the known defects of its process to which a live guest is exposed.
+    async fn exposures(&self, _handle: &Handle) -> Result<Vec<&'static QemuDefect>> {
+        Ok(Vec::new())
     }
 
     /// Returns which of a live guest's tuning options are in effect.

@@ -87,6 +87,7 @@ use async_trait::async_trait;
 use futures::stream::BoxStream;
 use novacron_base::process::Process;
 use novacron_model::compute::profile::TuningState;
+use novacron_model::compute::qemu_defect::QemuDefect;
 use novacron_model::compute::vm::Platform;
 use novacron_model::compute::vm::platform::VIRT_V2V;
 use novacron_model::{Error, Result};
@@ -422,6 +423,10 @@ impl Hypervisor for QemuHypervisor {
 
     async fn platform(&self, handle: &Handle) -> Result<Option<Platform>> {
         self.guest(handle)?.platform().await.map(Some)
+    }
+
+    async fn exposures(&self, handle: &Handle) -> Result<Vec<&'static QemuDefect>> {
+        self.guest(handle)?.exposures().await
     }
 
     async fn tuning(&self, handle: &Handle) -> Result<Vec<TuningState>> {

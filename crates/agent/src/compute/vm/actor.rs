@@ -508,18 +508,21 @@ impl Actor {
     }
 
     /// Reads the platform and the tuning of this node's guest, once per process and cluster version,
-    /// and after a change of its NICs.
+    /// and after a change of its NICs. An exposed guest is read each time, because the removal or
+    /// the move of a disk can end that.
     async fn record_hardware(&mut self, state: &Snapshot, vm: &Object<Vm>, guest: &Guest) {
         let node = &self.node;
         let runtime = &mut self.runtime;
         let cluster_version = version::active(state.state());
         let is_due = self.local_state.platform_read_in != Some(cluster_version)
-            || platform::lacks_mtus(node, runtime);
+            || platform::lacks_mtus(node, runtime)
+            || !runtime.qemu_defects.is_empty();
         if !is_due || vm.status.migration.is_some() {
             return;
         }
 
         let is_read = platform::record(node, guest, runtime).await
+            && platform::record_exposures(node, guest, runtime).await
             && tuning::record(node, vm, guest, runtime).await;
         self.local_state.platform_read_in = is_read.then_some(cluster_version);
     }

@@ -1,4 +1,4 @@
-//! Determines the machine type of a running guest.
+//! Determines the platform of a running guest, and the defects of QEMU to which it is exposed.
 
 use novacron_driver::Phase;
 use novacron_model::compute::vm::platform::ETHERNET_MTU;
@@ -64,6 +64,19 @@ pub(super) async fn record(node: &Node, guest: &Guest, runtime: &mut Runtime) ->
         }
         hardware.platform = Some(platform);
     }
+    true
+}
+
+/// Records the defects of QEMU to which the guest is exposed. Returns `false` if it must be asked
+/// again later.
+pub(super) async fn record_exposures(node: &Node, guest: &Guest, runtime: &mut Runtime) -> bool {
+    if !node.has_version(QEMU_DEFECTS) {
+        return true;
+    }
+
+    let driver = node.drivers.of_handle(&guest.handle);
+    let Ok(defects) = driver.exposures(&guest.handle).await else { return false };
+    runtime.qemu_defects = defects.iter().map(|defect| defect.id.to_owned()).collect();
     true
 }
 

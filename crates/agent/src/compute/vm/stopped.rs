@@ -27,6 +27,7 @@ pub fn decide(view: &View<'_>) -> Decision {
     runtime.agent = None;
     runtime.nics.clear();
     runtime.tuning.clear();
+    runtime.qemu_defects.clear();
 
     // A process holds its hardware until it is gone, which can be after its exit was recorded. The
     // hot-plug changes that it had begun or refused end with it.

@@ -78,6 +78,9 @@ pub const NOUN: ResourceKind<Vm> = ResourceKind::new(&[
             vm.status.runtime.as_ref().is_some_and(|runtime| runtime.outdated_hypervisor);
         text(&is_outdated.then_some("older than the installed one; restart or migrate the VM"))
     }),
+    Column::detail("QEMU defects", |vm| {
+        text(&vm.status.runtime.as_ref().map(|runtime| runtime.qemu_defects.join(", ")))
+    }),
     Column::detail("PID", |vm| text(&vm.status.runtime.as_ref().map(|runtime| &runtime.pid))),
     Column::LABELS,
     Column::OWNER,

@@ -3,6 +3,7 @@
 use novacron_model::autoscaling::group::ScalingGroupState;
 use novacron_model::compute::bulk_import::status::ImportState;
 use novacron_model::compute::hypervisor::HypervisorState;
+use novacron_model::compute::qemu_defect::{self, QemuDefect};
 use novacron_model::compute::vm::{Run, VmState};
 use novacron_model::monitoring::problem::ProblemReason::{
     AtRisk, Blocked, Degraded, Failed, Unreachable,
@@ -17,7 +18,33 @@ use crate::monitoring::guests::VM_FAILED;
 /// A new VM is expected to be pending for this long.
 const SCHEDULING_TIME: Seconds = Seconds(10);
 
-pub(super) fn vm(vm: &Object<Vm>, now: Time) -> Option<Condition> {
+pub(super) fn vm(vm: &Object<Vm>, now: Time) -> Vec<Condition> {
+    state(vm, now).into_iter().chain(exposure(vm)).collect()
+}
+
+/// One condition for all the defects of QEMU whose workaround the guest lacks.
+fn exposure(vm: &Object<Vm>) -> Option<Condition> {
+    let ids = &vm.status.runtime.as_ref()?.qemu_defects;
+    let defects: Vec<&QemuDefect> = ids.iter().filter_map(|id| qemu_defect::by_id(id)).collect();
+    let likely = defects.iter().find(|defect| defect.is_likely);
+    let worst = likely.or(defects.first())?;
+
+    // A restart applies every workaround, and a migration only some.
+    let hardest = defects.iter().find(|defect| !defect.ends_with_migration).unwrap_or(worst);
+    let predicate = format!(
+        "is exposed to defects of QEMU ({}): {}; {}",
+        ids.join(", "),
+        worst.description,
+        hardest.remedy()
+    );
+
+    if worst.is_likely {
+        return Some(Condition::critical(AtRisk, predicate));
+    }
+    Some(Condition::warning(AtRisk, predicate))
+}
+
+fn state(vm: &Object<Vm>, now: Time) -> Option<Condition> {
     let reason = vm.status.reason.as_deref();
     let condition = match vm.status.state {
         VmState::Failed => {

@@ -43,6 +43,10 @@ pub struct Runtime {
     /// migration puts the guest on the installed one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub outdated_hypervisor: bool,
+    /// The names of the known defects of QEMU whose workaround the running guest lacks. Empty before
+    /// cluster version 7.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub qemu_defects: Vec<String>,
     /// When the guest was started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started: Option<Time>,
