@@ -205,12 +205,12 @@ fn wake_if_needed(node: &Arc<Node>, object_key: &Key, records: &[&Record]) {
 
 /// Wakes a volume's own actor and the actor of the VM that waits for it.
 fn wake_for_volume(node: &Arc<Node>, object_key: &Key, volume: &Object<Volume>) {
-    if !volume::is_idle(volume) {
+    let state = node.store.snapshot();
+    if !volume::is_idle(&state, volume) {
         wake(node, object_key);
     }
 
     let Ok(project) = project_of(object_key) else { return };
-    let state = node.store.snapshot();
 
     // A stopped VM has no actor to ask for the image, but its backups and exports need it too.
     if let Ok(Some(base)) = image::replicate::missing_overlay_base(node, &state, object_key, volume)

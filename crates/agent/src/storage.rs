@@ -17,6 +17,7 @@ pub(crate) mod file_reader;
 pub(crate) mod image;
 pub mod pool;
 pub(crate) mod replica;
+mod subclusters;
 pub(crate) mod upload;
 pub(crate) mod volume;
 pub(crate) mod volume_clone;

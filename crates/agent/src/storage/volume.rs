@@ -28,14 +28,14 @@ use crate::storage::image::replicate;
 use crate::storage::pool::PoolVolumeRequest;
 use crate::storage::replica::readiness;
 use crate::storage::volume_clone::{self, Copied};
-use crate::storage::volume_key;
+use crate::storage::{subclusters, volume_key};
 
 const RETRY_MAX: Duration = Duration::from_secs(30);
 
 const SECTION: &str = "data";
 
 /// Whether nothing is to be done for a volume until its object changes.
-pub(crate) fn is_idle(volume: &Object<Volume>) -> bool {
+pub(crate) fn is_idle(state: &Snapshot, volume: &Object<Volume>) -> bool {
     let status = &volume.status;
     if status.search_requested_at.is_some() {
         return status.search_result.as_ref().is_some_and(|result| result.error.is_none());
@@ -49,7 +49,8 @@ pub(crate) fn is_idle(volume: &Object<Volume>) -> bool {
     }
 
     let is_archived = volume.status.is_archived() && volume.meta.deleting.is_none();
-    is_archived || (matches_spec(volume) && served::pending(volume).is_none())
+    let has_work = served::pending(volume).is_some() || subclusters::is_check_due(state, volume);
+    is_archived || (matches_spec(volume) && !has_work)
 }
 
 /// The task of the key rotation that is due.
@@ -117,7 +118,8 @@ async fn reconcile(node: &Arc<Node>, slot: &ActorSlot) -> Result<Next> {
         return Ok(Next::Idle);
     };
     let location = volume.status.location.as_ref();
-    if location.is_none_or(|location| location.node != node.config.node) || is_idle(&volume) {
+    if location.is_none_or(|location| location.node != node.config.node) || is_idle(&state, &volume)
+    {
         return Ok(Next::Idle);
     }
 
@@ -173,6 +175,11 @@ async fn reconcile(node: &Arc<Node>, slot: &ActorSlot) -> Result<Next> {
         && matches_spec(&volume)
     {
         served::run(node, slot.object_key(), &volume, source).await?;
+        return Ok(Next::Idle);
+    }
+
+    if matches_spec(&volume) && subclusters::is_check_due(&state, &volume) {
+        subclusters::check(node, &state, slot.object_key(), &volume).await?;
         return Ok(Next::Idle);
     }
 
@@ -278,6 +285,7 @@ fn failed_data(volume: &Object<Volume>, error: Error) -> VolumeData {
         error: Some(error),
         observed_generation: volume.meta.generation,
         max_file_size: None,
+        had_subclusters: old.and_then(|old| old.had_subclusters),
     }
 }
 
@@ -366,6 +374,7 @@ async fn ensure(
         limit_error: limited.err(),
         // This warns the user if the file system cannot hold the file once the disk is full.
         max_file_size: exceeded_file_limit(state, pool.as_ref(), volume).await?,
+        had_subclusters: old.and_then(|old| old.had_subclusters),
         ready: Some(old.and_then(|old| old.ready).unwrap_or_else(|| node.now())),
         used: pool.volumes().volume_used(uid).await?,
         error: None,

@@ -88,6 +88,7 @@ pub fn work_on_volume(world: &mut World, volume: &Object<Volume>) -> bool {
         return false;
     }
     let data = VolumeData {
+        had_subclusters: None,
         size: None,
         grow_error: None,
         ready: Some(world.now),

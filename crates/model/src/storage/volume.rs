@@ -34,6 +34,9 @@ const MOVE: Verb = Verb::new(
     VerbResponse::Task,
 );
 
+/// With this label, a user confirms the data of a volume that has had subclusters.
+pub const DATA_CHECKED_LABEL: &str = "novacron/data-checked";
+
 /// For an attempt to change an immutable field.
 const CHANGE_HINT: &str = "create another volume";
 
@@ -96,7 +99,10 @@ impl Kind for Volume {
 
     fn summarize(meta: &Meta, spec: &VolumeSpec, status: &mut VolumeStatus) {
         let file_size_warning = status.data.as_ref().and_then(VolumeData::file_size_warning);
-        status.warnings = file_size_warning.into_iter().chain(spec.snapshot_warning()).collect();
+        let lost_write_warning =
+            status.data.as_ref().and_then(|data| data.lost_write_warning(meta));
+        let warnings = [lost_write_warning, file_size_warning, spec.snapshot_warning()];
+        status.warnings = warnings.into_iter().flatten().collect();
 
         status.replicas = status.summarize_replicas();
         status.verification = status.replica_set.as_ref().and_then(|set| set.verification);
@@ -222,7 +228,7 @@ pub struct VolumeStatus {
     /// Explains the state, such as an error, or a move, restore or archive in progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// Derived: problems that the volume will cause as it fills.
+    /// Derived: problems that the volume will cause as it fills, and doubts about its data.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
     /// What the pool reports of the volume. Writer: the agent of `data.node`.
@@ -330,6 +336,10 @@ pub struct VolumeData {
     /// The largest file that the pool's file system allows, if the full volume would exceed it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_file_size: Option<Bytes>,
+    /// Whether the disk has had subclusters, with which QEMU may have lost writes. Absent if it was
+    /// not checked: for clusters of 64 KiB, which never have any, and before cluster version 7.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub had_subclusters: Option<bool>,
     /// Why the last resize failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grow_error: Option<Error>,
@@ -345,6 +355,17 @@ pub struct VolumeData {
 }
 
 impl VolumeData {
+    /// The warning for a volume that may have lost writes, until a user has confirmed its data.
+    pub fn lost_write_warning(&self, meta: &Meta) -> Option<String> {
+        if self.had_subclusters != Some(true) || meta.labels.contains_key(DATA_CHECKED_LABEL) {
+            return None;
+        }
+        Some(format!(
+            "it was created with subclusters, so an affected QEMU may have lost writes of zeros \
+             after a snapshot; check its data, then give it the label {DATA_CHECKED_LABEL}=true"
+        ))
+    }
+
     fn file_size_warning(&self) -> Option<String> {
         Some(format!(
             "the pool's file system limits a file to {}, so the guest is paused when it has written \

@@ -11,6 +11,7 @@ use novacron_model::storage::encryption::VolumeKey;
 use novacron_model::units::Bytes;
 use rustix::fs::{Advice, MemfdFlags};
 
+use super::header::EXTENDED_L2;
 use super::snapshot_size::{u32_at, u64_at};
 use super::{Geometry, MAGIC, field};
 use crate::dir::blocking;
@@ -85,6 +86,12 @@ pub fn geometry(path: &Path) -> Result<Option<Geometry>> {
     let size = Bytes(u64_at(&header, field::SIZE));
     let cluster_size = Bytes(1 << u32_at(&header, field::CLUSTER_BITS).clamp(9, 21));
     Ok(Some(Geometry { size, cluster_size }))
+}
+
+/// Whether the image in a device or file has extended L2 entries.
+pub async fn has_subclusters(path: &Path) -> novacron_model::Result<bool> {
+    let header = on_device(path, |path| first_sector(&open(path)?)).await?;
+    Ok(u64_at(&header, field::INCOMPATIBLE_FEATURES) & EXTENDED_L2 != 0)
 }
 
 /// Writes an empty image, which does not count until [`mark_complete`].

@@ -49,7 +49,14 @@ fn ready_pool(pool: &Object<Pool>) -> Vec<Condition> {
     conditions
 }
 
-pub(super) fn volume(volume: &Object<Volume>) -> Option<Condition> {
+pub(super) fn volume(volume: &Object<Volume>) -> Vec<Condition> {
+    let data = volume.status.data.as_ref();
+    let doubt = data.and_then(|data| data.lost_write_warning(&volume.meta));
+    let doubt = doubt.map(|cause| Condition::warning(AtRisk, format!("needs a check: {cause}")));
+    volume_state(volume).into_iter().chain(doubt).collect()
+}
+
+fn volume_state(volume: &Object<Volume>) -> Option<Condition> {
     let reason = volume.status.reason.as_deref();
     match volume.status.state {
         VolumeState::Failed => Some(Condition::critical(Failed, "has failed").because(reason)),
