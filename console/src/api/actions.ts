@@ -76,6 +76,7 @@ export function migrateVm(
     deadline?: number
     mode?: string
     bandwidth?: number
+    allow_qemu_defects?: boolean
   },
 ): Promise<Task> {
   return startTask(vm, 'migrate', options)

@@ -170,6 +170,9 @@ pub struct MigrateRequest {
     /// Bandwidth limit for the memory transfer, in bytes per second. Unlimited by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bandwidth: Option<Bytes>,
+    /// Allows a target whose QEMU has a known defect that the guest has no workaround for.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_qemu_defects: bool,
 }
 
 /// Body of `drain`.

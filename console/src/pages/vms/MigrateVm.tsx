@@ -3,6 +3,7 @@ import { useState } from 'react'
 import { migrateVm } from '../../api/actions'
 import { usePermission } from '../../api/permissions'
 import type { Vm } from '../../api/types'
+import { Checkbox } from '../../components/form/Checkbox'
 import { useOptions } from '../../components/form/choices'
 import { SelectField, TextField } from '../../components/form/Field'
 import { errorAt, FormDialog } from '../../components/form/FormDialog'
@@ -37,6 +38,10 @@ export function MigrateVm({ vm, onClose }: { vm: Vm; onClose: () => void }) {
   const [deadline, setDeadline] = useState('')
   const [mode, setMode] = useState('auto')
   const [bandwidth, setBandwidth] = useState('')
+  const [allowsDefects, setAllowsDefects] = useState(false)
+  const defaultBus = vm.spec.preset === 'windows' ? 'sata' : 'virtio'
+  const hasSataDisk =
+    !hypervisor && vm.spec.disks.some((disk) => (disk.bus ?? defaultBus) === 'sata')
   const runs = !hypervisor && ['running', 'paused'].includes(vm.status.state)
   const live = () => ({
     max_downtime_ms: Number(downtime),
@@ -54,6 +59,7 @@ export function MigrateVm({ vm, onClose }: { vm: Vm; onClose: () => void }) {
           to: to || undefined,
           pool: pool || undefined,
           deadline: quantityField('deadline', deadline, 'duration'),
+          allow_qemu_defects: allowsDefects || undefined,
           ...(runs && live()),
         })
       }
@@ -122,6 +128,14 @@ export function MigrateVm({ vm, onClose }: { vm: Vm; onClose: () => void }) {
                 hint="Limits the memory transfer. Unlimited by default"
               />
             </>
+          )}
+          {hasSataDisk && (
+            <Checkbox
+              label="Allow a node whose QEMU can hang when the guest trims a SATA disk"
+              checked={allowsDefects}
+              onChange={setAllowsDefects}
+              multiline
+            />
           )}
         </>
       )}

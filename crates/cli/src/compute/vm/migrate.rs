@@ -42,6 +42,9 @@ pub struct MigrateArgs {
     /// Bandwidth limit per second for memory transfer, such as 100MiB [default: unlimited]
     #[arg(long, value_name = "SIZE", value_parser = bandwidth)]
     bandwidth: Option<Bytes>,
+    /// Allow a target whose QEMU has a defect that the guest has no workaround for
+    #[arg(long)]
+    allow_qemu_defects: bool,
     #[command(flatten)]
     wait: WaitArgs,
 }
@@ -76,6 +79,7 @@ pub async fn migrate(session: &Session, args: &MigrateArgs) -> Result<()> {
     body.set_some(field!(deadline), args.deadline);
     body.set_some(field!(mode), args.mode.map(MigrationMode::from));
     body.set_some(field!(bandwidth), args.bandwidth);
+    body.set_some(field!(allow_qemu_defects), args.allow_qemu_defects.then_some(true));
 
     let path = NOUN.path(&session.project, name) + "/migrate";
     let response = session.client.call(ApiRequest::post(path, &body)).await?;
@@ -97,6 +101,7 @@ async fn migrate_several(session: &Session, args: &MigrateArgs) -> Result<()> {
         ("--deadline", args.deadline.is_some()),
         ("--mode", args.mode.is_some()),
         ("--bandwidth", args.bandwidth.is_some()),
+        ("--allow-qemu-defects", args.allow_qemu_defects),
     ];
     if let Some((flag, _)) = single_vm_flags.iter().find(|(_, is_given)| *is_given) {
         return Err(Failure::usage(format!("{flag} applies only to a single VM"))

@@ -5,12 +5,13 @@
 
 use novacron_model::cluster::node::HypervisorReport;
 use novacron_model::compute::driver::Capability;
+use novacron_model::compute::qemu_defect::SATA_TRIM_DEADLOCK;
 use novacron_model::compute::vm::migration::{
     DEADLINE, DISKS_PER_SECOND, MAX_DOWNTIME_MS, MEMORY_PER_SECOND, Migration, MigrationMethod,
     MigrationMode, MigrationStep,
 };
-use novacron_model::compute::vm::platform::POST_COPY_PREEMPT;
-use novacron_model::compute::vm::{CellShare, Cpu, NumaPolicy, Placement, Run, VmState};
+use novacron_model::compute::vm::platform::{POST_COPY_PREEMPT, SATA_TRIM};
+use novacron_model::compute::vm::{CellShare, Cpu, DiskBus, NumaPolicy, Placement, Run, VmState};
 use novacron_model::request::MigrateRequest;
 use novacron_model::task::{Action, MigrationReport};
 use novacron_model::{Bytes, Error, Kind, Name, Node, Object, Result, Seconds, Time, Vm, key};
@@ -74,7 +75,7 @@ pub fn migrate(
         scheduler::migration_constraints(request.state, &project, vm, body.pool.as_ref())?;
     storage_migration::check_pool(request.state, vm, &constraints, body.pool.as_ref())?;
     storage_migration::check(vm, &constraints, live)?;
-    constraints.excluded_nodes.extend(ineligible_nodes(request.state, vm, from, live, body.mode)?);
+    constraints.excluded_nodes.extend(ineligible_nodes(request.state, vm, from, live, body)?);
 
     // A running guest may be larger than its spec, and the target must hold it as it is.
     let needs = hardware::required_resources(vm, &vm.spec);
@@ -171,11 +172,12 @@ fn ineligible_nodes(
     vm: &Object<Vm>,
     from: &Name,
     live: bool,
-    mode: Option<MigrationMode>,
+    body: &MigrateRequest,
 ) -> Result<Vec<(Name, String)>> {
     let source = object::get::<Node>(state, None, from.as_str())?;
     // Only an explicit post-copy rules nodes out. The other modes fall back to pre-copy.
-    let needs_post_copy = live && mode == Some(MigrationMode::PostCopy);
+    let needs_post_copy = live && body.mode == Some(MigrationMode::PostCopy);
+    let needs_safe_trim = !body.allow_qemu_defects && trims_safely(vm, source.as_ref(), live);
 
     let mut excluded_nodes = Vec::new();
     for node in object::list::<Node>(state, None) {
@@ -189,6 +191,12 @@ fn ineligible_nodes(
             Some("it may not use userfaultfd, which a post-copy needs".to_owned())
         } else if needs_post_copy && !same_post_copy(state, from, &node) {
             Some("a post-copy needs QEMU 7.1 or newer on both nodes, or on neither".to_owned())
+        } else if needs_safe_trim && hangs_on_trim(&node) {
+            Some(format!(
+                "its QEMU has the defect {}; restart the VM first, or allow the defect \
+                 (CLI: --allow-qemu-defects)",
+                SATA_TRIM_DEADLOCK.id
+            ))
         } else if live {
             // If the source node was removed, there is nothing to compare the target with.
             source.as_ref().and_then(|source| incompatibility(vm, source, &node))
@@ -201,6 +209,30 @@ fn ineligible_nodes(
         }
     }
     Ok(excluded_nodes)
+}
+
+/// Whether a running or suspended guest may trim a SATA disk, and is not yet exposed by that. Its
+/// disks keep offering TRIM until a cold start.
+fn trims_safely(vm: &Object<Vm>, source: Option<&Object<Node>>, live: bool) -> bool {
+    let Some(runtime) = &vm.status.runtime else { return false };
+    let (disks, platform) = match (&runtime.hardware, vm.status.loadable_state(runtime)) {
+        (Some(hardware), _) if live => (&hardware.disks, &hardware.platform),
+        (_, Some(saved)) => (&vm.spec.disks, &saved.platform),
+        _ => return false,
+    };
+    let default_bus = vm.spec.preset.disk_bus();
+    let trims = disks.iter().any(|disk| disk.bus.unwrap_or(default_bus) == DiskBus::Sata)
+        && !platform.as_ref().is_some_and(|platform| platform.disables(SATA_TRIM));
+
+    // The guest's process may be older than its node's QEMU.
+    let is_exposed = source.is_some_and(hangs_on_trim)
+        || runtime.qemu_defects.iter().any(|id| id == SATA_TRIM_DEADLOCK.id);
+    trims && !is_exposed
+}
+
+fn hangs_on_trim(node: &Object<Node>) -> bool {
+    let mut drivers = node.status.report.iter().flat_map(|report| &report.hypervisors);
+    drivers.any(|driver| driver.has_defect(&SATA_TRIM_DEADLOCK))
 }
 
 fn supports_post_copy(node: &Object<Node>) -> bool {
@@ -535,8 +567,8 @@ pub(super) fn place_on_other_node(
     // where they are.
     let mut constraints = scheduler::placement_constraints(state, project, vm)?;
     let live = false;
-    let mode = None;
-    constraints.excluded_nodes.extend(ineligible_nodes(state, vm, from, live, mode)?);
+    let defaults = MigrateRequest::default();
+    constraints.excluded_nodes.extend(ineligible_nodes(state, vm, from, live, &defaults)?);
     let any_node = None;
     let assignment = match scheduler::choose(state, vm, &constraints, any_node) {
         Ok(assignment) => assignment,
