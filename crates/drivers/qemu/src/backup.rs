@@ -20,14 +20,18 @@ use novacron_driver::backup::{
 use novacron_model::compute::qemu_defect::{
     IO_THREAD_BACKUP_CRASH, IO_THREAD_RBD_CRASH, SATA_TRIM_DEADLOCK,
 };
+use novacron_model::compute::vm::platform::LIVE_BACKUP;
 use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::volume::DiskFormat;
-use novacron_model::{Bytes, Result};
+use novacron_model::{Bytes, Error, Result};
 use novacron_storage::QemuImg;
 use uuid::Uuid;
 
 use super::QemuHypervisor;
 use super::guest::Guest;
+
+pub(crate) const NO_LIVE_BACKUP: &str = "running VMs cannot be backed up or replicated: this \
+    QEMU does not allow the block drivers copy-before-write and snapshot-access";
 
 /// With less free space in its pool, a stopped disk gets no new dirty bitmap.
 const BITMAP_SPACE: Bytes = Bytes::mib(16);
@@ -128,6 +132,10 @@ impl Backups for QemuHypervisor {
         let Some(handle) = &capture.handle else { return Ok(()) };
         if open_disks.is_empty() {
             return Ok(());
+        }
+
+        if self.capabilities.lacks.contains(&LIVE_BACKUP) {
+            return Err(Error::unsupported(NO_LIVE_BACKUP).hint("stop the VM, or use another node"));
         }
 
         let guest = self.guest(handle)?;

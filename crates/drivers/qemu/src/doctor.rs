@@ -12,12 +12,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use novacron_base::tool::{self, Kill, Limit};
+use novacron_model::compute::vm::platform::LIVE_BACKUP;
 use novacron_model::units::Bytes;
 use serde::Serialize;
 use tokio::process::Command;
 
 use crate::vm_state::uefi;
-use novacron_host::hardware::{self, Hardware};
+use novacron_host::hardware::{self, Accelerator, Hardware};
 use novacron_network as network;
 use test_vm::Tpm;
 
@@ -72,6 +73,11 @@ pub async fn examine(config: &Config) -> Vec<Finding> {
 
     let mut findings = vec![checks::qemu(qemu_version.as_deref(), qemu_img_version.as_deref())];
     findings.extend(qemu_version.as_deref().map(checks::qemu_defects).unwrap_or_default());
+    if guests_start {
+        let (features, _) = crate::probe::query(&binary, "none", Accelerator::Tcg, &[]).await;
+        findings.extend(features.lacks.contains(&LIVE_BACKUP).then(checks::no_live_backup));
+    }
+
     findings.extend([
         checks::qemu_img(qemu_img_version.as_deref()),
         checks::firmware(uefi()),

@@ -89,7 +89,7 @@ use novacron_base::process::Process;
 use novacron_model::compute::profile::TuningState;
 use novacron_model::compute::qemu_defect::QemuDefect;
 use novacron_model::compute::vm::Platform;
-use novacron_model::compute::vm::platform::VIRT_V2V;
+use novacron_model::compute::vm::platform::{LIVE_BACKUP, VIRT_V2V};
 use novacron_model::{Error, Result};
 use parking_lot::Mutex;
 use serde_json::Value;
@@ -326,6 +326,9 @@ impl QemuHypervisor {
         }
         if self.shared.links.is_none() {
             remarks.push(format!("{BRIDGES_NEED_ROOT}: only user networks are available"));
+        }
+        if self.capabilities.lacks.contains(&LIVE_BACKUP) {
+            remarks.push(backup::NO_LIVE_BACKUP.to_owned());
         }
         if let Some(why) = &self.cpu_unknown {
             remarks.push(format!(

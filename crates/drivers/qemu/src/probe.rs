@@ -12,7 +12,7 @@ use novacron_base::process::die_with_parent;
 use novacron_host::hardware::Accelerator;
 use novacron_model::Error;
 use novacron_model::compute::vm::Cpu;
-use novacron_model::compute::vm::platform::{POST_COPY_PREEMPT, PVPANIC_PCI, ZSTD};
+use novacron_model::compute::vm::platform::{LIVE_BACKUP, POST_COPY_PREEMPT, PVPANIC_PCI, ZSTD};
 use serde_json::{Value, json};
 use tokio::process::{Child, Command};
 
@@ -136,7 +136,32 @@ async fn query_features(qmp: &Qmp) -> Result<QemuFeatures, QmpError> {
     let machines = qmp.call("query-machines", Value::Null).await?;
     let pvpanic = qmp.call("qom-list-types", json!({"implements": "pvpanic-pci"})).await?;
     let schema = qmp.call("query-qmp-schema", Value::Null).await?;
-    Ok(parse(&machines, items(&pvpanic).next().is_some(), &schema))
+
+    let mut features = parse(&machines, items(&pvpanic).next().is_some(), &schema);
+    if !can_capture(qmp).await? {
+        features.lacks.push(LIVE_BACKUP);
+    }
+    Ok(features)
+}
+
+/// Builds the block graph of a live backup on empty disks. The schema cannot tell whether that
+/// works: RHEL's QEMU has the drivers, but lets only its own jobs add them.
+async fn can_capture(qmp: &Qmp) -> Result<bool, QmpError> {
+    let empty = json!({"driver": "null-co"});
+    let filter = json!({
+        "driver": "copy-before-write", "node-name": "filter", "file": empty, "target": empty,
+        "on-cbw-error": "break-snapshot",
+    });
+    let view = json!({"driver": "snapshot-access", "node-name": "view", "file": "filter"});
+
+    for node in [filter, view] {
+        match qmp.call("blockdev-add", node).await {
+            Ok(_) => {}
+            Err(QmpError::Refused { .. }) => return Ok(false),
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(true)
 }
 
 fn parse(machines: &Value, pvpanic_pci: bool, schema: &Value) -> QemuFeatures {

@@ -492,7 +492,7 @@ pub struct HypervisorReport {
     /// `affinity`.
     pub powers: Vec<String>,
     /// Features unavailable because host software is missing: `uefi`, `uefi_secure`, `tpm`,
-    /// `pvpanic_pci`, `zstd`, `post_copy_preempt`.
+    /// `pvpanic_pci`, `zstd`, `post_copy_preempt`, `live_backup`.
     #[serde(default)]
     pub lacks: Vec<String>,
     /// The most capable guest CPU on this node; absent if the hypervisor does not report it.

@@ -3,6 +3,7 @@
 use novacron_model::cluster::bmc::BmcState;
 use novacron_model::cluster::node::NodeState;
 use novacron_model::cluster::validation::ValidationState;
+use novacron_model::compute::vm::platform::LIVE_BACKUP;
 use novacron_model::monitoring::problem::ProblemReason::{AtRisk, Degraded, Failed, Unreachable};
 use novacron_model::{Bmc, Node, Object, Provider, Quota, Validation};
 use novacron_store::{Snapshot, object};
@@ -24,9 +25,16 @@ pub(super) fn node(node: &Object<Node>) -> Option<Condition> {
             Condition::critical(Unreachable, "is not responding and its lease has expired")
         }
         NodeState::Fenced => Condition::critical(Unreachable, "was confirmed as powered off"),
-        NodeState::Ready | NodeState::Maintenance => return None,
+        NodeState::Ready | NodeState::Maintenance => return responding_node(node),
     };
     Some(condition.alerted_by(&NODE_DOWN, &[("node", node.name())]))
+}
+
+fn responding_node(node: &Object<Node>) -> Option<Condition> {
+    let drivers = &node.status.report.as_ref()?.hypervisors;
+    let predicate = "cannot back up or replicate running VMs: its QEMU lacks the block drivers";
+    let lacks_backups = drivers.iter().any(|driver| !driver.has(LIVE_BACKUP));
+    lacks_backups.then(|| Condition::warning(AtRisk, predicate))
 }
 
 pub(super) fn bmc(bmc: &Object<Bmc>) -> Option<Condition> {

@@ -65,6 +65,14 @@ pub fn qemu_defects(version_line: &str) -> Vec<Finding> {
     findings
 }
 
+pub fn no_live_backup() -> Finding {
+    warn(
+        "backups",
+        crate::backup::NO_LIVE_BACKUP,
+        "install a QEMU that allows them, such as Debian's",
+    )
+}
+
 pub fn qemu_img(version: Option<&str>) -> Finding {
     let check = "qemu-img";
     match version {

@@ -15,6 +15,8 @@ pub const PVPANIC_PCI: &str = "pvpanic_pci";
 pub const ZSTD: &str = "zstd";
 /// In a hypervisor's `lacks`: a post-copy has no separate channel for urgent pages.
 pub const POST_COPY_PREEMPT: &str = "post_copy_preempt";
+/// In a hypervisor's `lacks`: it cannot back up or replicate a running guest.
+pub const LIVE_BACKUP: &str = "live_backup";
 /// In a hypervisor's `lacks`: `virt-v2v` is not installed.
 pub const VIRT_V2V: &str = "virt_v2v";
 
