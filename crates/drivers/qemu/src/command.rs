@@ -19,7 +19,7 @@ use std::net::IpAddr;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::path::Path;
 
-use novacron_model::compute::vm::platform::{ETHERNET_MTU, SATA_TRIM};
+use novacron_model::compute::vm::platform::{ETHERNET_MTU, SATA_TRIM, UDP_OFFLOADS};
 use novacron_model::compute::vm::{NicModel, NumaPolicy, Preset, Protocol};
 use novacron_model::{Error, Result};
 use serde_json::{Value, json};
@@ -48,6 +48,8 @@ const TRUST_TIMERS: &str = "no_timer_check";
 /// `docs/system/i386/hyperv.rst`).
 const HYPER_V: &str = "hv-relaxed=on,hv-vapic=on,hv-spinlocks=0x1fff,hv-vpindex=on,hv-runtime=on,\
     hv-synic=on,hv-time=on,hv-stimer=on,hv-frequencies=on,hv-tlbflush=on,hv-ipi=on";
+/// The device type inside each `virtio-net-pci`.
+pub(super) const VIRTIO_NET: &str = "virtio-net-device";
 /// QEMU's seccomp policy, as strict as the features in use allow.
 const SANDBOX: &str = "on,obsolete=deny,spawn=deny,resourcecontrol=deny";
 
@@ -72,11 +74,13 @@ pub(super) struct LaunchContext<'a> {
     pub workarounds: Workarounds,
 }
 
-/// How the host backs the guest's devices. The guest cannot see these options.
+/// How this host and its QEMU back the guest's devices.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Backends {
     /// This QEMU does not accept JSON after `-netdev`.
     pub no_json_netdev: bool,
+    /// The properties of this QEMU's virtio NIC for offloads that need a recent host kernel.
+    pub udp_offloads: Vec<&'static str>,
     /// The I/O mode of each drive, in order.
     pub disks: Vec<DiskIo>,
     /// The pipes with the keys of the encrypted drives, by their source.
@@ -107,6 +111,7 @@ pub(super) fn arguments(machine: &Machine, context: &LaunchContext<'_>) -> Resul
     args.tuning(machine);
     args.memory(machine);
     args.hotplug_slots(machine);
+    args.offloads(machine);
 
     args.channels(context)?;
     args.firmware(machine, context.firmware.as_ref(), context.tpm)?;
@@ -326,6 +331,17 @@ impl Args {
         match accelerator {
             Accelerator::Kvm => self.option("-append", cmdline),
             Accelerator::Tcg => self.option("-append", format!("{cmdline} {TRUST_TIMERS}")),
+        }
+    }
+
+    /// Turns off the offloads that would tie the guest to hosts with a recent kernel. The options
+    /// are global, so that they also apply to hot-plugged NICs.
+    fn offloads(&mut self, machine: &Machine) {
+        let is_wanted = true;
+        if is_disabled(machine, UDP_OFFLOADS, is_wanted) {
+            for property in self.backends.udp_offloads.clone() {
+                self.option("-global", format!("{VIRTIO_NET}.{property}=off"));
+            }
         }
     }
 

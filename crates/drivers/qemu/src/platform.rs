@@ -1,10 +1,11 @@
 //! Reads the platform of a running guest.
 
 use novacron_model::compute::vm::Platform;
-use novacron_model::compute::vm::platform::{ETHERNET_MTU, SATA_TRIM};
+use novacron_model::compute::vm::platform::{ETHERNET_MTU, SATA_TRIM, UDP_OFFLOADS};
 use novacron_model::{Error, Result};
 use serde_json::json;
 
+use super::command::VIRTIO_NET;
 use super::guest::Guest;
 use super::qmp::items;
 
@@ -31,6 +32,9 @@ impl Guest {
         let mut features = Vec::new();
         if self.has_argument(NO_TRIM)? {
             features.push(SATA_TRIM.to_owned());
+        }
+        if self.has_argument(&format!("{VIRTIO_NET}.host_uso=off"))? {
+            features.push(UDP_OFFLOADS.to_owned());
         }
         Ok(features)
     }

@@ -26,6 +26,17 @@ const DEFAULT_BINARY: &str = "qemu-system-x86_64";
 const RHEL_BINARY: &str = "/usr/libexec/qemu-kvm";
 /// The number of machine types to report; upstream releases three a year.
 const MACHINE_TYPES_MAX: usize = 16;
+/// A virtio NIC offers these if the host's tap has them: UDP segmentation from Linux 6.2, and that
+/// of tunnels from 6.17. A guest that has accepted one cannot migrate to an older kernel.
+const UDP_OFFLOAD_PROPERTIES: [&str; 7] = [
+    "host_uso",
+    "guest_uso4",
+    "guest_uso6",
+    "host_tunnel",
+    "host_tunnel_csum",
+    "guest_tunnel",
+    "guest_tunnel_csum",
+];
 
 /// The features of a QEMU binary. The default assumes a complete, recent build.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -37,6 +48,8 @@ pub(super) struct QemuFeatures {
     /// `-netdev` accepts only `key=value` lists.
     pub no_json_netdev: bool,
     pub no_io_uring: bool,
+    /// Those of [`UDP_OFFLOAD_PROPERTIES`] that its virtio NIC has.
+    pub udp_offloads: Vec<&'static str>,
 }
 
 /// The configured binary; or, if that is the default and is not installed, the distribution's.
@@ -141,6 +154,10 @@ async fn query_features(qmp: &Qmp) -> Result<QemuFeatures, QmpError> {
     if !can_capture(qmp).await? {
         features.lacks.push(LIVE_BACKUP);
     }
+
+    let nic = qmp.call("device-list-properties", json!({"typename": "virtio-net-pci"})).await?;
+    features.udp_offloads = UDP_OFFLOAD_PROPERTIES.to_vec();
+    features.udp_offloads.retain(|name| items(&nic).any(|property| property["name"] == *name));
     Ok(features)
 }
 
@@ -186,6 +203,7 @@ fn parse(machines: &Value, pvpanic_pci: bool, schema: &Value) -> QemuFeatures {
         // JSON syntax arrived together with the `stream` back end.
         no_json_netdev: !has_enum(&["tap", "stream"]),
         no_io_uring: !has_enum(&["threads", "io_uring"]),
+        udp_offloads: Vec::new(),
     }
 }
 

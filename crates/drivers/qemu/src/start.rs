@@ -239,7 +239,14 @@ impl Shared {
             DiskIo::for_drive(drive, machine.tuning.as_ref()).with_workarounds(drive, workarounds)
         });
         let no_json_netdev = self.features.no_json_netdev;
-        command::Backends { no_json_netdev, host_devices, disks: disks.collect(), key_pipes }
+        let udp_offloads = self.features.udp_offloads.clone();
+        command::Backends {
+            no_json_netdev,
+            udp_offloads,
+            host_devices,
+            disks: disks.collect(),
+            key_pipes,
+        }
     }
 
     /// Cleans up after a QEMU that exited during its start, and explains the exit.

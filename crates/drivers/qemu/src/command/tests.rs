@@ -326,3 +326,17 @@ fn a_new_generation_id_keeps_the_smbios_uuid() {
         assert!(json_of(&args, "-device").contains(&json!({"driver": "vmgenid", "guid": id})));
     }
 }
+
+#[test]
+fn a_visible_workaround_is_added_only_at_a_cold_start() {
+    let mut platform = novacron_model::compute::vm::Platform::new("pc-q35-10.0".to_owned(), true);
+    let cold = Machine { platform: Some(platform.clone()), ..machine() };
+    assert!(is_disabled(&cold, SATA_TRIM, true));
+    assert!(!is_disabled(&cold, SATA_TRIM, false));
+
+    let incoming = Machine { incoming: true, ..cold };
+    assert!(!is_disabled(&incoming, SATA_TRIM, true));
+
+    platform.disabled_features.push(SATA_TRIM.to_owned());
+    assert!(is_disabled(&Machine { platform: Some(platform), ..incoming }, SATA_TRIM, false));
+}

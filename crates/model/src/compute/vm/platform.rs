@@ -22,6 +22,8 @@ pub const VIRT_V2V: &str = "virt_v2v";
 
 /// In a platform's `disabled_features`: the TRIM command of SATA disks.
 pub const SATA_TRIM: &str = "sata_trim";
+/// In a platform's `disabled_features`: the offloads of virtio NICs that need a recent host kernel.
+pub const UDP_OFFLOADS: &str = "udp_offloads";
 
 /// The MTU that a guest assumes unless its NIC announces another.
 pub const ETHERNET_MTU: u32 = 1500;
@@ -40,7 +42,7 @@ pub struct Platform {
     /// The physical address bits of the guest's CPU, if it needs other than QEMU's default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address_bits: Option<u32>,
-    /// Features of its devices that the guest is not offered: `sata_trim`.
+    /// Features of its devices that the guest is not offered: `sata_trim`, `udp_offloads`.
     /// Empty before cluster version 7.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub disabled_features: Vec<String>,
