@@ -58,6 +58,19 @@ impl Sysfs {
         Some(self.root.join(format!("dev/bus/usb/{bus:03}/{device:03}")))
     }
 
+    /// The width of the guest addresses that a device's IOMMU can map. Only Intel's states it, and
+    /// only Intel's is often narrower than the CPU.
+    pub fn iommu_address_bits(&self, bus: DeviceBus, address: &str) -> Option<u32> {
+        let dir = self.device_dir(bus, address);
+        // A mediated device is in the directory of its parent, whose IOMMU it uses.
+        let dir = if bus == DeviceBus::Mdev { dir.join("..") } else { dir };
+        let capabilities = attribute(&dir, "iommu/intel-iommu/cap")?;
+        let capabilities = u64::from_str_radix(&capabilities, 16).ok()?;
+
+        // Bits 16 to 21 of VT-d's capability register are the maximum guest address width, less one.
+        u32::try_from((capabilities >> 16 & 0x3f) + 1).ok()
+    }
+
     fn bus_dir(&self, bus: DeviceBus) -> PathBuf {
         self.root.join(match bus {
             DeviceBus::Pci => "sys/bus/pci",

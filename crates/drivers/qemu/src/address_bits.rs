@@ -24,17 +24,26 @@ const BITS_MAX: u32 = 52;
 static HOST_BITS: LazyLock<u32> = LazyLock::new(host_bits);
 
 /// The bits to give QEMU, unless its default suffices. Fails if this host has too few.
-pub(super) fn choose(machine: &Machine, accelerator: Accelerator) -> Result<Option<u32>> {
+///
+/// `iommu_bits` is the narrowest IOMMU of the guest's host devices. The firmware puts devices at the
+/// top of the address space, and VFIO must be able to map them there.
+pub(super) fn choose(
+    machine: &Machine,
+    accelerator: Accelerator,
+    iommu_bits: Option<u32>,
+) -> Result<Option<u32>> {
     let max_memory = machine.slots.as_ref().map_or(machine.memory, |slots| slots.max_memory);
-    let available = match accelerator {
-        // The host's own CPU model comes with the host's bits.
-        Accelerator::Kvm if machine.cpu.is_none() => {
-            require(least_bits(max_memory), *HOST_BITS)?;
-            return Ok(None);
-        }
+    let cpu_bits = match accelerator {
         Accelerator::Kvm => *HOST_BITS,
         Accelerator::Tcg => BITS_MAX,
     };
+    let available = cpu_bits.min(iommu_bits.unwrap_or(BITS_MAX));
+
+    // The host's own CPU model comes with the host's bits.
+    if accelerator == Accelerator::Kvm && machine.cpu.is_none() {
+        require(least_bits(max_memory), available)?;
+        return Ok((available < cpu_bits).then_some(available));
+    }
 
     let has_pci_device = machine.devices.iter().any(|device| device.bus != DeviceBus::Usb);
     let for_devices = has_pci_device.then_some(DEVICE_BITS.min(available));
@@ -54,9 +63,8 @@ fn require(bits: u32, available: u32) -> Result<()> {
         return Ok(());
     }
 
-    let message = format!(
-        "the guest needs {bits} physical address bits, and this host's CPU has {available}"
-    );
+    let message =
+        format!("the guest needs {bits} physical address bits, and this host supports {available}");
     Err(Error::unsupported(message)
         .hint("use another node, or lower the VM's memory and max_memory"))
 }

@@ -238,7 +238,13 @@ impl Args {
     /// Adds the accelerator, the CPU model and the number of CPUs.
     fn cpus(&mut self, machine: &Machine, accelerator: Accelerator) -> Result<()> {
         let mut cpu = cpu::argument(machine.cpu.as_ref(), accelerator);
-        if let Some(bits) = address_bits::choose(machine, accelerator)? {
+        let devices = &self.backends.host_devices;
+        let iommu_bits = devices.iter().filter_map(|device| device.iommu_bits).min();
+        if let Some(bits) = address_bits::choose(machine, accelerator, iommu_bits)? {
+            // The host's own CPU model would ignore the number.
+            if accelerator == Accelerator::Kvm && machine.cpu.is_none() {
+                cpu.push_str(",host-phys-bits=off");
+            }
             cpu = format!("{cpu},phys-bits={bits}");
         }
         if accelerator == Accelerator::Kvm && machine.preset == Preset::Windows {

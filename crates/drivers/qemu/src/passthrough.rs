@@ -50,8 +50,11 @@ impl HostDevices {
             tracing::debug!(uid = %vm, device = %device.address, "claiming a host device");
             let claims = Arc::clone(&self.claims);
             let device = device.clone();
-            let claim =
-                move || claims.claim(vm, &device, user).map(|node| ClaimedDevice { device, node });
+            let claim = move || -> Result<ClaimedDevice> {
+                let node = claims.claim(vm, &device, user)?;
+                let iommu_bits = claims.sysfs().iommu_address_bits(device.bus, &device.address);
+                Ok(ClaimedDevice { device, node, iommu_bits })
+            };
             let aborted = |error| Error::internal(format!("claiming a device failed: {error}"));
             claimed.push(spawn_blocking(claim).await.map_err(aborted)??);
         }

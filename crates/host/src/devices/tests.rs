@@ -64,6 +64,20 @@ fn gpu(address: &str, group_members: &[&str]) -> AssignedDevice {
 }
 
 #[test]
+fn the_width_of_an_intel_iommu_is_read_from_its_capabilities() {
+    let host = Host::new();
+    let gpu = host.pci("a0", "0x030200", 1);
+    host.write(&format!("{gpu}/iommu/intel-iommu/cap"), "d2008c40660462\n");
+    host.link("sys/bus/mdev/devices/slice", &format!("{gpu}/slice"));
+    host.pci("b0", "0x030200", 2);
+
+    let sysfs = Sysfs::new(host.0.path());
+    assert_eq!(sysfs.iommu_address_bits(DeviceBus::Pci, "a0"), Some(39));
+    assert_eq!(sysfs.iommu_address_bits(DeviceBus::Mdev, "slice"), Some(39));
+    assert_eq!(sysfs.iommu_address_bits(DeviceBus::Pci, "b0"), None);
+}
+
+#[test]
 fn devices_that_the_host_depends_on_are_unavailable() {
     let host = Host::new();
     host.pci("a0", "0x060400", 1);

@@ -20,6 +20,8 @@ pub(crate) struct ClaimedDevice {
     pub device: AssignedDevice,
     /// The VFIO group or the USB device in `/dev`.
     pub node: PathBuf,
+    /// The width of the guest addresses that its IOMMU can map, if that is known.
+    pub iommu_bits: Option<u32>,
 }
 
 impl ClaimedDevice {

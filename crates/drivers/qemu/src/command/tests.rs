@@ -340,3 +340,16 @@ fn a_visible_workaround_is_added_only_at_a_cold_start() {
     platform.disabled_features.push(SATA_TRIM.to_owned());
     assert!(is_disabled(&Machine { platform: Some(platform), ..incoming }, SATA_TRIM, false));
 }
+
+#[test]
+fn the_address_bits_of_a_guest_with_a_host_device_fit_its_iommu() {
+    let device =
+        serde_json::json!({"class": "gpu", "bus": "pci", "address": "0000:01:00.0", "id": ""});
+    let small = Machine { devices: vec![serde_json::from_value(device).unwrap()], ..machine() };
+    let bits = |machine, iommu_bits| address_bits::choose(machine, Accelerator::Tcg, iommu_bits);
+    assert_eq!(bits(&small, None).unwrap(), Some(46));
+    assert_eq!(bits(&small, Some(39)).unwrap(), Some(39));
+
+    let large = Machine { memory: Bytes::gib(2048), ..small.clone() };
+    assert!(bits(&large, Some(39)).unwrap_err().message.contains("supports 39"));
+}
