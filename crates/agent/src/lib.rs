@@ -70,6 +70,7 @@ impl Agent {
         node.spawn(cluster::host_command::run(node.clone()));
         node.spawn(cluster::stop_guests::watch_hold(node.clone()));
         node.spawn_on_this_runtime(cluster::lease::run(node.clone()));
+        node.spawn_on_this_runtime(cluster::lease_pause::run(node.clone()));
         node.spawn_on_this_runtime(cluster::frozen_guests::run(node.clone()));
         node.spawn(monitoring::metrics::run(node.clone()));
         node.spawn(storage::replica::run(node.clone()));

@@ -22,6 +22,7 @@ use crate::actors::Actors;
 use crate::cluster::baseline::BaselineCache;
 use crate::cluster::frozen_guests::FrozenGuests;
 use crate::cluster::lease::LeaseStates;
+use crate::cluster::lease_pause::LeasePauses;
 use crate::compute::drivers::Drivers;
 use crate::compute::migration_transport::Transfers;
 use crate::compute::vm_log::VmLogs;
@@ -76,6 +77,7 @@ pub(crate) struct Node {
     pub baseline: BaselineCache,
     pub leases: LeaseStates,
     pub frozen_guests: FrozenGuests,
+    pub lease_pauses: LeasePauses,
     pub transfers: Arc<Transfers>,
     pub starts: Semaphore,
     pub file_readers: crate::backup::files::ReaderLimit,
@@ -119,6 +121,7 @@ impl Node {
             baseline: BaselineCache::default(),
             leases,
             frozen_guests: FrozenGuests::default(),
+            lease_pauses: LeasePauses::default(),
             remote_progress: RemoteProgress::default(),
             transfers: Arc::default(),
             starts: Semaphore::new(STARTS),

@@ -37,6 +37,7 @@ use super::{bridges, cpu, initial_runtime, io_recovery, lease, platform, tuning,
 use crate::actors::ActorSlot;
 use crate::assignments;
 use crate::cluster::lease::LeaseState;
+use crate::cluster::lease_pause;
 use crate::cluster::rejoin;
 use crate::cluster::stop_guests;
 use crate::compute::affinity::guest_node_count;
@@ -215,6 +216,16 @@ impl Actor {
         // A frozen process answers nothing. Its thaw or its end wakes this actor.
         if node.frozen_guests.contains(vm.meta.uid) {
             return Ok(Next::Wait(None));
+        }
+
+        // A guest that was paused for its freeze may be resumed once more, though not just before
+        // that freeze. Afterwards, the resume waits for a new lease.
+        if node.lease_pauses.contains(vm.meta.uid) {
+            if lease_pause::is_lease_ending(&node) {
+                return Ok(Next::Wait(Some(lease_pause::POLL_INTERVAL)));
+            }
+            node.lease_pauses.remove(vm.meta.uid);
+            self.local_state.pause_or_resume_generation = None;
         }
 
         // Read this before observing the guest, so that a transfer that completes in between is not
