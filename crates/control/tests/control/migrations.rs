@@ -399,3 +399,53 @@ fn failed_post_copy_restarts_the_guest_in_a_new_epoch() {
         check_counters(&world);
     }
 }
+
+fn install_qemu(world: &mut World, node: &str, version: &str) {
+    let mut report = world.get::<novacron_model::Node>(node).status.report.unwrap();
+    let driver = &mut report.hypervisors[0];
+    "qemu".clone_into(&mut driver.driver);
+    version.clone_into(&mut driver.version);
+    driver.machine_types = vec!["pc-q35-10.0".to_owned()];
+    world.report(&world.key::<novacron_model::Node>(node), "report", &report);
+}
+
+/// A guest with a SATA disk on n1, whose QEMU has this version. That of n2 hangs on TRIM.
+fn trimming_guest(version: &str) -> World {
+    let mut world = World::new(&[("n1", 8, 33), ("n2", 8, 17)]);
+    for node in ["n1", "n2"] {
+        super::storage_migration::report_pool(&mut world, "default", node, Bytes::gib(100));
+    }
+
+    let disk = json!({"name": "root", "size": "1GiB"});
+    world
+        .create::<Vm>("web", json!({"run": "running", "preset": "windows", "disks": [disk]}))
+        .unwrap();
+    world.run();
+    install_qemu(&mut world, "n1", version);
+    install_qemu(&mut world, "n2", "10.0.2");
+    world
+}
+
+#[test]
+fn a_guest_that_trims_moves_to_a_qemu_that_hangs_on_it_only_on_request() {
+    let mut world = trimming_guest("10.0.13");
+    for body in [MigrateRequest::default(), to("n2")] {
+        let refused = error_text(migrate(&mut world, &body));
+        assert!(refused.contains("sata-trim-deadlock"), "{refused}");
+    }
+    migrate(&mut world, &MigrateRequest { allow_qemu_defects: true, ..to("n2") }).unwrap();
+}
+
+#[test]
+fn a_guest_that_is_exposed_already_or_cannot_trim_moves_to_any_qemu() {
+    migrate(&mut trimming_guest("10.0.2"), &to("n2")).unwrap();
+
+    let mut world = trimming_guest("10.0.13");
+    let mut runtime = world.get::<Vm>("web").status.runtime.unwrap();
+    let platform = json!({
+        "machine_type": "pc-q35-10.0", "pvpanic_pci": true, "disabled_features": ["sata_trim"],
+    });
+    runtime.hardware.as_mut().unwrap().platform = serde_json::from_value(platform).unwrap();
+    world.report(&world.key::<Vm>("web"), "runtime", &runtime);
+    migrate(&mut world, &to("n2")).unwrap();
+}

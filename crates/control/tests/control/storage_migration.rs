@@ -30,7 +30,7 @@ fn world() -> World {
     world
 }
 
-fn report_pool(world: &mut World, pool: &str, node: &str, free: Bytes) {
+pub fn report_pool(world: &mut World, pool: &str, node: &str, free: Bytes) {
     let usage = PoolUsage { total: Bytes::gib(200), free, ..PoolUsage::default() };
     let report = PoolNode { node: Name::new(node).unwrap(), usage };
     world.report(&world.key::<Pool>(pool), &format!("nodes/{node}"), &report);

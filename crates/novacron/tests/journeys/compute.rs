@@ -17,6 +17,7 @@ pub mod presets;
 pub mod profiles;
 mod project_move;
 pub mod qemu_crash;
+mod qemu_defects;
 pub mod rename;
 mod secure_boot;
 mod suspend;

@@ -8,12 +8,12 @@ mod hosts;
 use crate::support::daemon::{Daemon, run_on_host};
 
 /// Runs a command line whose arguments have no spaces.
-fn run(daemon: &Daemon, line: &str) -> String {
+pub fn run(daemon: &Daemon, line: &str) -> String {
     daemon.run(&line.split(' ').collect::<Vec<_>>())
 }
 
 /// The file of a qcow2 volume in the default pool.
-fn volume_file(daemon: &Daemon, volume: &str) -> String {
+pub fn volume_file(daemon: &Daemon, volume: &str) -> String {
     let volume = daemon.json(&["volume", "show", volume]);
     let uid = volume["meta"]["uid"].as_str().unwrap();
     format!("{}/pools/default/volumes/{uid}.qcow2", daemon.data().display())
@@ -29,7 +29,7 @@ fn daemon_with_repository() -> (Daemon, tempfile::TempDir) {
     add_repository(Daemon::start())
 }
 
-fn add_repository(daemon: Daemon) -> (Daemon, tempfile::TempDir) {
+pub fn add_repository(daemon: Daemon) -> (Daemon, tempfile::TempDir) {
     let vault = tempfile::tempdir().unwrap();
     daemon.import_micro();
     crate::backup::fixture::create_repository(&daemon, vault.path());

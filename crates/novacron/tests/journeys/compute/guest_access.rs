@@ -3,7 +3,7 @@
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use crate::cluster::membership::{server, token};
 use crate::support::daemon::{Daemon, eventually, is_running, pid_of};
@@ -100,6 +100,37 @@ fn the_clock_is_set_after_each_thaw() {
         a.up();
         eventually("the thaw", || is_running(pid));
         wait_for_correct_clock(&a);
+    }
+}
+
+#[test]
+fn a_guest_is_paused_through_qemu_before_its_freeze() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut a = server(dir.path(), "a", &[]);
+    a.up();
+    a.import_micro();
+    a.run(&["launch", "micro", "web", "--cpus", "1", "--memory", "256MiB", "--ha", "restart"]);
+    a.run(&["cluster", "set", "--ha-timeout", "5s"]);
+    let mut others = ["b", "c"].map(|name| server(dir.path(), name, &["--join", &token(&a, &[])]));
+    others.iter_mut().for_each(Daemon::up);
+    a.until(&["cluster", "status"], "three voters", |status| status["voters"] == 3);
+    let pid = pid_of(&a.vm_until("web", "a lease", |vm| vm["status"]["runtime"]["leased"] == true));
+
+    // The guest's clocks stand still while QEMU has paused it, but not while it is only frozen.
+    let uptime = || a.sh("web", "cut -d. -f1 /proc/uptime").trim().parse::<u64>().unwrap();
+    for _ in 0..2 {
+        let (uptime_before, started) = (uptime(), Instant::now());
+        others.iter_mut().for_each(Daemon::kill);
+        eventually("the freeze", || !is_running(pid));
+        std::thread::sleep(Duration::from_secs(5));
+
+        // With only one of the others, this node's vote is needed, so its VM cannot fail over.
+        others[0].up();
+        eventually("the thaw", || is_running(pid));
+        let guest_seconds = uptime() - uptime_before;
+        assert!(guest_seconds + 3 < started.elapsed().as_secs(), "{guest_seconds}");
+        assert_eq!(pid_of(&a.vm("web")), pid);
+        others[1].up();
     }
 }
 

@@ -89,7 +89,8 @@ fn the_options_of_a_profile_take_effect_or_say_why_not() {
     let disks = qmp.call("query-block", &json!({}));
     let devices = disks.as_array().unwrap().iter().filter_map(|disk| disk["qdev"].as_str());
     let threads: Vec<Value> = devices.map(|device| qmp.property(device, "iothread")).collect();
-    assert_eq!(threads, ["/objects/io0", "/objects/io1"]);
+    let has_threads = reason(&vm, "io_threads").is_null();
+    assert_eq!(threads, if has_threads { ["/objects/io0", "/objects/io1"] } else { [""; 2] });
     // QEMU creates the ring for the first aligned request.
     qmp.monitor("qemu-io disk0 \"read 0 4096\"");
     let has_ring = descriptors(pid).iter().any(|(path, _)| path.ends_with("anon_inode:[io_uring]"));

@@ -34,25 +34,6 @@ fn a_full_terabyte_works_with_qemu_7_2() {
     snapshot_and_back_up_a_full_terabyte(&["--config", &old_qemu_settings(dir.path())]);
 }
 
-#[test]
-fn a_backup_is_refused_if_it_could_crash_qemu_7_2() {
-    let dir = tempfile::tempdir().unwrap();
-    let settings = old_qemu_settings(dir.path());
-    let (daemon, _vault) = add_repository(Daemon::start_with(&["--config", &settings]));
-
-    // Earlier releases started guests with an I/O thread.
-    let wrapper = dir.path().join("qemu");
-    let script = std::fs::read_to_string(&wrapper).unwrap();
-    std::fs::write(&wrapper, format!("{} -object iothread,id=io0", script.trim_end())).unwrap();
-    run(&daemon, "launch micro web --cpus 1 --memory 256MiB --disk 1GiB");
-    let refused = daemon.cli(&["backup", "create", "web"]);
-    assert!(String::from_utf8_lossy(&refused.stderr).contains("restart the VM"), "{refused:?}");
-
-    std::fs::write(&wrapper, script).unwrap();
-    run(&daemon, "restart web --timeout 0s --force --yes");
-    back_up(&daemon, "after");
-}
-
 fn snapshot_and_back_up_a_full_terabyte(server_args: &[&str]) {
     let (daemon, _vault) = add_repository(Daemon::start_with(server_args));
     run(&daemon, "volume create data --size 1TiB");
