@@ -16,8 +16,6 @@ use crate::guest::{self, Guest};
 
 const ROUNDS: usize = 9;
 const SIZE: &str = "10G";
-/// The driver's block node names for the guest's disks.
-const DISKS: [&str; 2] = ["disk0", "disk1"];
 /// Debian boots slowly on an emulated CPU.
 const BOOT: Duration = Duration::from_mins(10);
 const BEAT: &str = "n=0; while :; do dd if=/dev/zero of=/root/beat bs=512 count=1 conv=notrunc,fsync; \
@@ -35,8 +33,9 @@ pub fn measure(report: &mut Report) -> Result<()> {
         daemon.cli(&["snapshot", "delete", "web", &name, "--yes"])?;
         daemon.down()?;
         let mut qmp = Qmp::connect(&run.join("qmp.sock"))?;
-        baseline.push(longest_gap(&live, || take_snapshot(&mut qmp))?.0);
-        delete(&mut qmp)?;
+        let disks = disk_nodes(&mut qmp)?;
+        baseline.push(longest_gap(&live, || take_snapshot(&mut qmp, &disks))?.0);
+        delete(&mut qmp, &disks)?;
         drop(qmp);
         daemon.up()?;
         let nothing = || {
@@ -85,17 +84,25 @@ fn boot(daemon: &Daemon, image: &Path) -> Result<PathBuf> {
     Ok(daemon.data().join("run").join(uid("vms/web")?))
 }
 
+/// The top block nodes of the guest's disks, which depend on the driver's workarounds.
+fn disk_nodes(qmp: &mut Qmp) -> Result<Vec<String>> {
+    let devices = qmp.call("query-block", &json!({}))?;
+    let devices = devices.as_array().context("no block devices")?;
+    let nodes = devices.iter().filter_map(|device| device["inserted"]["node-name"].as_str());
+    Ok(nodes.filter(|node| node.starts_with("disk")).map(str::to_owned).collect())
+}
+
 /// Snapshots both disks atomically.
-fn take_snapshot(qmp: &mut Qmp) -> Result<()> {
-    let actions = DISKS.map(|disk| {
+fn take_snapshot(qmp: &mut Qmp, disks: &[String]) -> Result<()> {
+    let actions = disks.iter().map(|disk| {
         let data = json!({"device": disk, "name": "bench"});
         json!({"type": "blockdev-snapshot-internal-sync", "data": data})
     });
-    qmp.call("transaction", &json!({"actions": actions})).map(drop)
+    qmp.call("transaction", &json!({"actions": actions.collect::<Vec<_>>()})).map(drop)
 }
 
-fn delete(qmp: &mut Qmp) -> Result<()> {
-    for disk in DISKS {
+fn delete(qmp: &mut Qmp, disks: &[String]) -> Result<()> {
+    for disk in disks {
         let arguments = json!({"device": disk, "name": "bench"});
         qmp.call("blockdev-snapshot-delete-internal-sync", &arguments)?;
     }
