@@ -10889,7 +10889,7 @@ export interface components {
             cpu?: components["schemas"]["Cpu"] | null;
             /** @description The name of the driver, such as `qemu` or `docker`. */
             driver: string;
-            /** @description Features unavailable because host software is missing: `uefi`, `uefi_secure`, `tpm`, `pvpanic_pci`, `zstd`, `post_copy_preempt`. */
+            /** @description Features unavailable because host software is missing: `uefi`, `uefi_secure`, `tpm`, `pvpanic_pci`, `zstd`, `post_copy_preempt`, `live_backup`. */
             lacks?: string[];
             /** @description The versioned machine types that guests can have, newest first. */
             machine_types?: string[];
@@ -12385,6 +12385,8 @@ export interface components {
         MetricResultType: "scalar" | "vector" | "matrix" | "string";
         /** @description Body of `migrate`. */
         MigrateRequest: {
+            /** @description Allows a target whose QEMU has a known defect that the guest has no workaround for. */
+            allow_qemu_defects?: boolean;
             /** @description Bandwidth limit for the memory transfer, in bytes per second. Unlimited by default. */
             bandwidth?: components["schemas"]["BytesInput"] | null;
             /** @description The migration is rolled back if it takes longer. Defaults to ten minutes, and is longer for a large VM and for storage migration. */
@@ -13360,6 +13362,8 @@ export interface components {
              * @description The physical address bits of the guest's CPU, if it needs other than QEMU's default.
              */
             address_bits?: number | null;
+            /** @description Features of its devices that the guest is not offered: `sata_trim`, `udp_offloads`. Empty before cluster version 7. */
+            disabled_features?: string[];
             /** @description The versioned machine type, such as `pc-q35-7.2`. */
             machine_type: string;
             /** @description The MTU that each NIC has announced to the guest; 1500 if it announces none. Empty until it has been read from the guest's process, and before cluster version 5. */
@@ -15357,6 +15361,8 @@ export interface components {
             pid?: number | null;
             /** @description A disk that is being hot-plugged; the guest may already have it. */
             plugging?: components["schemas"]["Disk"] | null;
+            /** @description The names of the known defects of QEMU whose workaround the running guest lacks. Empty before cluster version 7. */
+            qemu_defects?: string[];
             /** @description Explains the state, if needed. */
             reason?: string | null;
             /** @description Hardware changes that could not be applied live; they take effect at the next start. */
@@ -18678,6 +18684,8 @@ export interface components {
             error?: components["schemas"]["Error"] | null;
             /** @description Why the last resize failed. */
             grow_error?: components["schemas"]["Error"] | null;
+            /** @description Whether the disk has had subclusters, with which QEMU may have lost writes. Absent if it was not checked: for clusters of 64 KiB, which never have any, and before cluster version 7. */
+            had_subclusters?: boolean | null;
             /** @description Why the I/O limits could not be applied to the running guest. */
             limit_error?: components["schemas"]["Error"] | null;
             /** @description The largest file that the pool's file system allows, if the full volume would exceed it. */
@@ -18950,7 +18958,7 @@ export interface components {
             state?: components["schemas"]["VolumeState"];
             /** @description Derived: the last comparison of those copies. */
             verification?: components["schemas"]["ReplicaVerification"] | null;
-            /** @description Derived: problems that the volume will cause as it fills. */
+            /** @description Derived: problems that the volume will cause as it fills, and doubts about its data. */
             warnings?: string[];
         };
         /** @description A node's end of the encrypted overlay. */
