@@ -40,6 +40,9 @@ options:
   bandwidth:
     description: The limit for the memory transfer per second, such as V(100MiB).
     type: str
+  allow_qemu_defects:
+    description: Allows a node whose QEMU has a defect that the guest has no workaround for.
+    type: bool
 """
 
 EXAMPLES = """
@@ -61,6 +64,7 @@ FIELDS: Json = {
     "mode": {"type": "str", "choices": ["auto", "pre_copy", "post_copy"]},
     "max_downtime_ms": {"type": "int"},
     "bandwidth": {"type": "str"},
+    "allow_qemu_defects": {"type": "bool"},
 }
 OPTIONS = {"name": {"type": "str", "required": True}, "node": {"type": "str"}, **FIELDS}
 
