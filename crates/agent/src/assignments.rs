@@ -13,7 +13,7 @@ use novacron_model::{
     Image, Kind, KindId, Member, Node as NodeKind, Object, Result, Snapshot as VmSnapshot, Vm,
     Volume, key,
 };
-use novacron_store::{Change, Key, Record, Selection, Snapshot, Watch, object};
+use novacron_store::{Change, Key, Record, Selection, Snapshot, Watch, object, version};
 use tokio::time::sleep;
 
 use crate::actors::ActorSlot;
@@ -34,6 +34,7 @@ struct Watches {
     images: Watch,
     members: Watch,
     own_node: Watch,
+    cluster_version: Watch,
 }
 
 impl Watches {
@@ -45,6 +46,7 @@ impl Watches {
             images: watch(select_all::<Image>()),
             members: watch(select_all::<Member>()),
             own_node: watch(Selection::Prefix(key::object::<NodeKind>(None, node.name()))),
+            cluster_version: watch(Selection::Prefix(version::ACTIVE.to_owned())),
         }
     }
 }
@@ -103,6 +105,8 @@ async fn watch_assignments(node: &Arc<Node>, watches: &mut Watches) -> Option<()
             // After a recovery from quorum loss, no VM starts until the absent members have
             // rejoined, been fenced or been removed. A member's change may thus unblock any VM.
             changed = watches.members.next() => return changed.map(drop),
+            // A new cluster version can store more about idle objects.
+            changed = watches.cluster_version.next() => return changed.map(drop),
             changed = watches.own_node.next() => {
                 // The cluster may have fenced this node and continued without it. The caller
                 // rejoins before it relists. A watch that has fallen behind may have missed the

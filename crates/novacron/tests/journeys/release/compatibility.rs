@@ -252,6 +252,24 @@ fn a_released_volume_with_subclusters_keeps_its_data_and_its_snapshot() {
 }
 
 #[test]
+fn a_released_volume_with_subclusters_is_a_problem_until_its_data_is_confirmed() {
+    let node = Node::with_data_of(V0_4);
+    let daemon = &node.daemon;
+    daemon.run(&["volume", "create", "plain", "--size", "1TiB"]);
+    daemon.run(&["cluster", "activate"]);
+    for (volume, expected) in [("subclusters", true), ("plain", false)] {
+        daemon.until(&["volume", "show", volume], "the check of its header", |volume| {
+            volume["status"]["data"]["had_subclusters"] == expected
+        });
+    }
+
+    let doubts = || daemon.run(&["status"]).matches("needs a check").count();
+    assert_eq!(doubts(), 1);
+    daemon.run(&["volume", "set", "subclusters", "--label", "novacron/data-checked=true"]);
+    assert_eq!(doubts(), 0);
+}
+
+#[test]
 fn a_released_backup_of_a_volume_with_subclusters_is_restored() {
     let dir = tempfile::tempdir().unwrap();
     let daemon = start_with_repository_of(V0_4, dir.path());
