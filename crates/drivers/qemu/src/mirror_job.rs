@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use novacron_base::task::spawn;
 use novacron_model::compute::qemu_defect::{MIRROR_LOST_WRITE, MIRROR_ZERO_CRASH};
-use novacron_model::{Error, Result};
+use novacron_model::{Code, Error, Result};
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
@@ -60,25 +60,47 @@ impl Guest {
         // Nothing else may resume the guest, or report this pause as its state.
         let _lock = self.run_state_lock.lock().await;
         let was_running = self.query_run_state().await? == "running";
+
+        // A `stop` that has timed out may still take effect, so the guest is resumed after it too.
+        let mut stopped = Ok(());
         if was_running {
-            self.call("stop", Value::Null).await?;
+            stopped = self.call("stop", Value::Null).await.map(drop);
+        }
+        if stopped.is_ok() {
+            // The caller may be gone.
+            let _ = paused.send(());
+            let _ = started.await;
         }
 
-        // The caller may be gone.
-        let _ = paused.send(());
-        let _ = started.await;
-
-        let is_complete = self.await_scans().await?;
-        if was_running {
-            self.call("cont", Value::Null).await?;
-        }
-
+        let is_complete = self.end_pause(was_running).await?;
+        stopped?;
         if !is_complete {
             let seconds = SCAN_TIMEOUT.as_secs();
             let message = format!("the copy did not begin within a pause of {seconds} s");
             return Err(Error::unavailable(message).hint("stop the VM first, or update QEMU"));
         }
         Ok(())
+    }
+
+    /// Waits for the scans, and resumes a guest that `was_running`. Nothing else would, so this
+    /// outlasts a QEMU that does not respond for a while, such as a frozen one.
+    async fn end_pause(&self, was_running: bool) -> Result<bool> {
+        loop {
+            match self.resume_after_scans(was_running).await {
+                Err(error) if error.code == Code::Timeout => {
+                    tracing::warn!(uid = %self.handle.uid, %error, "cannot end a pause yet");
+                }
+                result => return result,
+            }
+        }
+    }
+
+    async fn resume_after_scans(&self, was_running: bool) -> Result<bool> {
+        let is_complete = self.await_scans().await?;
+        if was_running && self.query_run_state().await? == "paused" {
+            self.call("cont", Value::Null).await?;
+        }
+        Ok(is_complete)
     }
 
     /// Returns when the guest's writes can no longer be lost by a scan. Returns `false` if a job had
@@ -95,7 +117,11 @@ impl Guest {
 
             if Instant::now() > deadline {
                 for job in scanning {
-                    self.call("job-cancel", json!({"id": job["id"]})).await?;
+                    match self.call("job-cancel", json!({"id": job["id"]})).await {
+                        Err(error) if error.code == Code::Timeout => return Err(error),
+                        // QEMU refuses only if the job has just ended.
+                        _ => {}
+                    }
                 }
                 return Ok(false);
             }
