@@ -71,7 +71,13 @@ impl DiskMoves for QemuHypervisor {
     }
 
     async fn mirror_status(&self, handle: &Handle, id: Uuid) -> Result<Option<MirrorStatus>> {
-        let Some(job) = self.guest(handle)?.move_job(id).await? else { return Ok(None) };
+        let guest = self.guest(handle)?;
+        let Some(job) = guest.move_job(id).await? else { return Ok(None) };
+        if guest.has_unsafe_jobs().await? {
+            let message = "an earlier release has started the copy, which may lack some writes";
+            let error = Error::unavailable(message).hint("move the volume again");
+            return Ok(Some(MirrorStatus::Failed(error)));
+        }
         if let Some(error) = job_error(&job) {
             return Ok(Some(MirrorStatus::Failed(error)));
         }

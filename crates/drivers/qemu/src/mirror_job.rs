@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::guest::Guest;
 use crate::qmp::items;
+use crate::run_dir::Marker;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// A job that scans for longer is cancelled, so that its guest can continue.
@@ -27,6 +28,7 @@ impl Guest {
     /// `blockdev-mirror`.
     pub(super) async fn start_job(self: &Arc<Self>, node: &str, mut job: Value) -> Result<()> {
         job["device"] = json!(self.top_node(node).await?);
+        self.run.mark(Marker::SafeMirrors)?;
 
         // All of a raw disk counts as allocated, so no write can get behind its scan.
         let nodes = self.block_nodes().await?;
@@ -127,6 +129,13 @@ impl Guest {
             }
             sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// Whether the guest's mirror jobs may have lost writes, because an earlier release has started
+    /// them without the pause.
+    pub(super) async fn has_unsafe_jobs(&self) -> Result<bool> {
+        Ok(!self.run.is_marked(Marker::SafeMirrors)?
+            && MIRROR_LOST_WRITE.affects(&self.qemu_version().await?))
     }
 
     /// Makes the guest's writes wait for the target of a job, if this QEMU can do that safely.

@@ -49,10 +49,13 @@ pub(super) enum Marker {
     PostCopySource,
     /// The guest is the target of a post-copy that has not yet been seen to complete.
     Partial,
+    /// The guest's mirror jobs were started by a release that keeps them from losing writes.
+    SafeMirrors,
 }
 
 impl Marker {
-    const ALL: [Self; 4] = [Self::Frozen, Self::DisksChanged, Self::PostCopySource, Self::Partial];
+    const ALL: [Self; 5] =
+        [Self::Frozen, Self::DisksChanged, Self::PostCopySource, Self::Partial, Self::SafeMirrors];
 
     fn name(self) -> &'static str {
         match self {
@@ -60,6 +63,7 @@ impl Marker {
             Self::DisksChanged => "rebuilt",
             Self::PostCopySource => "serving",
             Self::Partial => "partial",
+            Self::SafeMirrors => "safe-mirrors",
         }
     }
 }
