@@ -45,6 +45,11 @@ pub trait DiskMoves: Send + Sync {
     /// Whether the guest has this disk open.
     async fn has_disk(&self, handle: &Handle, disk: &DiskSource) -> Result<bool>;
 
+    /// Fails if a mirror would endanger the guest. Call it before preparing a target.
+    async fn check_can_mirror(&self, _handle: &Handle, _is_target_rbd: bool) -> Result<()> {
+        Ok(())
+    }
+
     /// Starts to mirror a live disk, without its backing image. A target that does not have that
     /// image must already hold a copy of it.
     async fn start_mirror(&self, handle: &Handle, plan: &DiskMove) -> Result<()>;

@@ -66,6 +66,14 @@ impl DiskMoves for QemuHypervisor {
         Ok(self.guest(handle)?.node_at(disk).await?.is_some())
     }
 
+    async fn check_can_mirror(&self, handle: &Handle, is_target_rbd: bool) -> Result<()> {
+        let guest = self.guest(handle)?;
+        if is_target_rbd {
+            guest.check_can_open_rbd().await?;
+        }
+        guest.refuse_if_exposed(&[&IO_THREAD_RBD_CRASH, &SATA_TRIM_DEADLOCK]).await
+    }
+
     async fn start_mirror(&self, handle: &Handle, plan: &DiskMove) -> Result<()> {
         self.guest(handle)?.start_move(plan).await
     }
@@ -188,7 +196,6 @@ impl Guest {
     async fn start_move(self: &Arc<Self>, plan: &DiskMove) -> Result<()> {
         let missing = || Error::conflict(format!("the guest has no disk {}", plan.from.source));
         let node = self.node_at(&plan.from.source).await?.ok_or_else(missing)?;
-        self.refuse_if_exposed(&[&IO_THREAD_RBD_CRASH, &SATA_TRIM_DEADLOCK]).await?;
         let target = self.open_move_target(&node, plan).await?;
 
         // The target shows the backing image already, so only the top layer is copied. The job must

@@ -54,7 +54,7 @@ impl Guest {
     pub(super) async fn refuse_if_exposed(&self, defects: &[&QemuDefect]) -> Result<()> {
         for defect in self.exposures().await? {
             // Many guests never trim, and should keep their backups until their next start.
-            let is_dormant = *defect == SATA_TRIM_DEADLOCK && !self.has_trimmed().await?;
+            let is_dormant = *defect == SATA_TRIM_DEADLOCK && !self.may_have_trimmed().await?;
             if defects.contains(&defect) && !is_dormant {
                 return Err(refusal(defect));
             }
@@ -62,8 +62,13 @@ impl Guest {
         Ok(())
     }
 
-    /// Whether the guest has trimmed a SATA disk since this process started.
-    async fn has_trimmed(&self) -> Result<bool> {
+    /// Whether the guest may have trimmed a SATA disk since it started.
+    async fn may_have_trimmed(&self) -> Result<bool> {
+        // The counters do not include what the guest has done in an earlier process.
+        if self.has_argument("\0-incoming\0")? {
+            return Ok(true);
+        }
+
         let statistics = self.call("query-blockstats", Value::Null).await?;
         for device in items(&statistics).filter(|device| device["stats"]["unmap_operations"] != 0) {
             let kind = json!({"path": device["qdev"], "property": "type"});

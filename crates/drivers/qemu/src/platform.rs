@@ -44,7 +44,7 @@ impl Guest {
         Ok(self.has_argument(r#""driver":"ide-hd""#)? && !self.has_argument(NO_TRIM)?)
     }
 
-    fn has_argument(&self, text: &str) -> Result<bool> {
+    pub(super) fn has_argument(&self, text: &str) -> Result<bool> {
         self.process.mentions(text).map_err(|error| {
             Error::unavailable(format!("cannot read QEMU's command line: {error}"))
         })

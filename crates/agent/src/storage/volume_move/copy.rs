@@ -131,10 +131,15 @@ impl Mover<'_> {
             _ => None,
         };
 
+        let to_spec = object::expect::<PoolKind>(&state, None, moving.to.as_str())?.spec;
+        if let Some(handle) = live {
+            let is_target_rbd = to_spec.kind == novacron_model::storage::pool::PoolKind::Rbd;
+            self.driver()?.check_can_mirror(handle, is_target_rbd).await?;
+        }
+
         // The target needs the source's real size, which may exceed that in the spec. `grow`
         // returns it, and changes the source only if a resize is still pending.
         let size = grow(node, &state, volume, live, volume.spec.size).await?;
-        let to_spec = object::expect::<PoolKind>(&state, None, moving.to.as_str())?.spec;
         if live.is_none() {
             // Incremental backups need the disk's dirty bitmaps. For a raw disk, they exist only in
             // the guest's process, so an offline move to raw needs the user's consent to lose them.
