@@ -286,6 +286,10 @@ impl RestoreSource<'_> {
         let format = found.and_then(|pool| pool.spec.kind.required_format()).unwrap_or(format);
         let supports_cluster_size = cluster_size::is_supported(state, format);
 
+        // The original may have had subclusters, without which its large clusters waste space.
+        let largest = novacron_model::storage::cluster_size::recommended(disk.size);
+        let cluster_size = disk.cluster_size.map(|size| size.min(largest));
+
         // `None` follows the pool's or project's default. A raw volume cannot be encrypted, so an
         // unencrypted disk opts out of that default. An encrypted disk always asks for encryption,
         // so `new_volume` refuses to restore it as raw.
@@ -300,7 +304,7 @@ impl RestoreSource<'_> {
             image_disk: None,
             source: None,
             limits: disk.limits,
-            cluster_size: if supports_cluster_size { disk.cluster_size } else { None },
+            cluster_size: if supports_cluster_size { cluster_size } else { None },
             encrypted,
         })
     }

@@ -2,7 +2,7 @@
 
 use novacron_model::storage::cluster_size::{MIN, check, recommended};
 use novacron_model::storage::volume::{DiskFormat, VolumeSpec};
-use novacron_model::{Bytes, Error, Result};
+use novacron_model::{Bytes, Error, Object, Result, Volume};
 use novacron_store::Snapshot;
 use novacron_store::version::LARGE_VOLUMES;
 
@@ -10,6 +10,22 @@ use crate::cluster::member::version;
 
 pub(crate) fn is_supported(state: &Snapshot, format: DiskFormat) -> bool {
     format == DiskFormat::Qcow2 && version::is_active(state, LARGE_VOLUMES)
+}
+
+/// Whether a volume's clusters are larger than a new one's because they may have subclusters. In a
+/// copy, which has none, each small write would take a whole cluster of that size.
+pub(crate) fn depends_on_subclusters(volume: &Object<Volume>) -> bool {
+    let had_subclusters = volume.status.data.as_ref().and_then(|data| data.had_subclusters);
+    had_subclusters != Some(false)
+        && volume.spec.cluster_size.is_some_and(|size| size > recommended(volume.spec.size))
+}
+
+/// The cluster size of a copy that does not name one.
+pub(crate) fn of_copy(original: &Object<Volume>) -> Option<Bytes> {
+    if depends_on_subclusters(original) {
+        return Some(recommended(original.spec.size));
+    }
+    original.spec.cluster_size
 }
 
 /// The cluster size to store in `spec`: the requested one, or the default for its size.

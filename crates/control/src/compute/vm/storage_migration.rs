@@ -15,6 +15,7 @@ use crate::admission::{ProjectRef, require_unchanged};
 use crate::compute::scheduler::PlacementConstraints;
 use crate::conflict::{self, Operation};
 use crate::index::{self, row};
+use crate::storage::cluster_size;
 use crate::storage::storage_placement;
 
 /// Validates the pool that a migration request names for the VM's local disks. Without one there is
@@ -148,12 +149,17 @@ pub(super) fn disks_to_move(
             }
             _ => None,
         };
+
+        // A new disk would have the same large clusters without subclusters, so the file is sent
+        // ahead, as for snapshots.
+        let keeps_subclusters = is_mirrored && cluster_size::depends_on_subclusters(volume);
         disks.push(MigratingDisk {
             volume: Name::new(volume.name())?,
             uid: volume.meta.uid,
             pool: volume.spec.pool.clone(),
             image: image.map(|image| image.meta.uid),
-            snapshots: copies_snapshots && volume.spec.format == DiskFormat::Qcow2,
+            snapshots: keeps_subclusters
+                || (copies_snapshots && volume.spec.format == DiskFormat::Qcow2),
         });
     }
     Ok(disks)

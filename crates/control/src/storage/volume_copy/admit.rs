@@ -75,7 +75,7 @@ fn inherit_from_source(source: &Object<Volume>, spec: &mut VolumeSpec, path: &st
             format!("a copy must have the format of its source: {}", original.format.as_str());
         return Err(Error::invalid(format!("{path}.format"), message));
     }
-    spec.cluster_size = spec.cluster_size.or(original.cluster_size);
+    spec.cluster_size = spec.cluster_size.or(crate::storage::cluster_size::of_copy(source));
 
     let names_other_disk = spec.image_disk.is_some() && spec.image_disk != original.image_disk;
     let names_other_image = spec.image.is_some() && spec.image != original.image;

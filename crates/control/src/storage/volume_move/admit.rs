@@ -242,7 +242,8 @@ fn target_format(
     Ok(format)
 }
 
-/// A qcow2 volume keeps its cluster size unless the request names another.
+/// A qcow2 volume keeps its cluster size unless the request names another, or it loses the
+/// subclusters that this size was chosen for.
 fn target_cluster_size(
     state: &StateSnapshot,
     volume: &Object<Volume>,
@@ -251,7 +252,11 @@ fn target_cluster_size(
     snapshot: Option<&str>,
 ) -> Result<Option<Bytes>> {
     let current = volume.spec.qcow2_cluster_size();
-    if format == volume.spec.format && wanted.cluster_size.or(current) == current {
+    let is_same_format = format == volume.spec.format;
+    if is_same_format && wanted.cluster_size.is_none() && snapshot.is_none() {
+        return Ok(cluster_size::of_copy(volume));
+    }
+    if is_same_format && wanted.cluster_size.or(current) == current {
         return Ok(volume.spec.cluster_size);
     }
 

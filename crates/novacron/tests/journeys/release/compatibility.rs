@@ -247,6 +247,11 @@ fn a_released_volume_with_subclusters_keeps_its_data_and_its_snapshot() {
     daemon.run(&["stop", "subclusters", "--force", "--timeout", "1s"]);
     assert_same(&volume_content(daemon, "subclusters"), &subclusters_now(), "the volume");
 
+    // Without subclusters, a copy needs smaller clusters.
+    daemon.run(&["volume", "clone", "subclusters", "copy"]);
+    assert_eq!(daemon.json(&["volume", "show", "copy"])["spec"]["cluster_size"], 64 << 10);
+    assert_same(&volume_content(daemon, "copy"), &subclusters_now(), "the copy");
+
     daemon.run(&["snapshot", "restore", "subclusters", "before", "--yes"]);
     assert_same(&volume_content(daemon, "subclusters"), &subclusters_before(), "the snapshot");
 }
