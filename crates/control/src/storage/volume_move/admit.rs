@@ -72,11 +72,11 @@ pub(super) fn resolve(
         check_snapshots_move(volume, snapshot, is_file_copied, is_flattened)?;
     }
 
-    // In a live move, QEMU's mirror job writes the holes of a raw or flattened source as zeros. An
+    // In a live move, QEMU's mirror job writes the holes of a raw source as zeros. An
     // LVM thin pool allocates space for those, so it needs room for the volume's full size.
     let needs_full_size = to.spec.kind == PoolKind::Lvm
         && owner.is_some_and(|owner| !vm::is_stopped(&owner))
-        && (is_flattened || from_format == DiskFormat::Raw);
+        && from_format == DiskFormat::Raw;
     let used = volume.status.data.as_ref().map(|data| data.used).unwrap_or_default();
     check_space(&to, node, if needs_full_size { volume.spec.size } else { used })?;
 
