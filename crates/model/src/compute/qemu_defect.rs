@@ -19,7 +19,7 @@ pub struct QemuDefect {
     pub id: &'static str,
     /// What triggers it, and the result.
     pub description: &'static str,
-    /// What the driver does on an affected build, if anything avoids the defect.
+    /// What the driver does on an affected build, if anything.
     pub workaround: Option<&'static str>,
     /// QEMU's commits that fix it, by hash or by subject.
     pub source: &'static str,
@@ -134,8 +134,8 @@ pub const MIRROR_ZERO_CRASH: QemuDefect = QemuDefect {
     fixed_in: &[[10, 1, 5], [10, 2, 2], [11, 0, 0]],
 };
 
-/// The defaults of a rare defect that only an update of QEMU avoids.
-const UNAVOIDABLE: QemuDefect = QemuDefect {
+/// The defaults of a rare defect for which the driver has no workaround.
+const WITHOUT_WORKAROUND: QemuDefect = QemuDefect {
     id: "",
     description: "",
     workaround: None,
@@ -146,12 +146,13 @@ const UNAVOIDABLE: QemuDefect = QemuDefect {
     fixed_in: &[],
 };
 
-const REBOOT_DURING_JOB: QemuDefect = QemuDefect {
+/// Leaving out I/O threads would avoid it, but slow every guest for the sake of a rebooting one.
+pub const REBOOT_DURING_JOB: QemuDefect = QemuDefect {
     id: "reboot-during-move",
     description: "a guest with an I/O thread can crash if it reboots while its disk is being moved",
     source: "2667133c27",
     fixed_in: &[[10, 0, 14], [11, 1, 2], [11, 2, 0]],
-    ..UNAVOIDABLE
+    ..WITHOUT_WORKAROUND
 };
 
 const CDROM_READ_DEADLOCK: QemuDefect = QemuDefect {
@@ -159,15 +160,16 @@ const CDROM_READ_DEADLOCK: QemuDefect = QemuDefect {
     description: "a pause, snapshot or migration can hang a guest that reads a CD-ROM without DMA",
     source: "hw/ide/atapi: read the whole elementary transfer asynchronously",
     fixed_in: &[[10, 0, 13], [11, 1, 1], [11, 2, 0]],
-    ..UNAVOIDABLE
+    ..WITHOUT_WORKAROUND
 };
 
+/// Reporting the error would avoid it, but a guest must be paused while the SAN's paths are down.
 const SATA_READ_ERROR_CRASH: QemuDefect = QemuDefect {
     id: "sata-read-error-crash",
     description: "a failed read without DMA crashes a guest whose SATA disk is in a SAN pool",
     source: "59c1d31136",
     fixed_in: &[[10, 0, 10], [10, 2, 3], [11, 0, 0]],
-    ..UNAVOIDABLE
+    ..WITHOUT_WORKAROUND
 };
 
 const SATA_RESET_OVERWRITE: QemuDefect = QemuDefect {
@@ -175,7 +177,7 @@ const SATA_RESET_OVERWRITE: QemuDefect = QemuDefect {
     description: "a reset of a busy SATA disk can overwrite its first sector",
     source: "hw/ide: reset: cancel async DMA operation before resetting state",
     fixed_in: &[[7, 2, 7], [8, 2, 0]],
-    ..UNAVOIDABLE
+    ..WITHOUT_WORKAROUND
 };
 
 const SCSI_ABORT_DEADLOCK: QemuDefect = QemuDefect {
@@ -184,7 +186,7 @@ const SCSI_ABORT_DEADLOCK: QemuDefect = QemuDefect {
     source: "6910f04aa6",
     since: [10, 0, 0],
     fixed_in: &[[10, 0, 7], [10, 1, 3], [10, 2, 0]],
-    ..UNAVOIDABLE
+    ..WITHOUT_WORKAROUND
 };
 
 const BACKUP_OVERLAP_CRASH: QemuDefect = QemuDefect {
@@ -192,7 +194,23 @@ const BACKUP_OVERLAP_CRASH: QemuDefect = QemuDefect {
     description: "overlapping requests of a backup can crash the guest",
     source: "block/reqlist: allow adding overlapping requests",
     fixed_in: &[[7, 2, 15], [9, 2, 0]],
-    ..UNAVOIDABLE
+    ..WITHOUT_WORKAROUND
+};
+
+const NBD_STOP_CRASH: QemuDefect = QemuDefect {
+    id: "nbd-stop-crash",
+    description: "the end of a backup can crash the guest",
+    source: "CVE-2024-7409",
+    fixed_in: &[[7, 2, 14], [9, 1, 0]],
+    ..WITHOUT_WORKAROUND
+};
+
+const FLASH_MIGRATION: QemuDefect = QemuDefect {
+    id: "flash-migration",
+    description: "a migration can disturb a guest that is writing a UEFI variable",
+    source: "60d010f66f",
+    fixed_in: &[[10, 0, 13], [11, 1, 1], [11, 2, 0]],
+    ..WITHOUT_WORKAROUND
 };
 
 const NO_IO_THREADS: &str = "guests get no I/O threads";
@@ -213,6 +231,8 @@ pub const ALL: &[&QemuDefect] = &[
     &SATA_RESET_OVERWRITE,
     &SCSI_ABORT_DEADLOCK,
     &BACKUP_OVERLAP_CRASH,
+    &NBD_STOP_CRASH,
+    &FLASH_MIGRATION,
 ];
 
 /// `None` for an ID that only a later release knows.

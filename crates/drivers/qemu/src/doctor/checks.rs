@@ -45,12 +45,14 @@ pub fn qemu_defects(version_line: &str) -> Vec<Finding> {
     let check = "QEMU defects";
     let version = crate::start::version_in(version_line).unwrap_or_default();
 
+    let has_io_threads = !crate::workarounds::Workarounds::for_version(version).no_io_threads;
+
     let mut findings = Vec::new();
     let mut avoided = Vec::new();
     for defect in qemu_defect::ALL.iter().filter(|defect| defect.affects(version)) {
         if defect.workaround.is_some() {
             avoided.push(defect.id);
-        } else {
+        } else if has_io_threads || *defect != &qemu_defect::REBOOT_DURING_JOB {
             let todo =
                 format!("update QEMU; {} is fixed in {}", defect.id, defect.fixed_versions());
             findings.push(warn(check, defect.description, todo));
@@ -299,7 +301,7 @@ mod tests {
     fn the_defects_of_a_build_are_warnings() {
         let findings = qemu_defects("QEMU emulator version 10.0.10 (Debian 1:10.0.10+ds-1)");
         let avoided = "guests need workarounds for subcluster-zero-write, partial-zero-write";
-        assert_eq!((findings[0].sentence.as_str(), findings.len()), (avoided, 3));
+        assert_eq!((findings[0].sentence.as_str(), findings.len()), (avoided, 4));
         assert!(findings.iter().all(|finding| finding.verdict == Verdict::Warn));
 
         assert_eq!(qemu_defects("QEMU emulator version 11.1.4 (Debian 1:11.1.4+ds-1)"), []);
