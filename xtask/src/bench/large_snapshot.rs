@@ -23,6 +23,7 @@ const TRACE_SET: &str = "blocktraces";
 const TRACE: &str = "cloudphysics-2h.csv.zst";
 
 pub fn measure(report: &mut Report) -> Result<()> {
+    report.without_build();
     let directory = tempfile::tempdir()?;
     let mut pauses = CLUSTER_SIZES.map(|_| Vec::new());
     let mut first_writes = CLUSTER_SIZES.map(|_| Vec::new());

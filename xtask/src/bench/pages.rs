@@ -191,6 +191,9 @@ fn note_number<'a>(notes: &mut Vec<&'a str>, note: &'a str) -> usize {
 fn build_label(measured: &Provenance) -> String {
     let commit = match &measured.commit {
         Some(commit) => format!("`{commit}`"),
+        None if measured.profile == Profile::Unused => {
+            return profile_label(Profile::Unused).to_owned();
+        }
         None => "unknown commit".to_owned(),
     };
     format!("{}, {commit}", profile_label(measured.profile))
@@ -200,6 +203,7 @@ fn profile_label(profile: Profile) -> &'static str {
     match profile {
         Profile::Release => "release",
         Profile::Debug => "**debug**",
+        Profile::Unused => "none",
         Profile::Unknown => "unknown profile",
     }
 }

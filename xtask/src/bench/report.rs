@@ -20,6 +20,12 @@ impl Report {
         Self { benchmark, provenance, entries: Vec::new() }
     }
 
+    /// Records that the results do not depend on a build of ours.
+    pub fn without_build(&mut self) {
+        self.provenance.commit = None;
+        self.provenance.profile = super::results::Profile::Unused;
+    }
+
     /// Starts a result that was measured `runs` times.
     pub fn with_runs(&mut self, runs: usize) -> Recorder<'_> {
         Recorder { report: self, runs }

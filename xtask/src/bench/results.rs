@@ -62,6 +62,8 @@ pub struct Provenance {
 pub enum Profile {
     Release,
     Debug,
+    /// The benchmark runs no build of ours.
+    Unused,
     Unknown,
 }
 
