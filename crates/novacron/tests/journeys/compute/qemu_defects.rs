@@ -13,7 +13,7 @@ use crate::support::daemon::{Daemon, novacron, run_on_host};
 /// The problems about an object, as `severity: message`.
 fn problems(daemon: &Daemon, name: &str) -> Vec<String> {
     let response = daemon.graphql("{ problems { items { severity message } } }");
-    let items = response["data"]["problems"]["items"].as_array().unwrap();
+    let items = response["problems"]["items"].as_array().unwrap();
     let lines = items.iter().map(|item| format!("{}: {}", item["severity"], item["message"]));
     lines.filter(|line| line.contains(&format!("\\\"{name}\\\""))).collect()
 }
@@ -53,8 +53,8 @@ fn a_guest_without_the_workarounds_is_named_until_it_restarts() {
     assert!(problem.ends_with("; restart the VM\""), "{problem}");
 
     for (command, defect) in [
-        (["snapshot", "create", "web"], "subcluster-zero-write"),
-        (["backup", "create", "web"], "io-thread-backup-crash"),
+        (["snapshot", "create", "web", "refused"], "subcluster-zero-write"),
+        (["backup", "create", "web", "--name=refused"], "io-thread-backup-crash"),
     ] {
         let refused = daemon.cli(&command);
         let message = String::from_utf8_lossy(&refused.stderr);
