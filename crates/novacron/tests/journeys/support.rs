@@ -3,6 +3,7 @@
 pub mod bmc;
 pub mod boot_sector;
 pub mod cluster;
+mod conditions;
 pub mod daemon;
 pub mod debs;
 pub mod halting_tool;

@@ -3,7 +3,7 @@
 
 use std::fs;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use super::fixture::{back_up, rescan_reason};
 use super::s3::S3Server;
@@ -18,19 +18,12 @@ const LOAD: &str = "mkdir -p /srv/load; cd /srv/load; while :; do \
 const CHECK_LOAD: &str = "for file in sum-*; do \
     [ $file = sum-$(md5sum < $file | cut -c1-32) ] || exit 1; done";
 
-/// Polls slowly, to leave the CPU to the emulated guest.
-fn wait_until(daemon: &Daemon, script: &str) {
-    let deadline = Instant::now() + BOOT;
-    while !daemon.cli(&["exec", "web", "--", "sh", "-c", script]).status.success() {
-        assert!(Instant::now() < deadline, "`{script}` never succeeded\n{}", daemon.log());
-        std::thread::sleep(Duration::from_secs(2));
-    }
-}
-
 fn start_load(daemon: &Daemon) {
-    wait_until(daemon, "touch /run/load-started");
+    daemon.wait_for_agent(BOOT, "web");
+    daemon.sh("web", "touch /run/load-started");
     daemon.sh("web", &format!("({LOAD}) </dev/null >/dev/null 2>&1 &"));
-    wait_until(daemon, "find /srv/load -name 'sum-*' -newer /run/load-started | grep -q .");
+    let has_written = "find /srv/load -name 'sum-*' -newer /run/load-started | grep -q .";
+    daemon.wait_in_guest_within(BOOT, "web", has_written);
 }
 
 /// Reads the superblock's flag, which ext4 clears only while it is unmounted or frozen.
@@ -43,7 +36,7 @@ fn needs_recovery(daemon: &Daemon, device: &str) -> bool {
 fn assert_taken_frozen(daemon: &Daemon, backup: &str) {
     let device = "/dev/disk/by-id/virtio-backup-part1";
     daemon.run(&["backup", "attach", backup]);
-    wait_until(daemon, &format!("test -b {device}"));
+    daemon.wait_in_guest_within(BOOT, "web", &format!("test -b {device}"));
     assert!(needs_recovery(daemon, "/dev/disk/by-id/virtio-root-part1"));
     assert!(!needs_recovery(daemon, device), "the file system was not frozen");
     let mount = format!("mount -o ro,norecovery {device} /mnt");
@@ -75,7 +68,7 @@ fn a_new_cluster_restores_a_debian_guest_from_s3() {
     old.run(&["stop", "web", "--timeout", "180s"]);
     let started = Instant::now();
     old.run(&["start", "web"]);
-    wait_until(old, "true");
+    old.wait_for_agent(BOOT, "web");
     println!("the guest was up {:?} after a normal start", started.elapsed());
     start_load(old);
     back_up_changes(old, "rebooted");
@@ -94,7 +87,7 @@ fn a_new_cluster_restores_a_debian_guest_from_s3() {
     new.run(&["backup", "key", "import", &path("key"), "--repository", "vault"]);
     let started = Instant::now();
     new.run(&["backup", "restore", "migrated", "--instant"]);
-    wait_until(&new, "true");
+    new.wait_for_agent(BOOT, "web");
     println!("the guest was up {:?} after the instant restore began", started.elapsed());
     new.sh("web", &format!("cd /srv/load && {CHECK_LOAD}"));
     assert_taken_frozen(&new, "loaded");

@@ -8,9 +8,7 @@ use serde_json::Value;
 use crate::cluster::membership::{server, three_voters, token};
 use crate::cluster::partitions::leader;
 use crate::support::cluster::TestCluster;
-use crate::support::daemon::{
-    Daemon, TIMEOUT, alive, eventually, is_running, pid_of, processes, signal,
-};
+use crate::support::daemon::{Daemon, alive, eventually, is_running, pid_of, processes, signal};
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -54,10 +52,6 @@ pub fn wait_for_failover(observer: &Daemon, before: &Value) -> Value {
     after
 }
 
-fn wait_for_node_state(observer: &Daemon, node: &str, state: &str) {
-    observer.until(&["node", "show", node], state, |node| node["status"]["state"] == state);
-}
-
 #[test]
 fn a_vm_fails_over_from_a_frozen_node_and_from_a_powered_off_node() {
     let (_dir, nodes) = three_voters();
@@ -75,7 +69,7 @@ fn a_vm_fails_over_from_a_frozen_node_and_from_a_powered_off_node() {
     });
     signal(halted.pid(), Signal::CONT);
     signal(watchdog, Signal::CONT);
-    wait_for_node_state(&nodes[0], node_of(&web), "ready");
+    nodes[0].wait_for_node_state(node_of(&web), "ready");
     halted.vm_until("web", "the new process", |vm| {
         vm["status"]["runtime"]["pid"] == next["status"]["runtime"]["pid"]
     });
@@ -91,12 +85,12 @@ fn a_vm_fails_over_from_a_frozen_node_and_from_a_powered_off_node() {
     nodes[0].run(&["start", stranded, "--no-wait"]);
     nodes[0].fails_with(2, &["node", "fence", node_of(&next)]);
     nodes[0].run(&["node", "fence", node_of(&next), "--yes"]);
-    wait_for_node_state(&nodes[0], node_of(&next), "fenced");
+    nodes[0].wait_for_node_state(node_of(&next), "fenced");
     nodes[0].vm_until(stranded, "elsewhere", |vm| {
         vm["status"]["state"] == "running" && node_of(vm) != node_of(&next)
     });
     powered_off.up();
-    wait_for_node_state(&nodes[0], node_of(&next), "ready");
+    nodes[0].wait_for_node_state(node_of(&next), "ready");
     assert_eq!(pid_of(&nodes[0].vm("web")), pid_of(&again));
 }
 
@@ -107,16 +101,16 @@ fn a_planned_restart_longer_than_the_lease_kills_no_guest() {
     let web = launch(&nodes[0]);
     let mut restarted = remove_host_of(&mut nodes, &web);
     restarted.stop();
-    wait_for_node_state(&nodes[0], node_of(&web), "suspect");
+    nodes[0].wait_for_node_state(node_of(&web), "suspect");
     // Without the restart's grace period, the node would be marked lost after this time.
     let silent = std::time::Instant::now();
     eventually("the lease duration", || {
         nodes[0].json(&["vm", "show", "web"]);
         silent.elapsed() > DEFAULT_TIMEOUT
     });
-    wait_for_node_state(&nodes[0], node_of(&web), "suspect");
+    nodes[0].wait_for_node_state(node_of(&web), "suspect");
     restarted.up();
-    wait_for_node_state(&nodes[0], node_of(&web), "ready");
+    nodes[0].wait_for_node_state(node_of(&web), "ready");
     let after = restarted.vm_until("web", "adopted", |vm| vm["status"]["state"] == "running");
     assert!(alive(pid_of(&web)) && pid_of(&after) == pid_of(&web), "{after:#}");
 }
@@ -129,7 +123,8 @@ fn a_deposed_leader_does_not_renew_the_lease_of_a_worker_in_its_partition() {
     cluster.lab().add("w").unwrap();
     cluster.lab().start_with("w", &["--join".to_owned(), join_token]).unwrap();
     cluster.lab().ready("w").unwrap();
-    a.retry_until_success(TIMEOUT, &["node", "set", "w", "--zone", "far"]);
+    a.wait_for_node_state("w", "ready");
+    a.run(&["node", "set", "w", "--zone", "far"]);
     a.run(&[
         "vm",
         "create",
@@ -154,7 +149,7 @@ fn a_deposed_leader_does_not_renew_the_lease_of_a_worker_in_its_partition() {
     assert_ne!(node_of(&next), old);
     cluster.lab().heal().unwrap();
     for node in [old, "w"] {
-        wait_for_node_state(&majority, node, "ready");
+        majority.wait_for_node_state(node, "ready");
     }
     let uid = web["meta"]["uid"].as_str().unwrap();
     eventually("one guest", || processes(&["qemu-system", uid]).len() == 1);

@@ -164,7 +164,8 @@ fn a_shared_pool_is_one_directory_on_all_nodes() {
     cluster.mount("c", &["umount", mount_point]);
     cluster.lab().kill(&node).unwrap();
     let remaining = cluster.node("c");
-    remaining.retry_until_success(TIMEOUT, &["cluster", "remove", &node, "--yes", "--force"]);
+    remaining.wait_for_leader();
+    remaining.run(&["cluster", "remove", &node, "--yes", "--force"]);
     remaining.until(&["cluster", "status"], "the remaining voter leads", |status| {
         let leads = |member: &Value| member["leader"] == true && member["voter"] == true;
         status["voters"] == 1 && status["members"].as_array().unwrap().iter().any(leads)
@@ -207,10 +208,11 @@ fn a_cluster_is_recovered_from_one_surviving_node() {
     }
 
     cluster.lab().start(&on).unwrap();
-    node.retry_until_success(TIMEOUT, &["node", "fence", dead, "--yes"]);
+    node.wait_for_node_state(dead, "lost");
+    node.run(&["node", "fence", dead, "--yes"]);
     node.vm_until("late", "started", |vm| state_of(vm) == "running");
     node.run(&["cluster", "remove", dead, "--yes", "--force"]);
-    node.retry_until_success(TIMEOUT, &["exec", "web", "--", "true"]);
+    node.wait_for_agent(TIMEOUT, "web");
     assert!(alive(pid) && pid_of(&node.vm("web")) == pid, "the guest was restarted");
     let status = node.until(&["cluster", "status"], "one cluster", |status| {
         status["members"].as_array().unwrap().iter().all(|member| member["reachable"] == true)

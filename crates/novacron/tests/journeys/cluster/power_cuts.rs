@@ -65,10 +65,12 @@ fn start(daemon: &Daemon, name: &str, port: u16, extra_args: &str) {
 fn nova(daemon: &Daemon, name: &str, args: &str) -> String {
     let line =
         format!("{MOUNT_POINT}/nova {args} || {{ tail -n 20 {MOUNT_POINT}/log >&2; exit 1; }}");
-    daemon.retry_until_success(
-        5 * TIMEOUT,
-        &["exec", name, "--timeout", "60s", "--", "sh", "-c", &line],
-    )
+    daemon.run(&["exec", name, "--timeout", "60s", "--", "sh", "-c", &line])
+}
+
+/// Waits until the node serves requests, which it does once it has caught up with a leader.
+fn wait_for_api(daemon: &Daemon, name: &str) {
+    daemon.wait_in_guest_within(5 * TIMEOUT, name, &format!("{MOUNT_POINT}/nova project list"));
 }
 
 /// The projects whose creation was acknowledged to a node, read from its serial log.
@@ -89,10 +91,11 @@ fn acknowledged_writes_survive_a_power_cut() {
     }
     // Avoid nested guests: the first node uses a simulated host and the others are witnesses.
     start(&daemon, "a", ports[0], "--sim 1");
+    wait_for_api(&daemon, "a");
     for (name, port) in NODES.into_iter().zip(ports).skip(1) {
         let token = nova(&daemon, "a", "cluster token create --role witness");
         start(&daemon, name, port, &format!("--join {}", token.trim()));
-        nova(&daemon, name, "project list");
+        wait_for_api(&daemon, name);
     }
     eventually("three voters", || nova(&daemon, "a", "cluster status").contains("of 3 voters"));
 
@@ -120,6 +123,7 @@ fn acknowledged_writes_survive_a_power_cut() {
             start(&daemon, name, ports[index], if index == 0 { "--sim 1" } else { "" });
         }
         for name in NODES {
+            wait_for_api(&daemon, name);
             nova(&daemon, name, &format!("project create fresh-{round}-{name}"));
             let projects = nova(&daemon, name, "project list");
             let all = NODES.map(|name| acknowledged(&daemon, name)).concat();

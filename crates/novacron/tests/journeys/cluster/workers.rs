@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::cluster::membership::{server, three_voters, token};
 use crate::support::cluster::{Watch, curl};
-use crate::support::daemon::{Daemon, TIMEOUT, alive, eventually, pid_of, state_of};
+use crate::support::daemon::{Daemon, alive, eventually, pid_of, state_of};
 
 /// Runs the CLI on the worker with a user's API token.
 fn cli_with_token(worker: &Daemon, token: &str, args: &[&str]) -> Output {
@@ -60,7 +60,8 @@ fn a_worker_runs_guests_without_a_replica_and_survives_its_voter() {
     voters[upstream].kill();
     let other = &voters[(upstream + 1) % 3];
     eventually("another voter", || upstream_voter(&worker) != upstream);
-    other.retry_until_success(TIMEOUT, &["stop", "web", "--force", "--timeout", "1s"]);
+    other.wait_for_leader();
+    other.run(&["stop", "web", "--force", "--timeout", "1s"]);
     until_vm(other, "stopped");
     assert!(!alive(pid_of(&web)));
     other.run(&["start", "web"]);
@@ -94,8 +95,9 @@ fn a_watch_through_a_worker_resumes_after_its_voter_fails() {
     let upstream = upstream_voter(&worker);
     voters[upstream].kill();
     let events = first.wait_for_exit();
-    voters[(upstream + 1) % 3]
-        .retry_until_success(TIMEOUT, &["project", "delete", "brief", "--yes"]);
+    let other = &voters[(upstream + 1) % 3];
+    other.wait_for_leader();
+    other.run(&["project", "delete", "brief", "--yes"]);
 
     let second = watch(events.lines().rev().find_map(|line| line.strip_prefix("id:")).unwrap());
     eventually("the missed deletion", || second.output().contains("event: gone"));
@@ -120,11 +122,13 @@ fn a_promoted_worker_keeps_its_guest_and_leads_a_voter_that_missed_the_promotion
     a.run(&["cluster", "promote", "c"]);
     c.stop();
 
-    a.retry_until_success(TIMEOUT, &["cluster", "promote", "w"]);
+    a.wait_for_leader();
+    a.run(&["cluster", "promote", "w"]);
     a.until(&["cluster", "status"], "the promotion", |status| {
         votes(status, "w") && status["voters"] == 3
     });
-    worker.retry_until_success(TIMEOUT, &["project", "create", "own"]);
+    worker.wait_for_leader();
+    worker.run(&["project", "create", "own"]);
     assert_eq!(pid_of(&until_vm(&worker, "running")), pid_of(&web));
 
     // Of the two remaining nodes, c still sees w as a worker and is too far behind to lead.
@@ -132,7 +136,8 @@ fn a_promoted_worker_keeps_its_guest_and_leads_a_voter_that_missed_the_promotion
     b.kill();
     c.up();
     c.run(&["project", "show", "own"]);
-    worker.retry_until_success(TIMEOUT, &["stop", "web", "--force", "--timeout", "1s"]);
+    worker.wait_for_leader();
+    worker.run(&["stop", "web", "--force", "--timeout", "1s"]);
     assert!(!alive(pid_of(&web)));
     // It now decrypts the password itself.
     worker.run(&["start", "web"]);
@@ -172,7 +177,8 @@ fn the_eighth_node_takes_the_place_of_a_removed_voter() {
     fs::rename(&membership, &aside).unwrap();
     fs::create_dir(&membership).unwrap();
     b.kill();
-    a.retry_until_success(TIMEOUT, &["cluster", "remove", "b", "--yes"]);
+    a.wait_for_leader();
+    a.run(&["cluster", "remove", "b", "--yes"]);
     eventually("the keys", || key.exists());
     eighth.kill();
     fs::remove_dir(&membership).unwrap();

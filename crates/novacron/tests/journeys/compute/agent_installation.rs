@@ -48,6 +48,5 @@ fn the_installation_reports_its_failure_and_is_retried_after_a_reboot() {
     daemon.run(&["start", "web"]);
     daemon.run(&["exec", "web", "--", "true"]);
     assert!(daemon.vm("web")["status"]["runtime"]["agent_installation"].is_null());
-    let left = "find /etc /usr/local -name 'novacron-guest-agent*' | grep . && exit 1; exit 0";
-    daemon.retry_until_success(Duration::from_mins(1), &["exec", "web", "--", "sh", "-c", left]);
+    daemon.wait_in_guest("web", "! find /etc /usr/local -name 'novacron-guest-agent*' | grep .");
 }

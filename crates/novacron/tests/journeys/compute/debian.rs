@@ -34,7 +34,7 @@ fn a_debian_guest_applies_cloud_init_and_serves_guest_agent_requests() {
     let launched = daemon.cli(&[&launch[..], &identity].concat());
     let message = String::from_utf8_lossy(&launched.stderr);
     assert!(launched.status.success() && message.contains(".ssh/id_ed25519.pub"), "{message}");
-    daemon.retry_until_success(BOOT, &["exec", "web", "--", "test", "-e", "/etc/journey"]);
+    daemon.wait_in_guest_within(BOOT, "web", "test -e /etc/journey");
     let wait = "cloud-init status --wait >&2; cat /etc/journey; hostname";
     let message = daemon.run(&["exec", "web", "--timeout", "360s", "--", "sh", "-c", wait]);
     assert_eq!(message, "written\nwebhost\n");

@@ -11,7 +11,7 @@ use crate::support::daemon::{Daemon, eventually, guest, pid_of, state_of};
 
 /// Waits until the guest has booted and cloud-init has finished.
 fn wait_for_boot(daemon: &Daemon) {
-    daemon.retry_until_success(BOOT, &["exec", "web", "--", "true"]);
+    daemon.wait_for_agent(BOOT, "web");
     let wait = "cloud-init status --wait >&2";
     daemon.run(&["exec", "web", "--timeout", "360s", "--", "sh", "-c", wait]);
 }

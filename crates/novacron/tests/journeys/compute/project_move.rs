@@ -1,7 +1,6 @@
 //! Moving a VM with an encrypted overlay, a snapshot and a backup to another project.
 
 use std::fs;
-use std::time::Duration;
 
 use crate::backup::fixture::{MIB, assert_same, back_up, create_repository, rescan_reason};
 use crate::identity::tenants::split_args;
@@ -18,8 +17,7 @@ fn write_disk(daemon: &Daemon, text: &str) {
 /// Boots the VM, and checks that its disk has `text` on top of the base image.
 fn assert_guest_reads(daemon: &Daemon, base: &str, text: &str) {
     run(daemon, "--project shop start web");
-    let command = split_args("--project shop exec web -- head -c 131072 /dev/vda");
-    let read = daemon.retry_until_success(Duration::from_mins(3), &command);
+    let read = daemon.in_project("shop").sh("web", "head -c 131072 /dev/vda");
     let expected = format!("{text}{}", &base[text.len()..131_072]);
     assert_same(read.as_bytes(), expected.as_bytes(), "the disk");
     run(daemon, "--project shop stop web --force --timeout 1s");

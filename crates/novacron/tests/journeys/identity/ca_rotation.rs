@@ -15,7 +15,7 @@ use tokio::runtime::Runtime;
 
 use crate::cluster::membership::{server, three_voters, token};
 use crate::identity::tenants::{accept, call, split_args};
-use crate::support::daemon::{Daemon, TIMEOUT, free_port, novacron, pid_of, run_on_host};
+use crate::support::daemon::{Daemon, free_port, novacron, pid_of, run_on_host};
 
 const ROTATE: [&str; 2] = ["cluster", "rotate-ca"];
 
@@ -144,7 +144,8 @@ fn after_a_rotation_a_removed_voter_can_neither_authenticate_nor_read_new_secret
     }
     assert!(targets.iter().all(|target| !impostor.is_served(&impostor.client(), target)));
     assert_eq!(pid_of(&a.vm("web")), guest);
-    a.retry_until_success(TIMEOUT, &split_args("stop web --force --timeout 1s"));
+    a.wait_for_leader();
+    a.run(&split_args("stop web --force --timeout 1s"));
     assert!(!worker.data().join("tls/ca.key").exists());
     a.run(&split_args("cluster promote w"));
     a.until(&["cluster", "status"], "three voters", |status| status["voters"] == 3);
@@ -172,7 +173,8 @@ fn a_rotation_needs_every_member_and_an_interrupted_one_is_finished_by_the_next(
         node.kill();
         node.up();
     }
-    c.retry_until_success(TIMEOUT, &split_args("project create team"));
+    c.wait_for_leader();
+    c.run(&split_args("project create team"));
     let [switched, behind] = [&a, &c].map(|node| node.json(&["cluster", "ca"]));
     assert!(switched["fingerprint"] != old["fingerprint"] && switched["rotating"] == true);
     assert_eq!(behind["fingerprint"], old["fingerprint"]);

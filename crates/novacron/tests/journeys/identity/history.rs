@@ -6,7 +6,7 @@ use std::process::Stdio;
 use novacron_lab::Postgres;
 
 use crate::cluster::membership::three_voters;
-use crate::support::daemon::{Daemon, TIMEOUT, eventually, run_on_host};
+use crate::support::daemon::{Daemon, eventually, run_on_host};
 
 #[test]
 fn postgres_receives_every_entry_despite_database_and_leader_failures() {
@@ -20,7 +20,8 @@ fn postgres_receives_every_entry_despite_database_and_leader_failures() {
     }
     let created_names =
         "SELECT name FROM history WHERE action = 'project.create' ORDER BY sequence";
-    nodes[0].retry_until_success(TIMEOUT, &["project", "create", "one"]);
+    nodes[0].wait_for_leader();
+    nodes[0].run(&["project", "create", "one"]);
     eventually("the first", || postgres.sql(created_names).is_ok_and(|names| names == "one"));
 
     postgres.kill().unwrap();
@@ -35,8 +36,14 @@ fn postgres_receives_every_entry_despite_database_and_leader_failures() {
 
     let other = &nodes[(leader + 1) % 3];
     let proof = other.run(&["audit", "verify"]);
-    let verify = ["db", "verify", "--url", &url, "--head", proof.lines().last().unwrap()];
-    other.retry_until_success(TIMEOUT, &verify);
+    let head = proof.lines().last().unwrap();
+    let (sequence, _) = head.trim().split_once(':').unwrap();
+    let query =
+        format!("SELECT count(*) FROM history WHERE stream = 'audit' AND sequence = {sequence}");
+    eventually("the head", || postgres.sql(&query).unwrap() == "1");
+
+    let verify = ["db", "verify", "--url", &url, "--head", head];
+    other.run(&verify);
     postgres
         .sql("UPDATE entries SET entry = replace(entry, 'root', 'eve') WHERE name = 'one'")
         .unwrap();

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::cluster::membership::{server, three_voters, token};
 use crate::identity::tenants::{accept, call, run_with_stdin, split_args};
-use crate::support::daemon::{Daemon, TIMEOUT};
+use crate::support::daemon::Daemon;
 
 /// Part of every secret that the test chooses.
 const MARK: &str = "xq7marked";
@@ -111,7 +111,8 @@ fn the_data_key_changes_on_all_nodes_or_on_none() {
     assert!(a.fails_with(4, &rotate).contains(r#"node "c" did not accept"#));
     assert_eq!(a.json(&show), old);
     c.up();
-    b.retry_until_success(TIMEOUT, &rotate);
+    b.wait_for_leader();
+    b.run(&rotate);
     let new = b.json(&show);
     assert_ne!(new["id"], old["id"]);
     assert_eq!((&new["secrets"], &new["stale"]), (&json!(1), &json!(0)));
@@ -125,8 +126,9 @@ fn the_data_key_changes_on_all_nodes_or_on_none() {
         node.up();
         assert_eq!(node.json(&show), new);
     }
-    a.retry_until_success(TIMEOUT, &["start", "web"]);
-    a.retry_until_success(TIMEOUT, &rotate);
+    a.wait_for_leader();
+    a.run(&["start", "web"]);
+    a.run(&rotate);
     let mut d = server(dir.path(), "d", &["--join", &token(&a, &[])]);
     d.up();
     assert_eq!(d.json(&show), a.json(&show));

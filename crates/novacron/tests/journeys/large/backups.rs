@@ -3,7 +3,7 @@
 use super::{daemon_with_repository, qemu_io, run};
 use crate::backup::fixture::{back_up, create_repository, device};
 use crate::node::disk_full::SmallDisk;
-use crate::support::daemon::{Daemon, run_on_host};
+use crate::support::daemon::{Daemon, eventually, run_on_host};
 
 /// Fills the start of a volume with data that neither compresses nor deduplicates.
 fn scramble(daemon: &Daemon, volume: &str, mib: u32) {
@@ -90,7 +90,7 @@ fn a_guest_has_its_freeze_timeout_and_a_late_freeze_is_a_warning() {
     );
     let has_hook =
         ["exec", "web", "-n", "--", "sh", "-c", "grep -q hook /proc/$(pidof qemu-ga)/cmdline"];
-    daemon.retry_until_success(std::time::Duration::from_mins(1), &has_hook);
+    eventually("the new agent", || daemon.cli(&has_hook).status.success());
     assert_eq!(back_up(&daemon, "slow")["consistency"], "filesystem");
 
     run(&daemon, "set web --freeze-timeout 2s");

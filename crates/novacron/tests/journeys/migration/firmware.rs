@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::cluster::failover::wait_for_failover;
 use crate::cluster::membership::three_voters;
 use crate::migration::live::node_of;
-use crate::support::daemon::{Daemon, TIMEOUT, eventually};
+use crate::support::daemon::{Daemon, eventually};
 
 /// TPM 2.0 commands on the non-volatile index 0x01500001, authorized by the empty owner password.
 const DEFINE_INDEX: &str =
@@ -16,7 +16,6 @@ pub const READ_INDEX: &str = "80010000000e0000016901500001";
 
 /// Sends a command to the guest's TPM and returns whether it succeeded.
 pub fn tpm(daemon: &Daemon, vm: &str, command: &str) -> bool {
-    daemon.retry_until_success(TIMEOUT, &["exec", vm, "--", "true"]);
     let script = format!(
         "exec 3<>/dev/tpm0; echo {command} | xxd -r -p >&3; \
          dd bs=512 count=1 <&3 2>/dev/null | xxd -p -l 10"

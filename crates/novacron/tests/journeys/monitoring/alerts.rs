@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::cluster::membership::free_address;
 use crate::monitoring::receiver::{Receiver, cluster};
-use crate::support::daemon::{TIMEOUT, eventually};
+use crate::support::daemon::eventually;
 
 const SETTINGS: &str = "[metrics]\ninterval = 1\n[alerts]\ninterval = 1\n";
 
@@ -25,7 +25,8 @@ fn alerts_survive_the_failure_of_the_leader() {
     client.fails_with(2, &["alert-rule", "create", "bad", "--expr", "rate(x"]);
     let expr = ["--expr", "count(novacron_node_cpus) > bool 0", "--summary", "it is {{ $value }}"];
     client.run(&[&["alert-rule", "create", "always", "--for", "2s"], &expr[..]].concat());
-    client.retry_until_success(TIMEOUT, &["alert-rule", "set", "quorum-at-risk", "--for", "1s"]);
+    client.wait_for_alert_rule("quorum-at-risk");
+    client.run(&["alert-rule", "set", "quorum-at-risk", "--for", "1s"]);
     let before = hook.wait_for("always", "firing");
     assert_eq!(before["annotations"]["summary"], "it is 1");
     // A second rule's notification follows the record of the first.

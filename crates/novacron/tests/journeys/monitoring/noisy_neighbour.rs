@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::monitoring::receiver::{Receiver, cluster};
 use crate::support::cluster::read;
-use crate::support::daemon::{Daemon, TIMEOUT, eventually, pid_of};
+use crate::support::daemon::{Daemon, eventually, pid_of};
 
 const SETTINGS: &str = "[metrics]\ninterval = 1\n[alerts]\ninterval = 1\n";
 /// Uses a part of a CPU.
@@ -91,7 +91,7 @@ fn a_noisy_neighbour_is_named_in_a_webhook_and_stays_in_the_charts() {
     assert!(before[0]["points"][0]["value"].as_str().unwrap().parse::<f64>().unwrap() > 0.1);
     nodes.iter_mut().for_each(Daemon::stop);
     nodes.iter_mut().for_each(Daemon::up);
-    client.retry_until_success(TIMEOUT, &["metrics", "query", highest]);
+    eventually("the metrics", || client.cli(&["metrics", "query", highest]).status.success());
     eventually("the same chart", || chart()["series"] == before);
     let (_, marks) = read(&client, "/v1/history/events?action=alert.fired");
     assert!(marks.to_string().contains("hog"), "{marks}");

@@ -4,13 +4,14 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::monitoring::receiver::cluster;
-use crate::support::daemon::{Daemon, TIMEOUT, pid_of, run_on_host, signal};
+use crate::support::daemon::{Daemon, pid_of, run_on_host, signal};
 
 const SETTINGS: &str = "[metrics]\ninterval = 1\n[alerts]\ninterval = 1\n";
 
 /// Waits for a rule to fire, and returns the problems whose message has `text`.
 fn problems_once_firing(daemon: &Daemon, rule: &str, text: &str) -> Vec<Value> {
-    daemon.retry_until_success(TIMEOUT, &["alert-rule", "set", rule, "--for", "0s"]);
+    daemon.wait_for_alert_rule(rule);
+    daemon.run(&["alert-rule", "set", rule, "--for", "0s"]);
     let list = daemon.until(&["status"], rule, |list| {
         list.as_array().is_some_and(|all| all.iter().any(|problem| problem["alert_rule"] == rule))
     });

@@ -4,7 +4,7 @@ use std::net::TcpListener;
 
 use super::fixture::{greet, serve, wait_for_reply, words};
 use crate::support::cluster::TestCluster;
-use crate::support::daemon::{Daemon, TIMEOUT, guest};
+use crate::support::daemon::Daemon;
 
 /// Starts the daemon of node `a` with these `[network]` settings.
 fn start(cluster: &mut TestCluster, settings: &str) -> Daemon {
@@ -48,11 +48,9 @@ fn a_setting_lets_tenants_reach_the_loopback() {
     greet(cluster.lab().enter("a", || TcpListener::bind("127.0.0.1:9000")).unwrap(), "loopback");
     api.run(&words("organization create red"));
     api.run(&words("project create red:shop"));
-    let (project, image) = (["--project", "red:shop"], guest("micro"));
-    let run =
-        |arguments: &[&str]| api.retry_until_success(TIMEOUT, &[&project[..], arguments].concat());
-    run(&["image", "import", image.to_str().unwrap(), "--name", "micro"]);
-    run(&words("launch micro web --cpus 1 --memory 192MiB"));
+    let shop = api.in_project("red:shop");
+    shop.import_micro();
+    shop.run(&words("launch micro web --cpus 1 --memory 192MiB"));
     let probe = "sleep 2 | timeout 5 nc 10.0.2.2 9000 | grep sees";
-    assert_eq!(run(&["exec", "web", "--", "sh", "-c", probe]).trim(), "loopback sees 127.0.0.1");
+    assert_eq!(shop.wait_in_guest("web", probe).trim(), "loopback sees 127.0.0.1");
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use novacron_lab::StandInGuest;
 
 use super::fixture::{OUTSIDE, Site, greet, probe, received, serve, wait_for_reply, words};
-use crate::support::daemon::{Daemon, TIMEOUT, eventually, state_of};
+use crate::support::daemon::{Daemon, eventually, state_of};
 
 /// Receives datagrams on port 9.
 fn sink(guest: &StandInGuest) -> UdpSocket {
@@ -181,13 +181,15 @@ fn a_guest_does_not_start_until_its_network_is_in_effect() {
     // An unmanaged link has the name of the network's uplink.
     let link = format!("ncu{}", site.json("network show app")["status"]["segment"]["number"]);
     site.lab().shell("a", &format!("ip link add {link} type bridge")).unwrap();
-    site.run("create web --cpus 1 --memory 32MiB --node-label host=a --network app");
+    site.run(
+        "create web --cpus 1 --memory 32MiB --node-label host=a --network app --restart never",
+    );
     site.run("start web --no-wait");
     let refused = site.api.vm_until("web", "a refused start", |vm| state_of(vm) == "failed");
     assert!(refused["status"]["runtime"]["pid"].is_null(), "{refused}");
     assert!(refused["status"]["reason"].to_string().contains("File exists"), "{refused}");
     site.lab().shell("a", &format!("ip link delete {link} type bridge")).unwrap();
-    site.api.retry_until_success(TIMEOUT, &["start", "web"]);
+    site.run("start web");
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::net::TcpListener;
 use std::time::Duration;
 
 use crate::support::cluster::TestCluster;
-use crate::support::daemon::{Daemon, TIMEOUT, eventually, free_port, pid_of, state_of};
+use crate::support::daemon::{Daemon, eventually, free_port, pid_of, state_of};
 
 #[test]
 fn a_forwarded_port_reaches_the_guests_server() {
@@ -33,17 +33,17 @@ fn a_port_in_use_by_another_program_is_reported() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = taken.local_addr().unwrap().port();
     let forward = format!("{port}:80");
-    let launch = ["launch", "micro", "web", "--memory", "256MiB", "--port", &forward];
-    let message = daemon.fails_with(4, &launch);
+    // An automatic restart could still find the port in use when the user's start arrives.
+    let launch = ["launch", "micro", "web", "--memory", "256MiB", "--restart", "never"];
+    let message = daemon.fails_with(4, &[&launch[..], &["--port", &forward]].concat());
     let why = format!("port {port} on 127.0.0.1 is in use");
     assert!(message.contains(&why), "{message}");
     assert!(message.contains("that uses it, or forward another port"), "{message}");
     let vm = daemon.vm("web");
     assert!(vm["status"]["runtime"]["reason"].as_str().unwrap().contains(&why), "{vm:#}");
 
-    // Once the port is free, the restart policy or the user retries.
     drop(taken);
-    daemon.retry_until_success(TIMEOUT, &["start", "web"]);
+    daemon.run(&["start", "web"]);
     assert_eq!(state_of(&daemon.vm("web")), "running");
 }
 

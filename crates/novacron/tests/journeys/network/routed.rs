@@ -1,9 +1,8 @@
 //! Routing between a project's networks.
 
 use std::net::{IpAddr, UdpSocket};
-use std::time::Duration;
 
-use super::fixture::{OUTSIDE, Site, probe, received, serve, wait_for_reply, words};
+use super::fixture::{OUTSIDE, Site, probe, received, serve, wait_for_reply};
 use crate::support::daemon::eventually;
 
 #[test]
@@ -42,7 +41,8 @@ fn networks_of_one_router_reach_each_other_under_their_security_groups() {
     for node in ["a", "b", "c"] {
         site.lab().start(node).unwrap();
     }
-    site.api.retry_until_success(Duration::from_mins(1), &words("network set back --no-router"));
+    site.api.wait_for_leader();
+    site.run("network set back --no-router");
     for client in &clients {
         eventually("the route to end", || probe(client, db.address, 5432).is_none());
     }
@@ -104,8 +104,8 @@ fn a_worker_routes_to_a_network_on_which_it_has_no_guest() {
     let join = ["--join".to_owned(), site.run("cluster token create --role worker").trim().into()];
     site.lab().add("worker").unwrap();
     site.lab().start_with("worker", &join).unwrap();
-    site.api
-        .retry_until_success(Duration::from_mins(1), &words("node set worker --label host=worker"));
+    site.api.wait_for_node_state("worker", "ready");
+    site.run("node set worker --label host=worker");
     site.run("network create app --subnet 10.10.0.0/24 --router main");
     let web = site.guest_on("app", "web", "worker", "");
     site.run("network create back --subnet 10.11.0.0/24 --router main");

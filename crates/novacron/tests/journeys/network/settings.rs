@@ -5,9 +5,9 @@ use std::net::Ipv4Addr;
 
 use novacron_lab::StandInGuest;
 
-use super::fixture::{SUBNET, Site, serve, wait_for_reply, words};
+use super::fixture::{SUBNET, Site, serve, wait_for_reply};
 use crate::compute::debian::BOOT;
-use crate::support::daemon::{TIMEOUT, eventually, guest};
+use crate::support::daemon::{eventually, guest};
 
 /// The netmask, MTU, DNS servers and search list of a new lease.
 fn lease(site: &Site, guest: &StandInGuest) -> String {
@@ -75,17 +75,14 @@ fn a_guest_migrates_after_the_mtu_of_its_network_has_changed() {
     site.run(&format!("network create app --subnet {SUBNET}"));
     site.api.run(&["image", "import", guest("micro").to_str().unwrap(), "--name", "micro"]);
     site.run("launch micro web --cpus 1 --memory 192MiB --network app");
-    let mtu = || {
-        let line = words("exec web -- cat /sys/class/net/eth0/mtu");
-        site.api.retry_until_success(TIMEOUT, &line).trim().to_owned()
-    };
+    let mtu = || site.api.sh("web", "cat /sys/class/net/eth0/mtu").trim().to_owned();
     // QEMU's NIC has another layout if it announces no MTU, as it does for 1500.
     for (before, after) in [("1450", "1500"), ("1500", "1400")] {
         assert_eq!(mtu(), before);
         site.run(&format!("network set app --mtu {after}"));
         site.run("migrate web");
         let router = Ipv4Addr::new(10, 10, 0, 1);
-        site.api.retry_until_success(TIMEOUT, &words(&format!("exec web -- ping -c 1 {router}")));
+        site.api.wait_in_guest("web", &format!("ping -c 1 {router}"));
         site.run("stop web --force --yes");
         site.run("start web");
     }
@@ -103,7 +100,7 @@ fn cloud_init_configures_every_managed_nic() {
     assert_eq!(ports.as_array().unwrap().len(), 2);
     for port in ports.as_array().unwrap() {
         let has = format!("ip address | grep -F {}/24", port["spec"]["ipv4"].as_str().unwrap());
-        site.api.retry_until_success(BOOT, &["exec", "web", "--", "sh", "-c", &has]);
+        site.api.wait_in_guest_within(BOOT, "web", &has);
     }
     let routes = site.api.sh("web", "ip route show default");
     assert!(routes.contains("10.10.0.1") && !routes.contains("10.11.0.1"), "{routes}");

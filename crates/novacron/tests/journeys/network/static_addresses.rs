@@ -51,7 +51,7 @@ fn a_bridged_debian_guest_changes_its_static_address_and_keeps_its_host_key() {
     run("network create lan --bridge br0");
 
     let check_guest = |address: &str| {
-        daemon.retry_until_success(BOOT, &words("exec web -- true"));
+        daemon.wait_for_agent(BOOT, "web");
         run("exec web --timeout 360s -- cloud-init status --wait");
         eventually("a reply from the static address", || lan.reaches(address));
         let routes = daemon.sh("web", "ip -4 route");

@@ -28,12 +28,6 @@ fn import(site: &Site, project: &str) {
     ]);
 }
 
-/// Runs a shell command in a guest until it succeeds.
-fn sh(site: &Site, project: &str, vm: &str, script: &str) -> String {
-    site.api
-        .retry_until_success(TIMEOUT, &["--project", project, "exec", vm, "--", "sh", "-c", script])
-}
-
 fn fetch(site: &mut Site, address: impl Display, path: &str) -> String {
     let lab = &*site.lab();
     let get =
@@ -96,24 +90,27 @@ fn run_two_tenants(site: &mut Site) {
     }
     for (tenant, ..) in tenants {
         let project = format!("{tenant}:shop");
-        sh(site, &project, "db", &format!("echo {tenant} data > /srv/www/data"));
-        sh(site, &project, "web", "timeout 5 wget -q -O /srv/www/page http://db/data");
-        assert_eq!(sh(site, &project, "web", "cat /sys/class/net/eth0/mtu").trim(), "1450");
+        let shop = site.api.in_project(&project);
+        shop.sh("db", &format!("echo {tenant} data > /srv/www/data"));
+        let data = shop.wait_in_guest("web", "timeout 5 wget -q -O - http://db/data");
+        shop.sh("web", &format!("echo '{}' > /srv/www/page", data.trim()));
+        assert_eq!(shop.sh("web", "cat /sys/class/net/eth0/mtu").trim(), "1450");
         let address = site.floating_ip(&project, "web");
         assert_eq!(fetch(site, address, "page").trim(), format!("{tenant} data"));
     }
     for (project, foreign) in [("red:shop", "10.10.0.7"), ("blue:shop", "10.10.0.6")] {
         let probe = format!("timeout 3 wget -q -O - http://{foreign}/data || echo unreachable");
-        assert_eq!(sh(site, project, "web", &probe).trim(), "unreachable");
+        assert_eq!(site.api.in_project(project).sh("web", &probe).trim(), "unreachable");
     }
 
     // Blue's `db` announces the address of red's, which only blue's `web` notices.
     site.run("--project blue:shop set db --allow-address 10.10.0.6");
-    sh(site, "blue:shop", "db", "ip address replace 10.10.0.6/24 dev eth0");
-    sh(site, "blue:shop", "db", "arping -U -c 2 -I eth0 -s 10.10.0.6 10.10.0.6");
+    let blue = site.api.in_project("blue:shop");
+    blue.sh("db", "ip address replace 10.10.0.6/24 dev eth0");
+    blue.sh("db", "arping -U -c 2 -I eth0 -s 10.10.0.6 10.10.0.6");
     for tenant in ["blue", "red"] {
         let get = "timeout 5 wget -q -O - http://10.10.0.6/data";
-        let page = sh(site, &format!("{tenant}:shop"), "web", get);
+        let page = site.api.in_project(&format!("{tenant}:shop")).wait_in_guest("web", get);
         assert_eq!(page.trim(), format!("{tenant} data"));
     }
 }
@@ -128,10 +125,10 @@ fn tcp_connections_survive_live_migrations_and_daemon_restarts() {
     site.run(&format!("launch micro web {SMALL} {nic}"));
     let address = site.floating_ip("default", "web");
     let listener = site.lab().enter(OUTSIDE, || TcpListener::bind("0.0.0.0:7")).unwrap();
-    sh(&site, "default", "web", "ip route | grep -q default && nslookup web");
+    site.api.wait_in_guest("web", "ip route | grep -q default && nslookup web");
     let echo =
         "setsid nc -l -p 7 -e cat >/dev/null 2>&1 & setsid nc 10.89.0.4 7 -e cat >/dev/null 2>&1 &";
-    sh(&site, "default", "web", echo);
+    site.api.sh("web", echo);
     // No ingress rule covers the connection that the guest opened, and the guest never sends first.
     let outbound = listener.accept().unwrap().0;
     let inbound = site.lab().enter(OUTSIDE, || TcpStream::connect((address, 7))).unwrap();
@@ -194,7 +191,7 @@ fn a_floating_ip_a_forward_and_outbound_traffic_survive_the_loss_of_the_gateway_
         assert!(fetch(&mut site, entry, "").contains("micro guest"));
     }
     greet(site.lab().enter(OUTSIDE, || TcpListener::bind("0.0.0.0:80")).unwrap(), "outside");
-    let greeting = sh(&site, "default", "web", "sleep 2 | timeout 5 nc 10.89.0.4 80 | grep sees");
+    let greeting = site.api.wait_in_guest("web", "sleep 2 | timeout 5 nc 10.89.0.4 80 | grep sees");
     assert_eq!(greeting.trim(), format!("outside sees {address}"));
 }
 
@@ -211,14 +208,11 @@ fn user_networks_reach_no_port_and_tenants_not_the_loopback() {
     for (project, expected) in [("default", "loopback sees 127.0.0.1"), (tenant.as_str(), "")] {
         import(&site, project);
         site.run(&format!("--project {project} launch micro web {SMALL} --node-label host=a"));
-        sh(&site, project, "web", "ip route | grep -q default");
+        let shop = site.api.in_project(project);
+        shop.wait_in_guest("web", "ip route | grep -q default");
         for (address, expected) in [("10.0.2.2", expected), (host_address, "")] {
             let probe = format!("sleep 2 | timeout 5 nc {address} 9000 2>/dev/null; true");
-            assert_eq!(
-                sh(&site, project, "web", &probe).trim(),
-                expected,
-                "{project} to {address}"
-            );
+            assert_eq!(shop.sh("web", &probe).trim(), expected, "{project} to {address}");
         }
         site.api.run(&words(&format!("--project {project} delete web --force --yes")));
     }

@@ -1,14 +1,15 @@
 //! On a full disk, errors are clear, deletions work, guests pause and nothing is corrupted.
 
-use std::cell::Cell;
 use std::fs::File;
 use std::io::{ErrorKind, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use crate::support::daemon::{
-    Daemon, TIMEOUT, alive, eventually, list_dir, pid_of, run_on_host, state_of,
-};
+use crate::support::daemon::{Daemon, alive, eventually, list_dir, pid_of, run_on_host, state_of};
+
+fn is_store_full(status: &serde_json::Value) -> bool {
+    status["members"][0]["disk_full"] == true
+}
 
 #[test]
 fn a_full_data_directory_accepts_deletions_and_loses_nothing() {
@@ -25,12 +26,7 @@ fn a_full_data_directory_accepts_deletions_and_loses_nothing() {
 
     disk.fill(0);
     // The store checks its free space once a second. Until then it accepts writes that fit.
-    let number = Cell::new(0);
-    eventually("refused", || {
-        number.set(number.get() + 1);
-        let name = format!("late{}", number.get());
-        !daemon.cli(&["project", "create", &name]).status.success()
-    });
+    daemon.until(&["cluster", "status"], "a full store", is_store_full);
     let message = daemon.fails_with(4, &["project", "create", "refused"]);
     assert!(message.contains("full") && message.contains("only deletions"), "{message}");
     let message = daemon.fails_with(4, &["vm", "create", "third", "--image", "micro"]);
@@ -46,7 +42,8 @@ fn a_full_data_directory_accepts_deletions_and_loses_nothing() {
     assert_eq!(pid_of(&daemon.vm("web")), pid, "a daemon starts on a full disk");
 
     disk.free_space();
-    daemon.retry_until_success(TIMEOUT, &["project", "create", "again"]);
+    daemon.until(&["cluster", "status"], "free space", |status| !is_store_full(status));
+    daemon.run(&["project", "create", "again"]);
     daemon.kill();
     daemon.up();
     daemon.run(&["project", "show", "again"]);

@@ -5,7 +5,7 @@ use serde_json::Value;
 use super::fixture::{Pair, Site, fail_over};
 use crate::network::fixture::words;
 use crate::support::cluster::TestCluster;
-use crate::support::daemon::{Daemon, TIMEOUT, state_of};
+use crate::support::daemon::{Daemon, state_of};
 
 fn node_of(site: &Daemon, vm: &str) -> String {
     site.vm(vm)["status"]["placement"]["node"].as_str().unwrap().to_owned()
@@ -98,7 +98,7 @@ fn vms_keep_their_addresses_and_an_isolated_network_leads_nowhere() {
     west.run(&words("dr failover shop --planned"));
     assert_eq!(address_of(&west, "db"), address);
     for target in [&address, OUTSIDE_ADDRESS] {
-        west.retry_until_success(TIMEOUT, &["exec", "web", "--", "ping", "-c", "1", target]);
+        west.wait_in_guest("web", &format!("ping -c 1 {target}"));
     }
 
     // A test's networks are like this one.
@@ -107,6 +107,6 @@ fn vms_keep_their_addresses_and_an_isolated_network_leads_nowhere() {
         east.run(&words(&format!("launch micro {vm} --cpus 1 --memory 192MiB --network closed")));
     }
     let peer = address_of(&east, "two");
-    east.retry_until_success(TIMEOUT, &["exec", "one", "--", "ping", "-c", "1", &peer]);
+    east.wait_in_guest("one", &format!("ping -c 1 {peer}"));
     assert!(!pings(&east, "one", OUTSIDE_ADDRESS));
 }

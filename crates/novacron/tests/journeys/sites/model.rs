@@ -9,7 +9,7 @@ use novacron_raft_sim::Rng;
 
 use super::fixture::{Pair, Site};
 use crate::backup::fixture::create_repository;
-use crate::support::daemon::{TIMEOUT, pid_of, signal, state_of};
+use crate::support::daemon::{pid_of, signal, state_of};
 
 const DISKS_MAX: usize = 4;
 const INITIAL_SIZE_MIB: u64 = 4;
@@ -160,7 +160,6 @@ impl Model {
     }
 
     fn sh(&self, line: &str) -> String {
-        self.pair.east.retry_until_success(TIMEOUT, &["exec", "db", "--", "true"]);
         self.pair.east.sh("db", line)
     }
 

@@ -45,7 +45,6 @@ fn a_stopped_vm_is_archived_by_a_policy_and_recalled_by_its_start() {
     daemon.up();
 
     daemon.run(&["start", "web"]);
-    daemon.retry_until_success(std::time::Duration::from_mins(1), &["exec", "web", "--", "true"]);
     assert_eq!(daemon.sh("web", "md5sum /dev/vda"), checksum);
     disk.write(&daemon, 2000, 2000, Some("recalled"));
     wait_until(&daemon, "discarded");

@@ -32,6 +32,8 @@ pub struct Daemon {
     attached: bool,
     /// It has run in the machine's own network namespace.
     shares_host: bool,
+    /// The project of CLI commands, if it is not the default one.
+    project: Option<String>,
 }
 
 impl Daemon {
@@ -51,18 +53,32 @@ impl Daemon {
 
     /// A daemon that is not started yet, with extra arguments for `server`.
     pub fn stopped(data: &Path, args: &[&str]) -> Self {
-        let args = args.iter().map(ToString::to_string).collect();
-        let (listen, env) = ("127.0.0.1:0".to_owned(), Vec::new());
-        let data = data.to_path_buf();
-        let (process, namespace, program, dir) = (None, None, None, None);
-        let (attached, shares_host) = (false, false);
-        Self { data, process, args, listen, env, namespace, program, dir, attached, shares_host }
+        Self {
+            data: data.to_path_buf(),
+            process: None,
+            args: args.iter().map(ToString::to_string).collect(),
+            listen: "127.0.0.1:0".to_owned(),
+            env: Vec::new(),
+            namespace: None,
+            program: None,
+            dir: None,
+            attached: false,
+            shares_host: false,
+            project: None,
+        }
     }
 
     /// A CLI handle for a daemon that is started and stopped elsewhere.
     pub fn attach(data: &Path) -> Self {
         let mut daemon = Self::stopped(data, &[]);
         daemon.attached = true;
+        daemon
+    }
+
+    /// A CLI handle whose commands apply to a project.
+    pub fn in_project(&self, project: &str) -> Self {
+        let mut daemon = Self::attach(&self.data);
+        daemon.project = Some(project.to_owned());
         daemon
     }
 
@@ -213,6 +229,9 @@ impl Daemon {
     pub fn command(&self) -> Command {
         let mut command = novacron();
         command.arg("--data-dir").arg(&self.data).env("HOME", &self.data);
+        if let Some(project) = &self.project {
+            command.args(["--project", project]);
+        }
         command
     }
 
@@ -294,28 +313,9 @@ impl Daemon {
         }
     }
 
-    /// Waits until the command succeeds.
-    pub fn retry_until_success(&self, timeout: Duration, args: &[&str]) -> String {
-        let deadline = Instant::now() + timeout;
-        self.retry_while(args, || Instant::now() < deadline)
-    }
-
-    fn retry_while(&self, args: &[&str], mut has_time_left: impl FnMut() -> bool) -> String {
-        loop {
-            let output = self.cli(args);
-            if output.status.success() {
-                return String::from_utf8_lossy(&output.stdout).into_owned();
-            }
-            let message = String::from_utf8_lossy(&output.stderr);
-            assert!(has_time_left(), "{args:?} never succeeded: {message}\n{}", self.log());
-            std::thread::sleep(Duration::from_millis(200));
-        }
-    }
-
     /// Waits for the guest agent, runs a shell command in the guest and returns stdout.
     pub fn sh(&self, vm: &str, line: &str) -> String {
-        let mut wait = BootWait::new(vm, 1);
-        self.retry_while(&["exec", vm, "--", "true"], || wait.has_time_left(self));
+        self.wait_for_agent(TIMEOUT, vm);
         self.run(&["exec", vm, "--", "sh", "-c", line])
     }
 
@@ -325,7 +325,7 @@ impl Daemon {
 
     /// Waits until the serial log contains the text `times` times.
     pub fn wait_for_serial(&self, vm: &str, text: &str, times: usize) {
-        let mut wait = BootWait::new(vm, times);
+        let mut wait = BootWait::new(vm, times, TIMEOUT);
         loop {
             let log = self.run(&["logs", vm]);
             if log.matches(text).count() >= times {

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::daemon::{Daemon, TIMEOUT};
+use super::daemon::Daemon;
 
 /// Part of each of Linux's reports of an RCU stall.
 const STALL: &str = "detected stall";
@@ -17,13 +17,14 @@ pub struct BootWait<'a> {
     vm: &'a str,
     /// The boot that is awaited, from 1. A stall after it is a fault of the product.
     boot: usize,
+    timeout: Duration,
     started: Instant,
     was_reset: bool,
 }
 
 impl<'a> BootWait<'a> {
-    pub fn new(vm: &'a str, boot: usize) -> Self {
-        Self { vm, boot, started: Instant::now(), was_reset: false }
+    pub fn new(vm: &'a str, boot: usize, timeout: Duration) -> Self {
+        Self { vm, boot, timeout, started: Instant::now(), was_reset: false }
     }
 
     /// Resets the guest and restarts the timeout if the boot has stalled. Prints the serial log
@@ -39,7 +40,7 @@ impl<'a> BootWait<'a> {
             self.was_reset = true;
             self.started = Instant::now();
         }
-        let has_time_left = self.started.elapsed() < TIMEOUT;
+        let has_time_left = self.started.elapsed() < self.timeout;
         if !has_time_left {
             eprintln!("the serial log of {}:\n{log}", self.vm);
         }

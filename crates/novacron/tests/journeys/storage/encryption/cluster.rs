@@ -10,7 +10,7 @@ use crate::identity::tenants::{run_with_stdin, split_args};
 use crate::network::encryption::{Capture, contains, encrypt};
 use crate::network::fixture::{SUBNET, Site};
 use crate::storage::writer::create_pool;
-use crate::support::daemon::{TIMEOUT, novacron};
+use crate::support::daemon::novacron;
 
 #[test]
 fn a_volume_migrates_to_a_worker_which_gets_no_key_on_disk() {
@@ -18,7 +18,8 @@ fn a_volume_migrates_to_a_worker_which_gets_no_key_on_disk() {
     let mut worker = server(dir.path(), "w", &["--join", &token(&a, &["--role", "worker"])]);
     worker.up();
     let mut disk = launch(&a);
-    a.retry_until_success(TIMEOUT, &split_args("migrate web --to w"));
+    a.wait_for_node_state("w", "ready");
+    run(&a, "migrate web --to w");
     disk.write(&a, 600, 64, Some(MARKER));
     run(&a, "snapshot create web early");
     run(&a, "volume rotate-key data");

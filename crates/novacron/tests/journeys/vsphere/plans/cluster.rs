@@ -2,7 +2,7 @@
 
 use super::Fixture;
 use crate::cluster::membership::three_voters;
-use crate::support::daemon::{TIMEOUT, eventually};
+use crate::support::daemon::eventually;
 
 #[test]
 fn a_plan_outlasts_the_leader() {
@@ -16,7 +16,8 @@ fn a_plan_outlasts_the_leader() {
     fixture.run_until("ShutdownGuest", "cutover");
     a.kill();
     fixture.control("release");
-    fixture.daemon.retry_until_success(TIMEOUT, &["network", "create", "written-after-election"]);
+    fixture.daemon.wait_for_leader();
+    fixture.daemon.run(&["network", "create", "written-after-election"]);
     fixture.wait_for_entry("db", "completed");
     fixture.assert_same_disks("db", &source);
 }

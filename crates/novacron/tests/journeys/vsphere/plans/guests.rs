@@ -35,7 +35,8 @@ fn debian_source(fixture: &Fixture) -> VsphereGuest {
     let daemon = &fixture.daemon;
     daemon.run(&["image", "import", guest("debian").to_str().unwrap(), "--name", "debian"]);
     fixture.run("launch debian original --memory 1GiB --disk 4GiB --password sesame");
-    daemon.retry_until_success(BOOT, &["exec", "original", "--", "cloud-init", "status", "--wait"]);
+    daemon.wait_for_agent(BOOT, "original");
+    fixture.run("exec original --timeout 360s -- cloud-init status --wait");
     daemon.sh("original", CONFIGURE);
     fixture.run("stop original --timeout 120s");
     let source = fixture.guest("web", "disk=4294967296&slot=192&memory=1024");
@@ -66,7 +67,7 @@ fn virt_v2v_converts_a_guest_whose_source_stays_off() {
 
     fixture.run("import-plan cutover wave");
     assert_eq!(fixture.daemon.vm("web")["spec"]["disks"][0]["bus"], "virtio");
-    fixture.daemon.retry_until_success(BOOT, &["exec", "web", "--", "test", "-b", "/dev/vda"]);
+    fixture.daemon.wait_in_guest_within(BOOT, "web", "test -b /dev/vda");
     let traces = fixture.daemon.sh("web", "ls /boot; grep -rl virt-v2v /etc; true");
     assert!(traces.contains(".pre-v2v") || traces.contains("/etc/"), "{traces}");
 }
@@ -90,7 +91,7 @@ fn a_debian_guest_answers_on_its_static_address_on_ens192() {
     // The comparison would find what the test has written to the copy.
     assert!(fixture.run("import-plan cutover wave").contains("no differences"));
     let has_address = "ip -o -4 address show ens192 | grep -F 10.0.2.15/24";
-    let address = daemon.retry_until_success(BOOT, &["exec", "web", "--", "sh", "-c", has_address]);
+    let address = daemon.wait_in_guest_within(BOOT, "web", has_address);
     assert!(!address.contains("dynamic"), "{address}");
     eventually("SSH on the static address", || {
         let mut greeting = [0; 4];
@@ -101,5 +102,5 @@ fn a_debian_guest_answers_on_its_static_address_on_ens192() {
     let uuid = daemon.sh("web", "cat /sys/class/dmi/id/product_uuid");
     assert_eq!(daemon.vm("web")["spec"]["smbios_uuid"], uuid.trim());
     fixture.run("set web --add-disk 1GiB");
-    daemon.retry_until_success(BOOT, &["exec", "web", "--", "test", "-b", "/dev/vdb"]);
+    daemon.wait_in_guest_within(BOOT, "web", "test -b /dev/vdb");
 }
