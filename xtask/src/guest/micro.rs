@@ -47,7 +47,10 @@ const PROGRAMS: [(&str, &str); 2] =
     [("qemu-guest-agent", "usr/sbin/qemu-ga"), ("dropbear-bin", "usr/sbin/dropbear")];
 /// The folder of the downloaded packages, in the working directory.
 const DEBS: &str = "debs";
-const LOADER: &str = "lib64/ld-linux-x86-64.so.2";
+/// Where programs expect the dynamic loader. In the package, that is a link with an absolute target.
+const LOADER_LINK: &str = "lib64/ld-linux-x86-64.so.2";
+/// The loader itself. It works only with the C library of its own release.
+const LOADER: &str = "lib/x86_64-linux-gnu/ld-linux-x86-64.so.2";
 
 const MANIFEST: &str = r#"format = 1
 os = "Micro (Debian kernel, busybox)"
@@ -121,20 +124,19 @@ fn initramfs(root: &Path, debs: &Path, release: &str) -> Result<Vec<u8>> {
 fn add_programs(archive: &mut Archive, root: &Path) -> Result<()> {
     let libraries = root.join("lib/x86_64-linux-gnu");
     let more = root.join("usr/lib/x86_64-linux-gnu");
-    archive.file(LOADER, 0o755, fs::read(root.join(LOADER))?);
+    archive.file(LOADER_LINK, 0o755, read_unpacked(root, &root.join(LOADER))?);
     for (_, program) in PROGRAMS {
-        archive.file(program, 0o755, fs::read(root.join(program))?);
+        archive.file(program, 0o755, read_unpacked(root, &root.join(program))?);
         let mut list = Command::new(root.join(LOADER));
         list.arg("--library-path").arg(format!("{}:{}", libraries.display(), more.display()));
         for line in run::output(list.arg("--list").arg(root.join(program)))?.lines() {
             // "	libz.so.1 => /…/libz.so.1 (0x…)"; the vdso and the loader have no such form
             let Some((name, rest)) = line.split_once(" => ") else { continue };
             let path = rest.split(" (").next().unwrap_or_default();
-            if !Path::new(path).starts_with(root) {
-                bail!("{program} needs {name}, which is in none of the fetched packages");
-            }
+            let library = read_unpacked(root, Path::new(path))
+                .with_context(|| format!("{program} needs {}", name.trim()))?;
             let place = format!("lib/x86_64-linux-gnu/{}", name.trim());
-            archive.file(&place, 0o644, fs::read(path)?);
+            archive.file(&place, 0o644, library);
         }
     }
     // Loaded by name at run time, so not in the list: look-up of users.
@@ -146,10 +148,41 @@ fn add_programs(archive: &mut Archive, root: &Path) -> Result<()> {
     Ok(())
 }
 
+/// Reads a file of the packages in `root`. A link with an absolute target leads to this machine's
+/// file instead, which may be of another release, so that is an error.
+fn read_unpacked(root: &Path, path: &Path) -> Result<Vec<u8>> {
+    let target = path.canonicalize().with_context(|| format!("cannot read {}", path.display()))?;
+    if !target.starts_with(root.canonicalize()?) {
+        bail!("{} is in none of the fetched packages", target.display());
+    }
+    Ok(fs::read(target)?)
+}
+
 fn append(tar: &mut tar::Builder<File>, name: &str, content: &[u8]) -> Result<()> {
     let mut header = tar::Header::new_gnu();
     header.set_mode(std::fs::Permissions::from_mode(0o644).mode());
     header.set_size(u64::try_from(content.len())?);
     tar.append_data(&mut header, name, content)?;
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    #[test]
+    fn a_link_in_a_package_never_reads_a_file_of_this_machine() {
+        let (root, machine) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let (root, machine) = (root.path(), machine.path());
+        fs::write(root.join("ld.so"), "guest").unwrap();
+        fs::write(machine.join("ld.so"), "machine").unwrap();
+        symlink("ld.so", root.join("relative")).unwrap();
+        symlink(machine.join("ld.so"), root.join("absolute")).unwrap();
+
+        assert_eq!(read_unpacked(root, &root.join("relative")).unwrap(), b"guest");
+        let error = read_unpacked(root, &root.join("absolute")).unwrap_err();
+        assert!(error.to_string().contains("none of the fetched packages"), "{error}");
+    }
 }
