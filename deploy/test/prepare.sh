@@ -3,7 +3,8 @@
 
 # Fails only if micromamba is needed and missing.
 prepare_conda_tools() {
-    local packages=(actionlint shellcheck docker-compose etcd kubernetes-client kubernetes-server)
+    local packages=(actionlint==1.7.12 shellcheck==0.11.0 docker-compose==5.5.1 etcd==3.4.16
+        kubernetes-client==1.34.3 kubernetes-server==1.34.3)
     [ "$(cat "$conda/packages" 2> /dev/null)" != "${packages[*]}" ] || return 0
     command -v micromamba > /dev/null || return 1
     step "installing ${packages[*]} (once; kept in the cache)"

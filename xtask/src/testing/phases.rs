@@ -98,12 +98,13 @@ pub const SAMBA_TESTS: Phase = Phase::new("Samba domain controller", |shell| {
 const S3_JOURNEYS: &str = "binary(journeys) & test(/^backup::.*s3/)";
 
 pub const S3_TESTS: Phase = Phase::new("S3 tests", |shell| {
-    let minio = CondaProgram { name: "minio", package: "minio-server", folder: "minio" };
+    let minio =
+        CondaProgram { name: "minio", package: "minio-server", version: "2025.01.20.14.49.07" };
     minio.run_with(shell, &ignored_tests(&format!("test(/minio/) + ({S3_JOURNEYS})")))
 });
 
 pub const SEAWEEDFS_TESTS: Phase = Phase::new("S3 tests on SeaweedFS", |shell| {
-    let weed = CondaProgram { name: "weed", package: "seaweedfs=4.18", folder: "seaweedfs" };
+    let weed = CondaProgram { name: "weed", package: "seaweedfs", version: "4.18" };
     let mut words = vec!["env", "NOVACRON_S3_SERVER=seaweedfs"];
     words.extend(ignored_tests(S3_JOURNEYS));
     weed.run_with(shell, &words)
@@ -129,7 +130,7 @@ pub const BUILD_PYTHON_CLIENTS: Phase = Phase::new("build the Python package", |
 });
 
 pub const OPENTOFU_TESTS: Phase = Phase::new("provider in OpenTofu", |shell| {
-    let tofu = CondaProgram { name: "tofu", package: "opentofu", folder: "opentofu" };
+    let tofu = CondaProgram { name: "tofu", package: "opentofu", version: "1.11.5" };
     tofu.run_with(shell, &ignored_tests("binary(journeys) & test(/^automation::/)"))
 });
 
@@ -158,7 +159,7 @@ pub const WINRM_RECORDINGS: Phase = Phase::new("WinRM recordings", |shell| {
 .with_data_set("winrm");
 
 pub const POWERSHELL_TESTS: Phase = Phase::new("Hyper-V script in PowerShell", |shell| {
-    let powershell = CondaProgram { name: "pwsh", package: "powershell", folder: "powershell" };
+    let powershell = CondaProgram { name: "pwsh", package: "powershell", version: "7.6.6" };
     let filter = "(package(novacron-driver-hyperv) & test(/::script::/)) \
                   + (binary(journeys) & test(/^hyperv::/))";
     powershell.run_with(shell, &ignored_tests(filter))
@@ -245,14 +246,13 @@ fn simulate(shell: &Shell, runs: &str, args: &[&str]) -> Result<()> {
 struct CondaProgram {
     name: &'static str,
     package: &'static str,
-    /// Where in the cache it is installed.
-    folder: &'static str,
+    version: &'static str,
 }
 
 impl CondaProgram {
     /// Runs a command with this program on its `PATH`, or skips it if that cannot be installed.
     fn run_with(&self, shell: &mut Shell, words: &[&str]) -> Result<()> {
-        let prefix = shell.cache_dir().join(self.folder);
+        let prefix = shell.cache_dir().join(format!("{}-{}", self.package, self.version));
         let bin = prefix.join("bin");
         if !shell.has_program(self.name) && !bin.join(self.name).is_file() {
             if !shell.has_program("micromamba") {
@@ -261,7 +261,8 @@ impl CondaProgram {
             }
             let mut create = shell.command(&["micromamba", "create", "--yes", "--quiet"]);
             create.arg("--prefix").arg(&prefix);
-            create.args(["--override-channels", "--channel", "conda-forge", self.package]);
+            create.args(["--override-channels", "--channel", "conda-forge"]);
+            create.arg(format!("{}=={}", self.package, self.version));
             shell.execute(&mut create)?;
         }
         shell.execute(shell.command(words).env("PATH", shell.path_followed_by(&bin)?))
