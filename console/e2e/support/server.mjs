@@ -24,6 +24,8 @@ const BROWSER_FLAGS = [
   '--disable-component-update',
   '--disable-sync',
 ]
+/** Chromium encodes a download's name in its locale, and discards a name that does not fit. */
+const BROWSER_ENVIRONMENT = { ...process.env, LC_ALL: 'C.UTF-8' }
 
 /** A VM can stop while its preview connects. Any other HTTP status still fails the test. */
 const PREVIEW_RACE = [
@@ -112,7 +114,11 @@ export class TestServer {
 
   /** Opens a page in a new browser context, signed in by default. */
   async newPage({ signedIn = true, ...options } = {}) {
-    this.browser ??= await chromium.launch({ executablePath: BROWSER, args: BROWSER_FLAGS })
+    this.browser ??= await chromium.launch({
+      executablePath: BROWSER,
+      args: BROWSER_FLAGS,
+      env: BROWSER_ENVIRONMENT,
+    })
     const context = await this.browser.newContext({
       viewport: { width: 1280, height: 800 },
       reducedMotion: 'reduce',
