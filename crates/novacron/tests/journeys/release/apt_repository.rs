@@ -120,6 +120,8 @@ fn apt_refuses_a_changed_index_or_package() {
     let fixture = Fixture::new();
     fixture.run("package novacron 1.0.0 amd64; \"$PUBLISH\"; cp -a repository original");
     let restore = "rm -r repository host/var/lib/apt/lists; cp -a original repository";
+    // With `copy:`, the apt of Debian 13 reports a wrong hash only as an "Undetermined Error".
+    fixture.run("sed -i s/copy:/file:/ host/etc/apt/sources.list");
 
     fixture.run("sed -i 's/^Label: .*/Label: Other/' repository/dists/stable/InRelease");
     fixture.assert_fails("apt-get update --error-on=any", "is not signed");
