@@ -27,6 +27,7 @@
 
 mod br_netfilter;
 mod bridged;
+mod checksums;
 mod connections;
 mod dnsmasq;
 mod host;

@@ -11,7 +11,7 @@ use serde_json::Value;
 use uuid::Uuid;
 
 use super::process::Holder;
-use super::{VXLAN_PORT, lines};
+use super::{VXLAN_PORT, checksums, lines};
 use crate::driver::{NetworkConfig, Overlay};
 use crate::namespace::Namespace;
 
@@ -89,6 +89,7 @@ pub(super) fn ensure_links(holder: &Holder, uid: Uuid, overlay: &Overlay) -> Res
     Namespace::HOST.sysctl(&[(format!("ipv4/conf/{uplink}/route_localnet").as_str(), "1")])?;
 
     namespace.batch("ip", &[], &router_commands(overlay, &existing))?;
+    checksums::ensure(namespace, &existing)?;
     remove_outgrown_address(namespace, overlay)?;
     ensure_guest_routes(namespace, "-4")?;
     ensure_ipv6(namespace, &uplink, overlay)?;

@@ -3,6 +3,7 @@
 mod agreement;
 pub mod balancer;
 pub mod bridges;
+mod checksums;
 mod defaults;
 pub mod encryption;
 pub mod fixture;
