@@ -8826,21 +8826,29 @@ export interface components {
         };
         /** @description Response of `GET /v1/cluster/settings`. */
         ClusterSettings: {
+            /** @description The names of the hosts' links by which guests may leave. `default` stands for the link of the default route, and so does an empty list. */
+            egress_links?: string[];
             /** @description The traffic of managed networks and replicated pools passes between nodes through WireGuard. */
             encrypt_overlay?: boolean;
             /** @description How long a node may be silent before its HA guests are frozen and their VMs fail over. It is 15 in a new cluster, and 5 in one that was created before cluster version 6. */
             ha_timeout_seconds?: components["schemas"]["Seconds"];
             /** @description Every stopped VM keeps its CPUs and memory reserved on its node. It is off in a new cluster, and on in one that was created before cluster version 5. */
             reserve_stopped_vms: boolean;
+            /** @description Guests that connect through their host leave it only by `egress_links`, get no privileged source port, and reach neither storage, BMCs nor the cluster's ports. It is on in a new cluster, and off in one that was created before cluster version 7. */
+            restrict_egress?: boolean;
         };
         /** @description Body of `PATCH /v1/cluster/settings`. An omitted setting is unchanged. */
         ClusterSettingsPatch: {
+            /** @description The names of the hosts' links by which guests may leave; `default` is that of the default route. It replaces the list. */
+            egress_links?: string[] | null;
             /** @description Whether the traffic of managed networks and replicated pools is encrypted between nodes. */
             encrypt_overlay?: boolean | null;
             /** @description How long a node may be silent before its VMs fail over: 5 to 300 seconds. */
             ha_timeout_seconds?: components["schemas"]["SecondsInput"] | null;
             /** @description Whether every stopped VM keeps its CPUs and memory reserved on its node. */
             reserve_stopped_vms?: boolean | null;
+            /** @description Whether guests are kept from storage, BMCs, the cluster's ports and other links. */
+            restrict_egress?: boolean | null;
         };
         /** @description The progress of a shutdown. */
         ClusterShutdown: {
@@ -9815,6 +9823,54 @@ export interface components {
             project: string[];
             /** @description The system-wide permissions. */
             system: string[];
+        };
+        /** @description How a node restricts the outbound traffic of guests. */
+        EgressReport: {
+            /**
+             * @description The node's own addresses.
+             * @default []
+             */
+            addresses: string[];
+            /**
+             * @description Why the restrictions are incomplete, or block more than they should.
+             * @default null
+             */
+            error: string | null;
+            /**
+             * @description The servers of the network file systems that it has mounted or lists in `/etc/fstab`.
+             * @default []
+             */
+            file_servers: components["schemas"]["ServerAddress"][];
+            /**
+             * @description The links by which guests may leave the node.
+             * @default []
+             */
+            links: string[];
+            /**
+             * @description One of those file systems is on Ceph.
+             * @default false
+             */
+            mounts_ceph: boolean;
+            /**
+             * @description The ports on which its daemon may listen.
+             * @default []
+             */
+            ports: number[];
+            /**
+             * @description The routes of the node's main routing tables.
+             * @default []
+             */
+            routes: components["schemas"]["EgressRoute"][];
+        };
+        /** @description A route of a node. */
+        EgressRoute: {
+            /** @description Whether guests may use its link. */
+            allowed: boolean;
+            /**
+             * Format: cidr
+             * @description The network that it leads to.
+             */
+            destination: string;
         };
         /** @description An error with its category, the offending field and a hint. */
         Error: {
@@ -12250,6 +12306,8 @@ export interface components {
              * @description Where it receives migrations, replicated writes and images: its address in the subnet `data_network` of its settings.
              */
             data_address?: string | null;
+            /** @description Present while the node restricts the egress of guests. */
+            egress?: components["schemas"]["EgressReport"] | null;
             /**
              * Format: int32
              * @description The newest cluster version that its binary supports; absent means the first version.
@@ -16293,6 +16351,16 @@ export interface components {
          * @enum {string}
          */
         SeriesUnit: "number" | "ratio" | "seconds" | "bytes" | "bytes_per_second" | "cpus";
+        /** @description A server that nodes connect to. */
+        ServerAddress: {
+            /** @description A name or an IP address, without brackets. */
+            host: string;
+            /**
+             * Format: int32
+             * @description The port, if the configuration names one.
+             */
+            port?: number | null;
+        };
         /** @description The caller's session. */
         Session: {
             /** @description Absent for local callers that the host's operating system authenticated. */

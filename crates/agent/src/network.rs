@@ -15,6 +15,7 @@
 
 pub(crate) mod data_path;
 mod desired;
+mod egress;
 mod encryption;
 mod replication;
 mod status;
@@ -64,6 +65,8 @@ pub(crate) async fn run(node: Arc<Node>) {
         None => Box::pin(futures::stream::pending()),
     };
 
+    let mut routes = node.config.network.route_changes();
+
     // Repairs have no interval of their own, and share that of the storage usage measurements.
     let repair_interval = node.config.timing.usage;
     let mut backoff = Backoff::new(2 * BACKOFF_MIN, repair_interval);
@@ -100,6 +103,8 @@ pub(crate) async fn run(node: Arc<Node>) {
             is_store_open = next_change(&mut watches) => if !is_store_open { return; },
             // A bridge has changed, so the VMs' actors may have to plug NICs in again.
             Some(()) = links.next() => wake_guests(&node),
+            // The links by which guests may leave follow the default route.
+            Some(()) = routes.next() => data_path::forget_routes(&node).await,
         }
     }
 }
@@ -152,8 +157,8 @@ fn wake_guests(node: &Node) {
     }
 }
 
-/// Reports this node's WireGuard key and its status of each network, where they have changed.
-/// Returns `false` if the caller must try again.
+/// Reports this node's WireGuard key, its egress and its status of each network, where they have
+/// changed. Returns `false` if the caller must try again.
 ///
 /// `applied` is the store's snapshot from before the data path was applied. A network that it lacks
 /// may not have been set up yet, and waits for the next pass.
@@ -172,6 +177,10 @@ async fn report_all(
     let mut all_reported = true;
     if let Err(error) = encryption::report(node, applied, failures.encryption.as_ref()).await {
         tracing::warn!(%error, "WireGuard key not reported");
+        all_reported = false;
+    }
+    if let Err(error) = egress::report(node, failures.host.as_ref()).await {
+        tracing::warn!(%error, "egress not reported");
         all_reported = false;
     }
 

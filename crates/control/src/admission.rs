@@ -454,6 +454,7 @@ pub(crate) fn display_keys(keys: &[Key]) -> String {
 pub fn finalize(state: &Snapshot, txn: &mut Txn, now: Time) -> Result<()> {
     // References come first, because the objects that they change or delete count against quotas.
     crate::reference::enforce(state, txn, now)?;
+    crate::network::egress::ceph::check(state, txn)?;
     quota::charge(state, txn, now)
 }
 

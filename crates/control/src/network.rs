@@ -14,6 +14,7 @@ pub mod balancer;
 mod change;
 pub mod check;
 pub mod default;
+pub(crate) mod egress;
 pub mod floating_ip;
 pub(crate) mod host_ports;
 pub(crate) mod nic;

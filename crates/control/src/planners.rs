@@ -9,6 +9,7 @@ use crate::compute::capacity;
 use crate::compute::scheduler::NodeCache;
 use crate::events::{self, CONTROL, EventDraft};
 use crate::kind::{hooks_of_key, storage};
+use crate::network::egress;
 use crate::plan::Plan;
 use crate::tenancy::quota;
 use crate::{admission, index, reference};
@@ -54,6 +55,9 @@ pub fn plan_object(state: &Snapshot, object_key: &Key, now: Time) -> Plan {
 
 fn plan(state: &Snapshot, object_key: &Key, now: Time, node_cache: &mut NodeCache) -> Plan {
     let name = object_key.as_str();
+    if name == egress::KEY {
+        return Plan::or_idle(name, egress::plan(state));
+    }
     if state.get(name).is_none() {
         return delete_orphaned_sections(state, object_key);
     }
@@ -84,6 +88,9 @@ pub fn related(state: &Snapshot, object_key: &Key) -> Vec<Key> {
     related.extend(storage::dependents_of_copies(state, &related));
     if name == settings::KEY {
         related.extend(settings::affected_keys(state));
+    }
+    if egress::depends_on(name) {
+        related.push(Key::new(egress::KEY));
     }
     if let Some(find_related) = hooks_of_key(name).and_then(|hooks| hooks.related) {
         related.extend(find_related(state, name));

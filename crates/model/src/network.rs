@@ -8,6 +8,7 @@ pub mod bridge;
 pub mod check;
 mod cidr;
 pub mod dns;
+pub mod egress;
 pub mod floating_ip;
 pub mod host_nic;
 pub mod host_ports;

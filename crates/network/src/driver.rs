@@ -8,6 +8,9 @@ use async_trait::async_trait;
 use futures::stream::BoxStream;
 use novacron_model::compute::vm::Protocol;
 use novacron_model::network::Cidr;
+use novacron_model::network::address_pool::AddressRange;
+use novacron_model::network::egress::Blocklist;
+use novacron_model::network::host_ports::PortRange;
 use novacron_model::network::port::PortSpec;
 use novacron_model::network::security_group::SecurityRule;
 use novacron_model::network::wireguard::PublicKey;
@@ -41,6 +44,16 @@ pub trait NetworkDriver: Send + Sync + 'static {
     /// Absent if the host's links cannot be read.
     fn uplinks(&self) -> Option<&HostUplinks> {
         None
+    }
+
+    /// The host's addresses and routes.
+    async fn routing(&self) -> Result<HostRouting> {
+        Ok(HostRouting::default())
+    }
+
+    /// Yields soon after the host's routes have changed.
+    fn route_changes(&self) -> BoxStream<'static, ()> {
+        Box::pin(futures::stream::pending())
     }
 
     /// Makes the data path match `desired`, and removes networks that it does not list. Idempotent.
@@ -154,8 +167,59 @@ pub struct NodeNetworks {
     pub forwards: Vec<Translation>,
     /// Floating IPs that processes of this node listen on, with their ports.
     pub held: BTreeMap<Ipv4Addr, Vec<u16>>,
-    /// The VMs whose guests must not connect to the node's loopback addresses.
-    pub confined: BTreeSet<Uuid>,
+    /// The tenants' guests on user-mode networks. They must not connect to the node's loopback
+    /// addresses, and `egress` applies to them.
+    pub confined: Vec<TenantGuest>,
+    /// If present, it limits the outbound connections of managed networks and of `confined`.
+    pub egress: Option<Egress>,
+}
+
+/// A tenant's guest that connects from a process on the node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TenantGuest {
+    pub uid: Uuid,
+    pub is_container: bool,
+    /// The same process connects to disks on Ceph.
+    pub uses_ceph: bool,
+}
+
+/// Where guests may connect through the node.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Egress {
+    /// The links by which they may leave.
+    pub links: LinkNames,
+    /// The node's addresses on its other links.
+    pub closed_addresses: Vec<IpAddr>,
+    /// The node's DNS servers, which user-mode networks need on any link.
+    pub resolvers: Vec<IpAddr>,
+    pub blocklist: Blocklist,
+    /// The TCP ports that are closed on all addresses but `floating_ranges`.
+    pub ceph_ports: Vec<PortRange>,
+    /// The addresses that are open on any link.
+    pub floating_ranges: Vec<AddressRange>,
+}
+
+/// Links of the host, for each address family.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct LinkNames {
+    pub ipv4: BTreeSet<String>,
+    pub ipv6: BTreeSet<String>,
+}
+
+impl LinkNames {
+    pub fn for_address(&self, address: IpAddr) -> &BTreeSet<String> {
+        if address.is_ipv4() { &self.ipv4 } else { &self.ipv6 }
+    }
+}
+
+/// The host's own network configuration. Each address and route has the name of its link.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct HostRouting {
+    /// The links that lead to the internet.
+    pub default_links: LinkNames,
+    pub addresses: Vec<(IpAddr, String)>,
+    pub routes: Vec<(Cidr, String)>,
+    pub resolvers: Vec<IpAddr>,
 }
 
 /// A network whose stored object cannot be decoded.

@@ -6,6 +6,7 @@
 //! * `links`: queries bridges and taps over netlink, and attaches taps to bridges.
 //! * [`privileges`]: checks that this process has the required privileges.
 //! * [`driver`], [`linux`], [`namespace`]: managed networks, and bridge networks with ports.
+//! * [`file_servers`]: the servers of the host's mounts, which guests must not reach.
 //! * [`uplinks`]: the bonds, VLANs and bridges that connect guests to a LAN.
 //!
 //! This crate changes no link and no table except its own and the unused NICs that an uplink names,
@@ -17,6 +18,7 @@
 
 mod arp;
 pub mod driver;
+pub mod file_servers;
 pub mod firewall;
 mod links;
 pub mod linux;
@@ -28,6 +30,18 @@ pub mod uplinks;
 
 pub use links::Links;
 pub use tap::Tap;
+
+/// The user and group ids of guests. systemd and `useradd` do not allocate them, nor map them to
+/// containers.
+pub const GUEST_IDS: std::ops::Range<u32> = 0x7000_0000..0x7800_0000;
+/// The group of the containers' user-mode networks that release 0.4.0 or an earlier one has started.
+pub const SHARED_GUEST_ID: u32 = GUEST_IDS.start;
+
+/// The user and group id of a VM's processes. The node's firewall knows them by the group.
+pub fn guest_id(vm: uuid::Uuid) -> u32 {
+    let [.., a, b, c, d] = vm.into_bytes();
+    GUEST_IDS.start + u32::from_be_bytes([a, b, c, d]) % (GUEST_IDS.end - GUEST_IDS.start)
+}
 
 /// Name of a NIC's tap, at most 15 bytes: `nc`, the random tail of the VM's uid, the NIC's index.
 pub fn tap_name(vm: uuid::Uuid, index: usize) -> String {

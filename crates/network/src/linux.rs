@@ -17,11 +17,12 @@
 //! * `overlay`, `bridged`: the links of the two transports.
 //! * `router_links`: the links between routed networks.
 //! * `port_rules`, `router_rules`, `host_rules`: the rulesets, which `nftables` changes atomically.
-//! * `dnsmasq`: DHCP, router advertisements and DNS.
+//! * `dnsmasq`: DHCP, router advertisements and DNS. `checksums` completes its replies.
 //! * `host`: the node's rules, floating IPs and Docker's firewall.
 //! * `wireguard`: the encryption of the overlay and of replication.
 //! * `connections`: the tracked connections that outlive a change of those rules.
-//! * `ruleset_events`: notices when another program changes them.
+//! * `egress_rules`, `routing`: what guests may reach through the node, and the host's routes.
+//! * `kernel_events`: notices when another program changes rules or routes.
 //! * `outbound`, `resolvers`: the other firewalls and the DNS relay.
 //! * `inspection`, `probe`: the test that those work.
 
@@ -30,9 +31,11 @@ mod bridged;
 mod checksums;
 mod connections;
 mod dnsmasq;
+mod egress_rules;
 mod host;
 mod host_rules;
 mod inspection;
+mod kernel_events;
 mod nftables;
 mod outbound;
 mod overlay;
@@ -42,7 +45,7 @@ mod process;
 mod resolvers;
 mod router_links;
 mod router_rules;
-mod ruleset_events;
+mod routing;
 mod wireguard;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -62,8 +65,8 @@ use parking_lot::Mutex;
 use uuid::Uuid;
 
 use crate::driver::{
-    Failures, HostAddresses, Inspection, NetworkConfig, NetworkDriver, NodeNetworks, Overlay,
-    Transport, Tunnels,
+    Failures, HostAddresses, HostRouting, Inspection, NetworkConfig, NetworkDriver, NodeNetworks,
+    Overlay, Transport, Tunnels,
 };
 use crate::namespace::{self, Namespace};
 use crate::uplinks::HostUplinks;
@@ -213,6 +216,18 @@ impl NetworkDriver for LinuxNetworks {
         namespace::find_program("ip").map(|_| &self.uplinks)
     }
 
+    async fn routing(&self) -> Result<HostRouting> {
+        let read = spawn_blocking(routing::read).await;
+        read.map_err(|error| Error::internal(format!("the network driver failed: {error}")))?
+    }
+
+    fn route_changes(&self) -> BoxStream<'static, ()> {
+        kernel_events::route_changes().unwrap_or_else(|error| {
+            tracing::warn!(%error, "cannot watch the routes; they are read periodically");
+            Box::pin(futures::stream::pending())
+        })
+    }
+
     async fn apply(&self, desired: NodeNetworks, repair: bool) -> Failures {
         let state = Arc::clone(&self.state);
         let uids: Vec<Uuid> = desired.networks.iter().map(|network| network.uid).collect();
@@ -230,7 +245,7 @@ impl NetworkDriver for LinuxNetworks {
             return Box::pin(futures::stream::pending());
         }
 
-        ruleset_events::subscribe().unwrap_or_else(|error| {
+        kernel_events::ruleset_changes().unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot watch nftables; its rules are repaired periodically");
             Box::pin(futures::stream::pending())
         })

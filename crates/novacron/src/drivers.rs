@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use novacron_driver::{Hypervisor, MissingDriver};
 use novacron_driver_container::engine::{Engine, UserNamespace};
-use novacron_driver_container::{ContainerDriver, RegistryPolicy, SLIRP_GROUP};
+use novacron_driver_container::{ContainerDriver, RegistryPolicy};
 use novacron_driver_containerd::Containerd;
 use novacron_driver_docker::Docker;
 use novacron_driver_qemu::doctor::{Finding, Verdict};
@@ -69,7 +69,7 @@ pub async fn open(
     if !drivers.others.is_empty() {
         // Without QEMU, the firewall need not treat root as a guest, which would block the
         // connections of load balancers to managed networks.
-        drivers.guest_user = Some(|_| SLIRP_GROUP);
+        drivers.guest_user = Some(novacron_network::guest_id);
     }
 
     if !config.qemu.enabled {

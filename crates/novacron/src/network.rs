@@ -54,6 +54,7 @@ pub fn host_port_policy(config: &Config, data_dir: &Path) -> HostPortPolicy {
         reserved_tcp: vec![
             config.api.listen.port(),
             config.cluster.listen.port(),
+            config.sites.listen.port(),
             DNS_RELAY.port(),
         ],
         reserved_udp: vec![VXLAN_PORT, DNS_RELAY.port(), CLUSTER_PORT, DATA_PORT],

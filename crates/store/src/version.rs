@@ -192,6 +192,8 @@ pub const VALIDATIONS: u32 = 6;
 pub const SITES: u32 = 6;
 /// Added isolated networks.
 pub const ISOLATED_NETWORKS: u32 = 6;
+/// Added the restriction of guests' egress, its reports and the record of protected services.
+pub const GUEST_EGRESS: u32 = 7;
 /// Added the known defects of QEMU to the reports on nodes, guests and volumes, and the workarounds
 /// and offloads to a guest's platform.
 pub const QEMU_DEFECTS: u32 = 7;

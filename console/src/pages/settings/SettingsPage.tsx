@@ -9,6 +9,7 @@ import { bytes, dateTime } from '../../components/format'
 import { DetailList, Loaded, Page, Panel } from '../../components/Page'
 import { AccountPanel } from './AccountPanel'
 import { ClusterCa } from './ClusterCa'
+import { GuestEgress } from './GuestEgress'
 import { OverlayEncryption } from './OverlayEncryption'
 import { DataKey } from './DataKey'
 import { ProjectSettings } from './ProjectSettings'
@@ -65,6 +66,7 @@ export function SettingsPage() {
         {canReadCluster && <DataKey />}
         {canReadCluster && <ClusterCa />}
         {canReadCluster && <OverlayEncryption />}
+        {canReadCluster && <GuestEgress />}
         <StateBackup />
       </div>
     </Page>

@@ -7,6 +7,7 @@ use std::time::Duration;
 use novacron_driver::Machine;
 use novacron_model::network::PORT_VM_INDEX;
 use novacron_model::network::addressing::port_uid;
+use novacron_model::network::egress::EgressReport;
 use novacron_model::{Error, Object, Port, Result, Vm};
 use novacron_network::driver::Failures;
 use novacron_store::{Revision, Selection, Snapshot, object};
@@ -15,13 +16,14 @@ use tokio::time::timeout;
 use uuid::Uuid;
 
 use super::desired::{self, Resolved};
+use super::egress::EgressState;
 use super::encryption;
 use super::replication::{self, ReplicaLink};
 use crate::node::Node;
 
 /// How long a start waits for the control plane to bind the VM's ports to this node.
 const BINDING_TIMEOUT: Duration = Duration::from_secs(20);
-const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The lock keeps an older state from being applied after a newer one.
 #[derive(Default)]
@@ -34,6 +36,18 @@ struct Applied {
     resolved: Resolved,
     vxlan_peers: BTreeSet<Ipv4Addr>,
     handshake_peers: BTreeSet<Ipv4Addr>,
+    egress: EgressState,
+}
+
+pub(super) async fn egress_report(node: &Node) -> Option<EgressReport> {
+    node.data_path.0.lock().await.egress.report.clone()
+}
+
+/// Makes the next pass read the host's routes again.
+pub(super) async fn forget_routes(node: &Node) {
+    let mut applied = node.data_path.0.lock().await;
+    applied.revision = None;
+    applied.egress.is_routing_current = false;
 }
 
 /// See [`encryption::partners`].
@@ -66,6 +80,7 @@ pub(super) async fn apply(node: &Node, repair: bool) -> Failures {
     let mut wanted = desired::node_networks(&state, &node.config.node, &applied.resolved);
     wanted.replication = replication::ports(&state, &node.config.node, &links, &applied.resolved);
     wanted.encryption = encryption::peers(&state, &node.config.node, &links, &applied.resolved);
+    wanted.egress = applied.egress.rules(node, &state, repair).await;
 
     // A missing WireGuard handshake is reported only for the nodes that share a network or a volume
     // with this one.
@@ -155,7 +170,7 @@ pub(crate) async fn prepare(node: &Node, vm: &Object<Vm>, machine: &Machine) -> 
     let could_intrude = has_user_nic
         && (desired::has_vxlan_peers(&state)
             || (node.config.network.guests_are_root() && desired::has_managed_networks(&state)));
-    // A tenant's guest is confined: it needs the rules that block the node's loopback addresses.
+    // A tenant's guest is confined: it needs the rules on loopback addresses and on egress.
     if needed.is_empty() && !could_intrude && !desired::is_confined(&vm.meta) {
         return Ok(());
     }

@@ -3,19 +3,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
-use novacron_model::compute::vm::{Nic, Run, VmState};
+use novacron_model::compute::vm::{Disk, Nic, Run, VmState};
 use novacron_model::network::routing::{
     GATEWAY, NetworkGateway, SEGMENT, Segment, UNDERLAY, UnderlayNode,
 };
 use novacron_model::network::security_group::SecurityRule;
 use novacron_model::network::{self, ATTACHED_INDEX, Cidr, NetworkKind, PORT_VM_INDEX, addressing};
+use novacron_model::storage::pool::PoolKind;
 use novacron_model::tenancy::{organization, project};
 use novacron_model::{
-    FloatingIp, Kind, Meta, Name, Network, Object, Port, Result, SecurityGroup, Vm, key,
+    FloatingIp, Kind, Meta, Name, Network, Object, Pool, Port, Result, SecurityGroup, Vm, Volume,
+    key,
 };
 use novacron_network::driver::{
-    HostAddresses, NetworkConfig, NodeNetworks, Overlay, PortConfig, RoutedNetwork, Translation,
-    Transport, UnreadableNetwork,
+    HostAddresses, NetworkConfig, NodeNetworks, Overlay, PortConfig, RoutedNetwork, TenantGuest,
+    Translation, Transport, UnreadableNetwork,
 };
 use novacron_store::{Key, Snapshot, object};
 use serde::Deserialize;
@@ -53,14 +55,16 @@ pub(super) fn has_user_mode_guests(state: &Snapshot, node: &Name) -> bool {
     assigned_vms(state, node).any(|vm_key| {
         // A VM that cannot be read may have such a NIC.
         let Ok(Some(vm)) = object::by_key::<Vm>(state, vm_key.as_str()) else { return true };
-
-        let running = vm.status.runtime.iter().flat_map(|runtime| &runtime.hardware);
-        let mut nics =
-            vm.spec.nics.iter().flatten().chain(running.flat_map(|hardware| &hardware.nics));
-        !vm.spec.driver.is_container()
-            && (vm.spec.run != Run::Stopped || has_process(&vm))
-            && nics.any(|nic| may_be_user_mode(state, &vm_key, nic))
+        !vm.spec.driver.is_container() && runs_in_user_mode(state, &vm_key, &vm)
     })
+}
+
+/// Whether a VM is to run or still has a process, with a NIC that may be on a `user` network.
+fn runs_in_user_mode(state: &Snapshot, vm_key: &Key, vm: &Object<Vm>) -> bool {
+    let running = vm.status.runtime.iter().flat_map(|runtime| &runtime.hardware);
+    let mut nics = vm.spec.nics.iter().flatten().chain(running.flat_map(|hardware| &hardware.nics));
+    (vm.spec.run != Run::Stopped || has_process(vm))
+        && nics.any(|nic| may_be_user_mode(state, vm_key, nic))
 }
 
 /// Whether a NIC is on a `user` network, or its network is unknown.
@@ -84,7 +88,7 @@ fn has_process(vm: &Object<Vm>) -> bool {
 }
 
 /// The networks, floating IPs and confined guests that a node must have. The caller fills in
-/// `replication`, `encryption` and [`NodeNetworks::has_user_mode_guests`].
+/// `replication`, `encryption`, `egress` and [`NodeNetworks::has_user_mode_guests`].
 pub(super) fn node_networks(state: &Snapshot, node: &Name, resolved: &Resolved) -> NodeNetworks {
     let mut desired = NodeNetworks {
         has_managed_networks: has_managed_networks(state),
@@ -111,33 +115,50 @@ pub(super) fn node_networks(state: &Snapshot, node: &Name, resolved: &Resolved) 
         }
     }
 
-    // A tenant's guest is confined: it cannot connect to the node's loopback addresses. One that is
-    // told to stop stays confined until its process has ended. Only the metadata is decoded here,
-    // so that a VM with an unreadable spec is still confined.
-    for vm_key in assigned_vms(state, node) {
-        let Ok(Some(MetaOnly { meta })) = state.read::<MetaOnly>(vm_key.as_str()) else { continue };
-        if is_confined(&meta) && may_run(state, &vm_key) {
-            desired.confined.insert(meta.uid);
-        }
-    }
+    desired.confined =
+        assigned_vms(state, node).filter_map(|key| confined_guest(state, &key)).collect();
     desired
+}
+
+/// The guest of a tenant's VM, if it may run with a user-mode NIC. One that is told to stop stays
+/// confined until its process has ended.
+fn confined_guest(state: &Snapshot, vm_key: &Key) -> Option<TenantGuest> {
+    let MetaOnly { meta } = state.read(vm_key.as_str()).ok()??;
+    if !is_confined(&meta) {
+        return None;
+    }
+
+    // A VM that cannot be read may run, and may have any NIC and any disk.
+    let Ok(Some(vm)) = object::by_key::<Vm>(state, vm_key.as_str()) else {
+        let uses_ceph = object::iter::<Pool>(state, None).any(|it| it.spec.kind == PoolKind::Rbd);
+        return Some(TenantGuest { uid: meta.uid, is_container: false, uses_ceph });
+    };
+
+    runs_in_user_mode(state, vm_key, &vm).then(|| {
+        let is_container = vm.spec.driver.is_container();
+        let running = vm.status.runtime.iter().flat_map(|runtime| &runtime.hardware);
+        let mut disks = vm.spec.disks.iter().chain(running.flat_map(|hardware| &hardware.disks));
+        let uses_ceph = !is_container && disks.any(|disk| is_on_ceph(state, vm_key, disk));
+        TenantGuest { uid: meta.uid, is_container, uses_ceph }
+    })
+}
+
+fn is_on_ceph(state: &Snapshot, vm_key: &Key, disk: &Disk) -> bool {
+    let (Some(name), Ok(project)) = (&disk.volume, project_of(vm_key)) else { return false };
+    let Ok(Some(volume)) = object::get::<Volume>(state, Some(project), name.as_str()) else {
+        return false;
+    };
+
+    volume.pools().any(|name| {
+        let pool = object::get_spec::<Pool>(state, &key::object::<Pool>(None, name.as_str()));
+        matches!(pool, Ok(Some(pool)) if pool.spec.kind == PoolKind::Rbd)
+    })
 }
 
 /// An object's record without its spec, which this version may be unable to decode.
 #[derive(Deserialize)]
 struct MetaOnly {
     meta: Meta,
-}
-
-/// Whether a VM is to run or still has a process. A VM that cannot be read may have one.
-fn may_run(state: &Snapshot, vm_key: &Key) -> bool {
-    let Ok(Some(spec_only)) = object::get_spec::<Vm>(state, vm_key.as_str()) else { return true };
-    if spec_only.spec.run != Run::Stopped {
-        return true;
-    }
-
-    let Ok(Some(vm)) = object::by_key::<Vm>(state, vm_key.as_str()) else { return true };
-    has_process(&vm)
 }
 
 /// Whether the guest must be kept from the node's loopback addresses: it belongs to a tenant.
@@ -474,6 +495,6 @@ mod tests {
         store.commit(txn).await.unwrap();
 
         let desired = node_networks(&store.snapshot(), &Name::new("n1").unwrap(), &Resolved::new());
-        assert_eq!(desired.confined, BTreeSet::from([uid]));
+        assert_eq!(desired.confined, [TenantGuest { uid, is_container: false, uses_ceph: false }]);
     }
 }

@@ -95,7 +95,7 @@ async fn patch_settings(
     call: RequestContext,
     patch: ClusterSettingsPatch,
 ) -> ApiResult<ClusterSettings> {
-    let admit = |request: &mut Request<'_>| Ok(settings::update(request, patch)?);
+    let admit = |request: &mut Request<'_>| Ok(settings::update(request, patch.clone())?);
     let audited =
         AuditedAction { kind: "cluster", scope: Scope::Cluster, verb: "update", name: "" };
     Ok(commit::admitted(&call.api, &call.caller, audited, None, admit).await?.0)

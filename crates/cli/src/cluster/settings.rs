@@ -24,6 +24,12 @@ pub struct SetArgs {
     /// How long a node may be silent before its VMs fail over: 5s to 5m [new clusters: 15s]
     #[arg(long, value_name = "DURATION")]
     ha_timeout: Option<Seconds>,
+    /// Keep guests from storage, BMCs, the cluster's ports and other links [new clusters: true]
+    #[arg(long, value_name = "true|false")]
+    restrict_egress: Option<bool>,
+    /// The hosts' links by which guests may leave; `default` is that of the default route
+    #[arg(long, value_name = "LINK,...", value_delimiter = ',')]
+    egress_links: Option<Vec<String>>,
 }
 
 pub async fn show(session: &Session) -> Result<()> {
@@ -35,6 +41,8 @@ pub async fn set(session: &Session, args: &SetArgs) -> Result<()> {
         reserve_stopped_vms: args.reserve_stopped_vms,
         encrypt_overlay: args.encrypt_overlay,
         ha_timeout_seconds: args.ha_timeout,
+        restrict_egress: args.restrict_egress,
+        egress_links: args.egress_links.clone(),
     };
     report(session, &session.client.call(ApiRequest::patch(PATH, &patch)).await?.value)
 }
@@ -53,6 +61,13 @@ fn report(session: &Session, response: &Value) -> Result<()> {
         "the overlay is not encrypted"
     };
     let ha = format!("the HA timeout is {} s", settings.ha_timeout_seconds.0);
+    let egress = if !settings.restrict_egress {
+        "guests can reach whatever their host can".to_owned()
+    } else if settings.egress_links.is_empty() {
+        "egress is restricted to the link of the default route".to_owned()
+    } else {
+        format!("egress is restricted to the links {}", settings.egress_links.join(", "))
+    };
 
-    session.report(&format!("{stopped_vms}\n{overlay}\n{ha}"), response)
+    session.report(&format!("{stopped_vms}\n{overlay}\n{ha}\n{egress}"), response)
 }

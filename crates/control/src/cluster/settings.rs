@@ -2,8 +2,9 @@
 
 pub(crate) use novacron_model::cluster::settings::KEY;
 use novacron_model::cluster::settings::{ClusterSettings, ClusterSettingsPatch, HA_TIMEOUTS};
+use novacron_model::network::egress;
 use novacron_model::{Error, Node, Result, Seconds, Vm, key};
-use novacron_store::version::{CLUSTER_SETTINGS, FROZEN_GUESTS};
+use novacron_store::version::{CLUSTER_SETTINGS, FROZEN_GUESTS, GUEST_EGRESS};
 use novacron_store::{Key, Put, Snapshot, Txn, object};
 
 use super::member::version;
@@ -26,6 +27,8 @@ pub fn update(
         reserve_stopped_vms: patch.reserve_stopped_vms.unwrap_or(current.reserve_stopped_vms),
         encrypt_overlay: patch.encrypt_overlay.unwrap_or(current.encrypt_overlay),
         ha_timeout_seconds: patch.ha_timeout_seconds.unwrap_or(current.ha_timeout_seconds),
+        restrict_egress: patch.restrict_egress.unwrap_or(current.restrict_egress),
+        egress_links: patch.egress_links.unwrap_or_else(|| current.egress_links.clone()),
     };
     if new == current {
         return Ok((Admitted::done(Txn::new()), new));
@@ -38,11 +41,15 @@ pub fn update(
     if new.ha_timeout_seconds != current.ha_timeout_seconds {
         check_ha_timeout(request.state, new.ha_timeout_seconds)?;
     }
+    if new.restrict_egress != current.restrict_egress || new.egress_links != current.egress_links {
+        egress::check_links(&new.egress_links)?;
+        version::require(request.state, GUEST_EGRESS, "restricting the egress of guests")?;
+    }
 
     let mut txn = Txn::new();
     require_unchanged_record(&mut txn, request.state, KEY);
     // The stored form omits the fields that the active cluster version does not have.
-    txn.puts.push(Put::json(Key::new(KEY), &stored_form(request.state, new))?);
+    txn.puts.push(Put::json(Key::new(KEY), &stored_form(request.state, &new))?);
     Ok((Admitted::done(txn), new))
 }
 
@@ -56,12 +63,21 @@ fn check_ha_timeout(state: &Snapshot, timeout: Seconds) -> Result<()> {
 }
 
 /// The settings without the fields that the active version does not have.
-fn stored_form(state: &Snapshot, settings: ClusterSettings) -> serde_json::Value {
+fn stored_form(state: &Snapshot, settings: &ClusterSettings) -> serde_json::Value {
     let mut stored = serde_json::json!(settings);
     if !version::is_active(state, FROZEN_GUESTS)
         && let Some(fields) = stored.as_object_mut()
     {
         fields.remove("ha_timeout_seconds");
+    }
+
+    // A state restore lowers the active version, and must not lift the restriction.
+    if !version::is_active(state, GUEST_EGRESS)
+        && !settings.restrict_egress
+        && let Some(fields) = stored.as_object_mut()
+    {
+        fields.remove("restrict_egress");
+        fields.remove("egress_links");
     }
     stored
 }

@@ -8,6 +8,7 @@
 //! | pools, bridges and uplinks, with only its own status sections | the resources it can offer |
 //! | members that have a replica, are awaited, or hold an image or guest for it | its peers |
 //! | the active cluster version | knowing which fields it may write |
+//! | the addresses of nodes, storage servers and BMCs | keeping its guests from them |
 //! | one node per hardware class | choosing the guest CPU model |
 //! | the number of one managed network | keeping its guests from forging VXLAN packets |
 //!

@@ -2,6 +2,7 @@
 
 use novacron_model::cluster::host;
 use novacron_model::cluster::member::DATA_ADDRESS;
+use novacron_model::network::egress::{self, EgressReport};
 use novacron_model::network::wireguard::{self, WireGuardStatus};
 use novacron_model::{Image, JoinToken, Member, Node, Result, Time, Volume};
 use novacron_store::{Key, Record, Snapshot, object};
@@ -68,6 +69,7 @@ impl Controlled for Member {
                 ("awaited", Write::DeleteFromOwnObject),
                 (DATA_ADDRESS, Write::ValidOnOwnObject(decodes_as::<std::net::Ipv4Addr>)),
                 (wireguard::SECTION, Write::ValidOnOwnObject(decodes_as::<WireGuardStatus>)),
+                (egress::SECTION, Write::ValidOnOwnObject(decodes_as::<EgressReport>)),
             ],
         }),
     };

@@ -9,6 +9,7 @@ mod backup;
 mod cluster;
 mod compute;
 mod condition;
+mod egress;
 mod network;
 mod scan;
 mod site;
@@ -21,6 +22,7 @@ use novacron_model::monitoring::problem::HealthProblem;
 use novacron_model::{self as model, KindId, Time};
 use novacron_store::Snapshot;
 
+use crate::network::egress::ceph;
 use scan::ProblemScan;
 
 /// What the reader of the list may see.
@@ -38,6 +40,11 @@ pub trait ReadAccess {
 /// The current problems, the most severe first.
 pub fn list(state: &Snapshot, access: &dyn ReadAccess, now: Time) -> Vec<HealthProblem> {
     let mut scan = ProblemScan::new(state, access);
+    if access.can_list(KindId::Member, None)
+        && let Some(problem) = egress::cluster(state)
+    {
+        scan.add(problem);
+    }
     for kind in KindId::all() {
         check_kind(&mut scan, kind, now);
     }
@@ -52,7 +59,14 @@ pub fn list(state: &Snapshot, access: &dyn ReadAccess, now: Time) -> Vec<HealthP
 fn check_kind(scan: &mut ProblemScan<'_>, kind: KindId, now: Time) {
     let state = scan.state;
     match kind {
-        KindId::Vm => scan.check_stored::<model::Vm, _>(|_| true, |vm| compute::vm(vm, now)),
+        KindId::Vm => {
+            let checks_ceph = ceph::is_restricted(state);
+            let conditions = |vm: &mut model::Object<model::Vm>| {
+                let exposure = checks_ceph.then(|| egress::vm(state, vm)).flatten();
+                compute::vm(vm, now).into_iter().chain(exposure)
+            };
+            scan.check_stored::<model::Vm, _>(|_| true, conditions);
+        }
         KindId::Group => scan.check(compute::group),
         KindId::ScalingGroup => scan.check(compute::scaling_group),
         KindId::Hypervisor => scan.check(compute::hypervisor),
@@ -82,7 +96,10 @@ fn check_kind(scan: &mut ProblemScan<'_>, kind: KindId, now: Time) {
         KindId::Site => scan.check(site::site),
         KindId::Replication => scan.check(site::replication),
 
-        KindId::Node => scan.check(cluster::node),
+        KindId::Node => {
+            scan.check(|node| cluster::node(node).into_iter().chain(egress::node(state, node)));
+        }
+        KindId::Member => scan.check(egress::member),
         KindId::Bmc => scan.check(cluster::bmc),
         KindId::Provider => scan.check(cluster::provider),
         KindId::Quota => scan.check(cluster::quota),
@@ -97,7 +114,6 @@ fn check_kind(scan: &mut ProblemScan<'_>, kind: KindId, now: Time) {
         // A failure of these shows in a task, an alert or the object that they stand for.
         KindId::BackupJob => scan.check_readable::<model::BackupJob>(),
         KindId::BootTest => scan.check_readable::<model::BootTest>(),
-        KindId::Member => scan.check_readable::<model::Member>(),
         KindId::Model => scan.check_readable::<model::Model>(),
         KindId::Template => scan.check_readable::<model::Template>(),
         KindId::TieringPolicy => scan.check_readable::<model::TieringPolicy>(),

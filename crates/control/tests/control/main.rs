@@ -18,6 +18,7 @@ mod conflicts;
 mod deletion;
 mod dr_plans;
 mod drivers;
+mod egress;
 mod explain;
 mod failover;
 mod fixture;

@@ -50,7 +50,6 @@ use engine::{Engine, Status};
 
 pub use dir::{ContainerDir, blocking, io_error};
 pub use image::{Image, ImageConfig, RegistryPolicy};
-pub use network::SLIRP_GROUP;
 
 /// How many containers are created at the same time.
 const STARTS: usize = 4;

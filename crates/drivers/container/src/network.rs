@@ -18,7 +18,6 @@ use uuid::Uuid;
 
 use crate::{ContainerDir, blocking, io_error};
 
-pub use slirp::SLIRP_GROUP;
 pub(crate) use slirp::{change_forwards, detach, problem};
 
 const DISABLE_IPV6: &str = "/proc/sys/net/ipv6/conf/all/disable_ipv6";

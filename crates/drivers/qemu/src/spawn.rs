@@ -21,6 +21,8 @@ pub(super) struct Launch<'a> {
     pub arguments: &'a [OsString],
     /// Its working directory.
     pub dir: &'a Path,
+    /// Its group id; `None` keeps that of this process.
+    pub group: Option<u32>,
     /// The initial CPU affinity; `None` does not restrict it.
     pub cpus: Option<CpuSet>,
     /// Whether the process gets a private userfaultfd device.
@@ -48,6 +50,9 @@ impl Launch<'_> {
             .stdin(Stdio::null())
             .stdout(self.log.try_clone()?)
             .stderr(self.log);
+        if let Some(group) = self.group {
+            command.gid(group);
+        }
 
         let descriptors: Vec<RawFd> = self.descriptors.iter().map(AsRawFd::as_raw_fd).collect();
         let cpus = self.cpus;

@@ -216,6 +216,7 @@ impl Shared {
             binary: &self.config.binary,
             arguments: &arguments,
             dir: &work_dir,
+            group: user::initial_group(machine.uid),
             private_userfaultfd,
             // All but USB devices use VFIO, which pins the guest's memory.
             locks_memory: machine.devices.iter().any(|device| device.bus != DeviceBus::Usb),

@@ -12,12 +12,10 @@ use std::path::Path;
 use std::ptr::null;
 use std::{fs, io};
 
+use novacron_network::GUEST_IDS;
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 use uuid::Uuid;
 
-/// The start of an id range that systemd and `useradd` do not allocate, nor map to containers.
-const FIRST: u32 = 0x7000_0000;
-const COUNT: u32 = 1 << 27;
 /// The first QEMU with `-run-with user=`.
 const SINCE: [u32; 2] = [9, 1];
 const DEVICE: &str = "/dev/userfaultfd";
@@ -26,22 +24,33 @@ pub(super) const OWN_DEVICE: &str = "userfaultfd";
 
 /// The uid and gid of a guest. If two guests get the same id, they can only signal each other.
 pub(super) fn uid_for(vm: Uuid) -> u32 {
-    let [.., a, b, c, d] = vm.into_bytes();
-    FIRST + u32::from_be_bytes([a, b, c, d]) % COUNT
+    novacron_network::guest_id(vm)
 }
 
 /// The reason why the guests of a root daemon cannot drop root, if there is one.
 pub(super) fn why_unavailable(wanted: bool, qemu_version: &str) -> Option<&'static str> {
-    let maps = |file| fs::read_to_string(file).map_or(true, |map| has_ids(&map));
     if !wanted {
         Some("dedicated users are disabled in the settings")
     } else if qemu_version.split('.').flat_map(str::parse::<u32>).lt(SINCE) {
         Some("QEMU is older than 9.1")
-    } else if !maps("/proc/self/uid_map") || !maps("/proc/self/gid_map") {
+    } else if !maps_ids("/proc/self/uid_map") || !maps_ids("/proc/self/gid_map") {
         Some("this container does not map the guests' user ids")
     } else {
         None
     }
+}
+
+/// The group with which QEMU starts, if this process can set it. The node's firewall knows the
+/// sockets of a user-mode NIC by it, also those that QEMU opens while it is root.
+pub(super) fn initial_group(vm: Uuid) -> Option<u32> {
+    let capabilities = rustix::thread::capabilities(None).ok()?.effective;
+    let is_allowed = rustix::process::geteuid().is_root()
+        && capabilities.contains(rustix::thread::CapabilitySet::SETGID);
+    (is_allowed && maps_ids("/proc/self/gid_map")).then(|| uid_for(vm))
+}
+
+fn maps_ids(file: &str) -> bool {
+    fs::read_to_string(file).map_or(true, |map| has_ids(&map))
 }
 
 /// Whether an id map covers the guest id range. Each line holds: first id inside, first id outside,
@@ -49,7 +58,7 @@ pub(super) fn why_unavailable(wanted: bool, qemu_version: &str) -> Option<&'stat
 fn has_ids(map: &str) -> bool {
     map.lines().any(|line| {
         let numbers: Vec<u32> = line.split_whitespace().flat_map(str::parse).collect();
-        matches!(numbers[..], [from, _, count] if from <= FIRST && count >= FIRST - from + COUNT)
+        matches!(numbers[..], [from, _, count] if from <= GUEST_IDS.start && count >= GUEST_IDS.end - from)
     })
 }
 

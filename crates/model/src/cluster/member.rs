@@ -118,6 +118,9 @@ pub struct MemberStatus {
     /// Present while the cluster encrypts its overlay. Writer: the member's agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wireguard: Option<crate::network::wireguard::WireGuardStatus>,
+    /// Present while the node restricts the egress of guests. Writer: the member's agent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub egress: Option<crate::network::egress::EgressReport>,
 }
 
 /// The status section with [`MemberStatus::data_address`].

@@ -15,7 +15,7 @@ pub const HA_TIMEOUTS: RangeInclusive<u64> = 5..=300;
 pub const KEY: &str = "cluster/settings";
 
 /// Response of `GET /v1/cluster/settings`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ClusterSettings {
     /// Every stopped VM keeps its CPUs and memory reserved on its node. It is off in a new cluster,
     /// and on in one that was created before cluster version 5.
@@ -27,6 +27,15 @@ pub struct ClusterSettings {
     /// 15 in a new cluster, and 5 in one that was created before cluster version 6.
     #[serde(default = "upgraded_ha_timeout")]
     pub ha_timeout_seconds: Seconds,
+    /// Guests that connect through their host leave it only by `egress_links`, get no privileged
+    /// source port, and reach neither storage, BMCs nor the cluster's ports. It is on in a new
+    /// cluster, and off in one that was created before cluster version 7.
+    #[serde(default)]
+    pub restrict_egress: bool,
+    /// The names of the hosts' links by which guests may leave. `default` stands for the link of the
+    /// default route, and so does an empty list.
+    #[serde(default)]
+    pub egress_links: Vec<String>,
 }
 
 impl ClusterSettings {
@@ -35,12 +44,16 @@ impl ClusterSettings {
         reserve_stopped_vms: false,
         encrypt_overlay: false,
         ha_timeout_seconds: Seconds(15),
+        restrict_egress: true,
+        egress_links: Vec::new(),
     };
     /// The settings of a cluster that has stored none.
     pub const UPGRADED_CLUSTER: Self = Self {
         reserve_stopped_vms: true,
         encrypt_overlay: false,
         ha_timeout_seconds: UNSTATED_LENGTH,
+        restrict_egress: false,
+        egress_links: Vec::new(),
     };
 }
 
@@ -49,7 +62,7 @@ fn upgraded_ha_timeout() -> Seconds {
 }
 
 /// Body of `PATCH /v1/cluster/settings`. An omitted setting is unchanged.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ClusterSettingsPatch {
     /// Whether every stopped VM keeps its CPUs and memory reserved on its node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -60,4 +73,12 @@ pub struct ClusterSettingsPatch {
     /// How long a node may be silent before its VMs fail over: 5 to 300 seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ha_timeout_seconds: Option<Seconds>,
+    /// Whether guests are kept from storage, BMCs, the cluster's ports and other links.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restrict_egress: Option<bool>,
+    /// The names of the hosts' links by which guests may leave; `default` is that of the default
+    /// route. It replaces the list.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(max_items = 32)]
+    pub egress_links: Option<Vec<String>>,
 }

@@ -1,5 +1,6 @@
 //! Which of the nodes' own addresses and ports port forwards and load balancers may use.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
@@ -35,7 +36,7 @@ pub struct HostPortPolicy {
 }
 
 /// A port, or the first and last of a range, such as `30000-32767`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "RangeText", into = "String")]
 pub struct PortRange {
     first: u16,
@@ -43,6 +44,27 @@ pub struct PortRange {
 }
 
 impl PortRange {
+    /// The caller ensures that `first` is neither zero nor above `last`.
+    pub const fn new(first: u16, last: u16) -> Self {
+        Self { first, last }
+    }
+
+    pub const fn single(port: u16) -> Self {
+        Self::new(port, port)
+    }
+
+    /// The same ports as sorted ranges that do not overlap.
+    pub fn merge(ranges: impl IntoIterator<Item = Self>) -> Vec<Self> {
+        let mut merged: Vec<Self> = Vec::new();
+        for range in ranges.into_iter().collect::<BTreeSet<_>>() {
+            match merged.last_mut() {
+                Some(last) if range.first <= last.last => last.last = last.last.max(range.last),
+                _ => merged.push(range),
+            }
+        }
+        merged
+    }
+
     pub fn contains(self, port: u16) -> bool {
         (self.first..=self.last).contains(&port)
     }

@@ -116,6 +116,12 @@ pub enum MoveState {
 }
 
 impl Object<Volume> {
+    /// The pools in which a guest may have the volume open: its own, and both ends of a move.
+    pub fn pools(&self) -> impl Iterator<Item = &Name> {
+        let moving = self.status.moving.iter().flat_map(|moving| [&moving.from, &moving.to]);
+        moving.chain([&self.spec.pool])
+    }
+
     /// The state of the move in progress, if there is one.
     pub fn move_state(&self) -> Option<MoveState> {
         self.status.moving.as_ref()?;

@@ -15,7 +15,7 @@ use crate::firewall::docker;
 use crate::namespace::Namespace;
 
 /// The start of the name of the link that has the floating IPs.
-const ADDRESS_LINK_PREFIX: &str = "ncv";
+pub(super) const ADDRESS_LINK_PREFIX: &str = "ncv";
 
 pub(super) struct Host {
     /// Exists while the node may have a table or floating IPs. Without it, a daemon that needs
@@ -65,7 +65,9 @@ impl Host {
     /// tracked connections that no longer match it.
     pub fn apply_rules(&mut self, desired: &NodeNetworks, repair: bool) -> Result<()> {
         let users = self.guest_user.filter(|_| self.block_loopback).into_iter();
-        let confined = users.flat_map(|user| desired.confined.iter().copied().map(user)).collect();
+        let confined = users
+            .flat_map(|user| desired.confined.iter().map(move |guest| user(guest.uid)))
+            .collect();
         let block_root = self.guest_user.is_none() && desired.has_user_mode_guests;
         let rules = Rules {
             chains: host_rules::chains(desired, &confined, block_root),

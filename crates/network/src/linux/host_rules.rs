@@ -9,7 +9,7 @@ use novacron_model::storage::replication::PORTS;
 
 use super::nftables::{Definition, base_chain, chain, set};
 use super::overlay::{HOST_ADDRESS, UPLINK_PREFIX, identifiers};
-use super::{DNS_RELAY, LinuxNetworks, VXLAN_PORT, lines, probe, wireguard};
+use super::{DNS_RELAY, LinuxNetworks, VXLAN_PORT, egress_rules, lines, probe, wireguard};
 use crate::driver::{NetworkConfig, NodeNetworks, ReplicationPorts, Translation};
 
 /// The connection mark of a port forward on one of the node's own addresses.
@@ -49,13 +49,8 @@ pub(super) fn chains(
 
     input.extend(floating_input(desired));
     if !confined.is_empty() {
-        // QEMU forwards DNS queries to the node's resolver, which may be on a loopback address.
-        let new = format!("meta skuid {} ct state new", set(confined));
-        output.extend(lines(&format!(
-            "{new} meta l4proto {{ tcp, udp }} th dport 53 accept
-             {new} ct original ip daddr 127.0.0.0/8 reject
-             {new} ip6 daddr ::1 reject"
-        )));
+        output.push(format!("meta skuid {} ct state new jump loopback", set(confined)));
+        chains.push(chain("loopback", &loopback(desired)));
     }
 
     if !ids.is_empty() || (desired.has_vxlan_peers && LinuxNetworks::can_filter()) {
@@ -65,7 +60,8 @@ pub(super) fn chains(
         ));
     }
 
-    if desired.has_managed_networks || !ids.is_empty() {
+    let is_router = desired.has_managed_networks || !ids.is_empty();
+    if is_router {
         input.extend(guest_input());
         // A user-mode network connects from the node, where it would reach every tenant's ports.
         let guests = set([GUEST_USERS].into_iter().chain(block_root.then_some("0")));
@@ -78,6 +74,24 @@ pub(super) fn chains(
         chains.extend(probe::chains());
     }
 
+    if let Some(egress) = &desired.egress {
+        if is_router || !desired.confined.is_empty() {
+            chains.extend(egress_rules::shared_chains(egress));
+        }
+        if is_router {
+            let probes = format!("iifname \"{}\"", probe::LINK);
+            chains.push(egress_rules::managed_chain(&[
+                format!("{FROM_RESOLVER} th dport 53"),
+                probes,
+            ]));
+        }
+        if !desired.confined.is_empty() {
+            let (jump, user_mode) = egress_rules::user_mode(egress, &desired.confined);
+            output.push(jump);
+            chains.push(user_mode);
+        }
+    }
+
     if !input.is_empty() {
         chains.push(base_chain("incoming", "filter hook input priority -1", &input));
     }
@@ -85,6 +99,18 @@ pub(super) fn chains(
         chains.push(base_chain("outgoing", "filter hook output priority -1", &output));
     }
     chains
+}
+
+/// The rules that keep a confined guest's new connections from the node's loopback addresses.
+fn loopback(desired: &NodeNetworks) -> Vec<String> {
+    // QEMU forwards DNS queries to the node's resolver, which may be on a loopback address.
+    let mut rules = lines("meta l4proto { tcp, udp } th dport 53 return");
+    if let Some(egress) = &desired.egress {
+        rules.extend(egress_rules::ceph_exemption(egress, &desired.confined));
+    }
+
+    rules.extend(lines("ct original ip daddr 127.0.0.0/8 reject\nip6 daddr ::1 reject"));
+    rules
 }
 
 /// The input rules that keep floating IPs from the node's own services.
@@ -182,8 +208,15 @@ fn guest_input() -> Vec<String> {
 /// The rules of the forward chain for packets from and to managed networks.
 fn forward(desired: &NodeNetworks) -> Vec<String> {
     let uplinks = format!("\"{UPLINK_PREFIX}*\"");
+    let outbound = format!("iifname {uplinks} oifname != {uplinks} ct direction original");
+    let egress = match desired.egress {
+        Some(_) => format!("{outbound} jump {}", egress_rules::MANAGED_CHAIN),
+        None => String::new(),
+    };
+
     let mut rules = lines(&format!(
         "iifname != {uplinks} oifname != {uplinks} accept
+         {egress}
          iifname {uplinks} udp dport {VXLAN_PORT} drop
          tcp flags & (syn | rst) == syn tcp option maxseg size set rt mtu
          ct state established,related accept
@@ -242,6 +275,9 @@ fn translation(desired: &NodeNetworks) -> Vec<Definition> {
     );
     // Not the node's address, which security groups trust as that of load balancers.
     source.push(format!("iifname {uplinks} oifname {uplinks} snat ip to ct original ip daddr"));
+    if desired.egress.is_some() {
+        source.extend(egress_rules::masquerade(&format!("iifname {uplinks}")));
+    }
     source.push(format!("iifname {uplinks} masquerade"));
 
     vec![

@@ -15,7 +15,7 @@ use super::overlay::HOST_ADDRESS;
 use super::{lines, link_names};
 use crate::namespace::Namespace;
 
-const LINK: &str = "ncu-probe";
+pub(super) const LINK: &str = "ncu-probe";
 /// The address of a network's DNS forwarder, in the one block that no network has.
 const ADDRESS: Ipv4Addr = Ipv4Addr::new(255, 255, 0, 1);
 /// Stands for the internet. The address is the dummy of RFC 7600, which no host has.

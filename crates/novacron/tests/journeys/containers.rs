@@ -2,6 +2,7 @@
 
 mod cgroup_v2;
 mod contract;
+mod egress;
 pub mod fixture;
 mod lifecycle;
 mod networks;

@@ -5,6 +5,7 @@ pub mod balancer;
 pub mod bridges;
 mod checksums;
 mod defaults;
+mod egress;
 pub mod encryption;
 pub mod fixture;
 pub mod flush;

@@ -82,6 +82,7 @@ impl NodeViewBuilder {
     fn add_global_objects(&self, state: &Snapshot, view: &mut NodeView) {
         view.add_record(state, ACTIVE);
         view.add_record(state, crate::cluster::settings::KEY);
+        view.add_record(state, crate::network::egress::KEY);
 
         let globals = self.policy.global_objects();
         for object_key in &globals.objects {

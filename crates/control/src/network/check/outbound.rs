@@ -11,6 +11,7 @@ use novacron_store::object;
 use super::path::{Finder, Path, contains, default_port};
 use super::traffic::NAT_NEEDS_ICMP_REQUEST;
 use super::{Peer, Traffic};
+use crate::network::egress;
 
 const DNS_PORT: u16 = 53;
 
@@ -151,8 +152,19 @@ impl Finder<'_> {
         };
         match gateway(network).filter(has_destination_address) {
             Some(node) => self.through_gateway_forward(node, to).unwrap_or_else(forbidden),
+            None if self.is_restricted(network, to) => {
+                Path::blocked(format!("the cluster restricts the egress of guests to {to}"))
+            }
             None => path_out_of_network(source),
         }
+    }
+
+    fn is_restricted(&self, network: &Object<Network>, to: IpAddr) -> bool {
+        let port = match self.traffic {
+            Traffic::Port(protocol, port) => Some((protocol, port)),
+            Traffic::Icmp(_) | Traffic::Other(_) => None,
+        };
+        gateway(network).is_some_and(|node| egress::is_blocked(self.state, node.as_str(), to, port))
     }
 
     /// Only the project's own port forwards are known to its members.

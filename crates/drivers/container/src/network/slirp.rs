@@ -27,9 +27,6 @@ const RECORD: &str = "slirp-process-";
 /// The container's host number in its subnet.
 pub(super) const GUEST: u32 = 100;
 pub(super) const MTU: u32 = 65_520;
-/// The process's group ID, from the range of the guests' IDs. The node's firewall keeps that range
-/// away from the ports of managed networks. The user stays root, which the sandbox requires.
-pub const SLIRP_GROUP: u32 = 0x7000_0000;
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Serialize, Deserialize)]
@@ -71,7 +68,8 @@ pub(super) async fn start(
         .arg(format!("--api-socket={}", socket_name(nic)))
         .args([pid.to_string(), format!("eth{nic}")])
         .current_dir(&dir.path)
-        .gid(SLIRP_GROUP)
+        // The node's firewall knows the process by its group. The sandbox needs the user root.
+        .gid(novacron_network::guest_id(dir.uid))
         .process_group(0)
         .stdin(Stdio::null())
         .stdout(Stdio::null())

@@ -55,6 +55,8 @@ pub fn accept(daemon: &Daemon, printed: &str, password: &str) -> [String; 3] {
 fn a_tenant_signs_in_and_has_its_own_quota_and_usage() {
     let (daemon, home) = (Daemon::start(), tempfile::tempdir().unwrap());
     let root = |line| daemon.run(&split_args(line));
+    // The daemon shares this machine's network, where it must not leave a table.
+    root("cluster set --restrict-egress false");
     root("organization create rival");
     root("project create rival:plans");
     root("--project rival:plans volume create data --size 1GiB");

@@ -169,7 +169,7 @@ impl TestCluster {
     pub async fn set_ha_timeout(&self, timeout: Seconds) -> Result<()> {
         let patch =
             ClusterSettingsPatch { ha_timeout_seconds: Some(timeout), ..Default::default() };
-        self.user.admit(|request| Ok(settings::update(request, patch)?.0)).await.map(drop)
+        self.user.admit(|request| Ok(settings::update(request, patch.clone())?.0)).await.map(drop)
     }
 
     /// Cuts only the replication links of a node, until the network is healed.

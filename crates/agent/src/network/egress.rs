@@ -1,0 +1,211 @@
+//! Decides where guests may connect through this node, and reports it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use futures::future::join_all;
+use novacron_model::cluster::settings::{self, ClusterSettings};
+use novacron_model::network::egress::{
+    self, DEFAULT_LINK, EgressReport, EgressRoute, ProtectedServices, REPORT_ITEMS_MAX, SECTION,
+    ServerAddress,
+};
+use novacron_model::network::host_ports::PortRange;
+use novacron_model::{Error, Member, Result, key};
+use novacron_network::driver::{Egress, HostRouting, LinkNames};
+use novacron_network::file_servers::FileServers;
+use novacron_store::version::GUEST_EGRESS;
+use novacron_store::{Key, Snapshot, Txn, object};
+use tokio::time::timeout;
+
+use super::data_path::{self, RESOLVE_TIMEOUT};
+use crate::node::Node;
+use crate::report;
+
+/// What the node has learned about its host and about the protected servers.
+#[derive(Default)]
+pub(super) struct EgressState {
+    routing: HostRouting,
+    /// Whether `routing` has been read since the host's routes last changed.
+    pub is_routing_current: bool,
+    /// The addresses of host names; none if a name has never been resolved.
+    resolved: BTreeMap<String, Vec<IpAddr>>,
+    /// The report on the latest rules.
+    pub report: Option<EgressReport>,
+}
+
+impl EgressState {
+    /// The rules for this state of the store; `None` if egress is not restricted. With `refresh`,
+    /// it reads the routes and resolves all names again.
+    pub async fn rules(&mut self, node: &Node, state: &Snapshot, refresh: bool) -> Option<Egress> {
+        let Some(configured) = configured_links(state).filter(|_| can_restrict(node)) else {
+            *self = Self::default();
+            return None;
+        };
+
+        // After a failure, the last known routes stay in effect. Without any, no link is allowed.
+        let mut errors = Vec::new();
+        if refresh || !self.is_routing_current {
+            errors.extend(self.read_routing(node).await.err().map(|error| error.message));
+        }
+        let mounts = FileServers::read().unwrap_or_else(|error| {
+            errors.push(format!("cannot read the mounts: {error}"));
+            FileServers::default()
+        });
+        let mut services = match state.read::<ProtectedServices>(egress::KEY) {
+            Ok(stored) => stored.unwrap_or_default(),
+            Err(error) => {
+                errors.push(error.message);
+                ProtectedServices::default()
+            }
+        };
+
+        // The node's own part applies before the planner has merged its report.
+        let mut report = self.describe_host(node, mounts);
+        services.add_report(&report);
+        self.resolve(&services.host_names(), refresh).await;
+        let unresolved = self.resolved.iter().find(|(_, addresses)| addresses.is_empty());
+        errors.extend(unresolved.map(|(name, _)| format!("cannot resolve \"{name}\"")));
+
+        let links = allowed_links(&configured, &self.routing, &self.cluster_addresses(node, state));
+        let routes: Vec<EgressRoute> = (self.routing.routes.iter())
+            .map(|(destination, link)| EgressRoute {
+                destination: *destination,
+                allowed: links.for_address(destination.address()).contains(link),
+            })
+            .collect();
+        let closed = (self.routing.addresses.iter())
+            .filter(|(address, link)| link != "lo" && !links.for_address(*address).contains(link));
+
+        report.links = links.ipv4.union(&links.ipv6).cloned().collect();
+        report.routes = routes.iter().take(REPORT_ITEMS_MAX).copied().collect();
+        report.error = errors.into_iter().next();
+        self.report = Some(report);
+
+        Some(Egress {
+            closed_addresses: closed.map(|(address, _)| *address).collect(),
+            links,
+            resolvers: self.routing.resolvers.clone(),
+            blocklist: services.blocklist(&self.resolved, &routes),
+            ceph_ports: PortRange::merge(services.ceph_ports),
+            floating_ranges: services.floating_ranges,
+        })
+    }
+
+    async fn read_routing(&mut self, node: &Node) -> Result<()> {
+        self.is_routing_current = false;
+        let mut routing = node.config.network.routing().await?;
+
+        // A default route that is lost for a while must not open the cluster's link instead.
+        if routing.default_links == LinkNames::default() {
+            routing.default_links = std::mem::take(&mut self.routing.default_links);
+        }
+        self.routing = routing;
+        self.is_routing_current = true;
+        Ok(())
+    }
+
+    fn describe_host(&self, node: &Node, mounts: FileServers) -> EgressReport {
+        let policy = node.config.host.ports.iter();
+        let ports =
+            policy.flat_map(|policy| policy.reserved_tcp.iter().chain(&policy.reserved_udp));
+        let addresses = self.routing.addresses.iter().map(|(address, _)| *address);
+
+        EgressReport {
+            addresses: addresses.take(REPORT_ITEMS_MAX).collect(),
+            ports: ports.copied().collect::<BTreeSet<u16>>().into_iter().collect(),
+            file_servers: mounts.servers.into_iter().take(REPORT_ITEMS_MAX).collect(),
+            mounts_ceph: mounts.has_ceph,
+            ..EgressReport::default()
+        }
+    }
+
+    /// Looks up the new names, or all with `refresh`. A name that fails keeps its last addresses.
+    async fn resolve(&mut self, names: &BTreeSet<&str>, refresh: bool) {
+        self.resolved.retain(|name, _| names.contains(name.as_str()));
+        let mut due: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
+        due.retain(|name| refresh || !self.resolved.contains_key(name));
+
+        let results = join_all(due.iter().cloned().map(look_up)).await;
+        for (name, addresses) in due.into_iter().zip(results) {
+            let known = self.resolved.entry(name).or_default();
+            if !addresses.is_empty() {
+                *known = addresses;
+            }
+        }
+    }
+
+    /// The addresses that this node advertises to the others.
+    fn cluster_addresses(&self, node: &Node, state: &Snapshot) -> Vec<IpAddr> {
+        let member = object::get::<Member>(state, None, node.name()).ok().flatten();
+        let host = member.map(|member| ServerAddress::parse(&member.spec.address).host);
+        let host = host.unwrap_or_default();
+        match host.parse() {
+            Ok(address) => vec![address],
+            Err(_) => self.resolved.get(&host).cloned().unwrap_or_default(),
+        }
+    }
+}
+
+async fn look_up(name: String) -> Vec<IpAddr> {
+    match timeout(RESOLVE_TIMEOUT, tokio::net::lookup_host((name, 0))).await {
+        Ok(Ok(sockets)) => sockets.map(|socket| socket.ip().to_canonical()).collect(),
+        Ok(Err(_)) | Err(_) => Vec::new(),
+    }
+}
+
+fn can_restrict(node: &Node) -> bool {
+    !node.config.host.simulated && node.config.network.can_filter()
+}
+
+/// The setting `egress_links`; `None` if egress is not restricted. Settings that cannot be read
+/// must not lift the restriction.
+fn configured_links(state: &Snapshot) -> Option<Vec<String>> {
+    match state.read::<ClusterSettings>(settings::KEY) {
+        Ok(stored) => stored.filter(|it| it.restrict_egress).map(|it| it.egress_links),
+        Err(_) => Some(Vec::new()),
+    }
+}
+
+/// The configured links, with the default one replaced. An address family without a default route
+/// follows the other. A host without any is on one network, which is that of its cluster address.
+fn allowed_links(configured: &[String], routing: &HostRouting, cluster: &[IpAddr]) -> LinkNames {
+    let mut named: BTreeSet<String> = configured.iter().cloned().collect();
+    let has_default = named.remove(DEFAULT_LINK) || named.is_empty();
+    if !has_default {
+        return LinkNames { ipv4: named.clone(), ipv6: named };
+    }
+
+    let own = routing.addresses.iter().filter(|(address, _)| cluster.contains(address));
+    let cluster_links: BTreeSet<String> = own.map(|(_, link)| link.clone()).collect();
+    let with_default = |candidates: [&BTreeSet<String>; 3]| {
+        let default = candidates.into_iter().find(|links| !links.is_empty());
+        named.iter().chain(default.into_iter().flatten()).cloned().collect()
+    };
+
+    let LinkNames { ipv4, ipv6 } = &routing.default_links;
+    LinkNames {
+        ipv4: with_default([ipv4, ipv6, &cluster_links]),
+        ipv6: with_default([ipv6, ipv4, &cluster_links]),
+    }
+}
+
+/// Publishes the node's report, or withdraws it. `failure` is that of the node's table.
+pub(super) async fn report(node: &Node, failure: Option<&Error>) -> Result<()> {
+    let mut current = data_path::egress_report(node).await;
+    if let (Some(report), Some(failure)) = (&mut current, failure) {
+        report.error = Some(failure.message.clone());
+    }
+
+    let state = node.store.snapshot();
+    let Some(member) = object::get::<Member>(&state, None, node.name())? else { return Ok(()) };
+    if member.status.egress == current || !node.has_version(GUEST_EGRESS) {
+        return Ok(());
+    }
+
+    let key = Key::from(key::object::<Member>(None, node.name()));
+    let txn = match &current {
+        Some(current) => report::section(&state, &key, SECTION, current)?,
+        None => Txn::new().delete(key::section(key.as_str(), SECTION)),
+    };
+    node.commit(txn).await.map(drop).map_err(|error| Error::unavailable(error.to_string()))
+}
