@@ -47,6 +47,8 @@ pub struct AgentConfig {
     pub host_commands: Option<Arc<HostCommands>>,
     /// The directory for the indexes of backup repositories; absent for a simulated host.
     pub backup_cache_dir: Option<PathBuf>,
+    /// The file with the last known inputs of the egress rules; absent for a simulated host.
+    pub egress_file: Option<PathBuf>,
     /// Source of the host's resource usage.
     pub load: Arc<dyn Load>,
     /// Lease handling; set for a node that may belong to a cluster.

@@ -1,6 +1,8 @@
 //! Decides where guests may connect through this node, and reports it.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod last_known;
+
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use futures::future::join_all;
@@ -17,6 +19,7 @@ use novacron_store::version::GUEST_EGRESS;
 use novacron_store::{Key, Snapshot, Txn, object};
 use tokio::time::timeout;
 
+use self::last_known::LastKnown;
 use super::data_path::{self, RESOLVE_TIMEOUT};
 use crate::node::Node;
 use crate::report;
@@ -27,8 +30,11 @@ pub(super) struct EgressState {
     routing: HostRouting,
     /// Whether `routing` has been read since the host's routes last changed.
     pub is_routing_current: bool,
-    /// The addresses of host names; none if a name has never been resolved.
-    resolved: BTreeMap<String, Vec<IpAddr>>,
+    known: LastKnown,
+    /// What the file of `known` has; `None` until it has been read.
+    stored: Option<LastKnown>,
+    mounts: FileServers,
+    services: ProtectedServices,
     /// The report on the latest rules.
     pub report: Option<EgressReport>,
 }
@@ -42,28 +48,29 @@ impl EgressState {
             return None;
         };
 
-        // After a failure, the last known routes stay in effect. Without any, no link is allowed.
+        // After a failed read, the last known value stays in effect. Without routes, no link is
+        // allowed.
         let mut errors = Vec::new();
+        self.load(node).await;
         if refresh || !self.is_routing_current {
             errors.extend(self.read_routing(node).await.err().map(|error| error.message));
         }
-        let mounts = FileServers::read().unwrap_or_else(|error| {
-            errors.push(format!("cannot read the mounts: {error}"));
-            FileServers::default()
-        });
-        let mut services = match state.read::<ProtectedServices>(egress::KEY) {
-            Ok(stored) => stored.unwrap_or_default(),
-            Err(error) => {
-                errors.push(error.message);
-                ProtectedServices::default()
-            }
-        };
+        match FileServers::read() {
+            Ok(mounts) => self.mounts = mounts,
+            Err(error) => errors.push(format!("cannot read the mounts: {error}")),
+        }
+        match state.read::<ProtectedServices>(egress::KEY) {
+            Ok(stored) => self.services = stored.unwrap_or_default(),
+            Err(error) => errors.push(error.message),
+        }
 
         // The node's own part applies before the planner has merged its report.
-        let mut report = self.describe_host(node, mounts);
+        let mut report = self.describe_host(node, self.mounts.clone());
+        let mut services = self.services.clone();
         services.add_report(&report);
         self.resolve(&services.host_names(), refresh).await;
-        let unresolved = self.resolved.iter().find(|(_, addresses)| addresses.is_empty());
+        self.store(node).await;
+        let unresolved = self.known.resolved.iter().find(|(_, addresses)| addresses.is_empty());
         errors.extend(unresolved.map(|(name, _)| format!("cannot resolve \"{name}\"")));
 
         let links = allowed_links(&configured, &self.routing, &self.cluster_addresses(node, state));
@@ -85,10 +92,37 @@ impl EgressState {
             closed_addresses: closed.map(|(address, _)| *address).collect(),
             links,
             resolvers: self.routing.resolvers.clone(),
-            blocklist: services.blocklist(&self.resolved, &routes),
+            blocklist: services.blocklist(&self.known.resolved, &routes),
             ceph_ports: PortRange::merge(services.ceph_ports),
             floating_ranges: services.floating_ranges,
         })
+    }
+
+    /// Continues with what the previous daemon knew.
+    async fn load(&mut self, node: &Node) {
+        let Some(path) = &node.config.egress_file else { return };
+        if self.stored.is_some() {
+            return;
+        }
+
+        match LastKnown::load(path).await {
+            Ok(known) => self.known = known,
+            Err(error) => tracing::warn!(path = %path.display(), %error, "cannot read the file"),
+        }
+        self.stored = Some(self.known.clone());
+    }
+
+    /// Stores what is known, if it has changed. After a failure, the next pass tries again.
+    async fn store(&mut self, node: &Node) {
+        let Some(path) = &node.config.egress_file else { return };
+        if self.stored.as_ref() == Some(&self.known) {
+            return;
+        }
+
+        match self.known.store(path).await {
+            Ok(()) => self.stored = Some(self.known.clone()),
+            Err(error) => tracing::debug!(path = %path.display(), %error, "cannot write the file"),
+        }
     }
 
     async fn read_routing(&mut self, node: &Node) -> Result<()> {
@@ -96,9 +130,14 @@ impl EgressState {
         let mut routing = node.config.network.routing().await?;
 
         // A default route that is lost for a while must not open the cluster's link instead.
-        if routing.default_links == LinkNames::default() {
-            routing.default_links = std::mem::take(&mut self.routing.default_links);
+        let known = &mut self.known;
+        if routing.default_links != LinkNames::default() {
+            known.ipv4_links = routing.default_links.ipv4;
+            known.ipv6_links = routing.default_links.ipv6;
         }
+        routing.default_links =
+            LinkNames { ipv4: known.ipv4_links.clone(), ipv6: known.ipv6_links.clone() };
+
         self.routing = routing;
         self.is_routing_current = true;
         Ok(())
@@ -121,13 +160,13 @@ impl EgressState {
 
     /// Looks up the new names, or all with `refresh`. A name that fails keeps its last addresses.
     async fn resolve(&mut self, names: &BTreeSet<&str>, refresh: bool) {
-        self.resolved.retain(|name, _| names.contains(name.as_str()));
+        self.known.resolved.retain(|name, _| names.contains(name.as_str()));
         let mut due: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
-        due.retain(|name| refresh || !self.resolved.contains_key(name));
+        due.retain(|name| refresh || !self.known.resolved.contains_key(name));
 
         let results = join_all(due.iter().cloned().map(look_up)).await;
         for (name, addresses) in due.into_iter().zip(results) {
-            let known = self.resolved.entry(name).or_default();
+            let known = self.known.resolved.entry(name).or_default();
             if !addresses.is_empty() {
                 *known = addresses;
             }
@@ -141,7 +180,7 @@ impl EgressState {
         let host = host.unwrap_or_default();
         match host.parse() {
             Ok(address) => vec![address],
-            Err(_) => self.resolved.get(&host).cloned().unwrap_or_default(),
+            Err(_) => self.known.resolved.get(&host).cloned().unwrap_or_default(),
         }
     }
 }

@@ -38,8 +38,16 @@ pub(crate) fn plan(state: &Snapshot) -> Result<Plan> {
         return Ok(Plan::default());
     }
 
-    let services = collect(state)?;
-    if state.read::<ProtectedServices>(KEY).ok().flatten().as_ref() == Some(&services) {
+    // An object that cannot be decoded may still name a server, so nothing is dropped then.
+    let stored = state.read::<ProtectedServices>(KEY).ok().flatten();
+    let is_complete = are_readable::<Member>(state)
+        && are_readable::<Pool>(state)
+        && are_readable::<Repository>(state)
+        && are_readable::<Bmc>(state);
+    let kept = if is_complete { None } else { stored.clone() };
+
+    let services = collect(state, kept.unwrap_or_default())?;
+    if stored.as_ref() == Some(&services) {
         return Ok(Plan::default());
     }
 
@@ -49,9 +57,14 @@ pub(crate) fn plan(state: &Snapshot) -> Result<Plan> {
     Ok(Plan::commit(txn))
 }
 
-fn collect(state: &Snapshot) -> Result<ProtectedServices> {
-    let mut services = ProtectedServices::default();
+fn are_readable<K: Kind>(state: &Snapshot) -> bool {
+    let prefix = key::prefix::<K>(None);
+    let mut records = state.scan(&prefix, &prefix).filter(|record| record.key.section().is_none());
+    records.all(|record| object::get_spec::<K>(state, record.key.as_str()).is_ok())
+}
 
+/// Adds what the cluster's objects name to `services`.
+fn collect(state: &Snapshot, mut services: ProtectedServices) -> Result<ProtectedServices> {
     services.node_ports.insert(PortRange::new(*FORWARD_PORTS.start(), *FORWARD_PORTS.end()));
     for member in object::list::<Member>(state, None) {
         if !member.spec.address.is_empty() {

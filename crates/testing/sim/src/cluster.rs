@@ -122,6 +122,7 @@ impl SimNode {
             },
             host_commands: None,
             backup_cache_dir: None,
+            egress_file: None,
             work_runtime: None,
             load: Arc::new(self.world.clone()),
             peers: self.options.peers.of(&self.name),

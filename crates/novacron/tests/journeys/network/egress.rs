@@ -104,6 +104,15 @@ fn guests_leave_by_the_allowed_links() {
         members[0]["status"]["egress"]["routes"].to_string().contains("192.0.2.0/24")
     });
     wait_for(false, true);
+
+    // Nor does a restart without a default route.
+    site.cluster.lab().kill("a").unwrap();
+    site.shell("a", "ip route add 192.0.3.0/24 dev eth0");
+    site.cluster.lab().start("a").unwrap();
+    site.api.until(&words("cluster members"), "the report of the new daemon", |members| {
+        members[0]["status"]["egress"]["routes"].to_string().contains("192.0.3.0/24")
+    });
+    site.wait_for_links("a", &["eth1"]);
 }
 
 #[test]

@@ -146,6 +146,7 @@ fn config() -> AgentConfig {
         host: HostFacts::default(),
         host_commands: None,
         backup_cache_dir: None,
+        egress_file: None,
         load: Arc::new(Unused),
         leasing: None,
         timing: Timing::default(),
