@@ -77,7 +77,7 @@ pub fn driver(
     if block_loopback && !can_block {
         remarks.push(
             "guests on user networks can reach this node's loopback addresses: blocking that needs \
-             root, nft and a dedicated user for each guest"
+             root, nft, and either a dedicated user for each guest or restricted egress"
                 .to_owned(),
         );
     }

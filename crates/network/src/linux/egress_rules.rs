@@ -9,7 +9,7 @@ use novacron_model::network::Cidr;
 
 use super::lines;
 use super::nftables::{Definition, chain, set};
-use crate::driver::{Egress, TenantGuest};
+use crate::driver::{Egress, TenantGuest, Translation};
 use crate::{SHARED_GUEST_ID, guest_id};
 
 /// The chain for the packets that managed networks send out.
@@ -24,9 +24,17 @@ pub(super) fn shared_chains(egress: &Egress) -> [Definition; 2] {
 }
 
 /// `exempt` matches the packets that are not a guest's own.
-pub(super) fn managed_chain(exempt: &[String]) -> Definition {
+pub(super) fn managed_chain(exempt: &[String], floating: &[Translation]) -> Definition {
     let mut rules: Vec<String> = exempt.iter().map(|rule| format!("{rule} return")).collect();
     rules.extend(lines("jump protected\njump allowed_links"));
+
+    // A connection that was opened before the restriction may have a privileged port of the node.
+    // A guest with a whole floating IP has the ports of its own address.
+    let with_own_address = floating.iter().filter(|entry| entry.port.is_none());
+    rules.extend(with_own_address.map(|entry| format!("ip saddr {} return", entry.target)));
+    rules.push(format!(
+        "ct status snat meta l4proto {{ tcp, udp }} ct reply proto-dst < {UNPRIVILEGED_PORT_MIN} reject"
+    ));
     chain(MANAGED_CHAIN, &rules)
 }
 
@@ -37,13 +45,17 @@ pub(super) fn masquerade(selector: &str) -> [String; 3] {
     })
 }
 
-/// The output rule that selects the processes of user-mode networks, and the chain that it needs.
-pub(super) fn user_mode(egress: &Egress, guests: &[TenantGuest]) -> (String, Definition) {
+/// The group ids of the processes that connect for these guests.
+pub(super) fn groups(guests: &[TenantGuest]) -> BTreeSet<u32> {
     let mut groups: BTreeSet<u32> = guests.iter().map(|guest| guest_id(guest.uid)).collect();
     if guests.iter().any(|guest| guest.is_container) {
         groups.insert(SHARED_GUEST_ID);
     }
+    groups
+}
 
+/// The output rule that selects the processes of user-mode networks, and the chain that it needs.
+pub(super) fn user_mode(egress: &Egress, guests: &[TenantGuest]) -> (String, Definition) {
     // The process forwards the guest's DNS queries to the node's resolver, wherever that is.
     let dns = "meta l4proto { tcp, udp } th dport 53 return";
     let mut rules = vec!["ct direction reply return".to_owned(), format!("oifname lo {dns}")];
@@ -59,7 +71,10 @@ pub(super) fn user_mode(egress: &Egress, guests: &[TenantGuest]) -> (String, Def
     rules.extend(ceph_clients(guests).map(|clients| format!("{clients} {other_ports}")));
     rules.push("jump allowed_links".to_owned());
 
-    (format!("meta skgid {} jump {USER_MODE_CHAIN}", set(groups)), chain(USER_MODE_CHAIN, &rules))
+    (
+        format!("meta skgid {} jump {USER_MODE_CHAIN}", set(groups(guests))),
+        chain(USER_MODE_CHAIN, &rules),
+    )
 }
 
 /// The rule that returns for the connections of QEMU to its disks on Ceph.

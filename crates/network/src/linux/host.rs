@@ -70,7 +70,7 @@ impl Host {
             .collect();
         let block_root = self.guest_user.is_none() && desired.has_user_mode_guests;
         let rules = Rules {
-            chains: host_rules::chains(desired, &confined, block_root),
+            chains: host_rules::chains(desired, &confined, block_root, self.block_loopback),
             floating: desired.floating.clone(),
             has_managed_networks: desired.has_managed_networks,
         };

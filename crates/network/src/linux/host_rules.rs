@@ -20,11 +20,13 @@ const GUEST_USERS: &str = "1879048192-2013265919";
 const FROM_RESOLVER: &str = "ip saddr & 0.0.255.255 == 0.0.0.1 meta l4proto { tcp, udp }";
 
 /// The chains of the table; none if the node needs no table. `confined` are the user ids that must
-/// not connect to loopback addresses. With `block_root`, root must not connect to guests.
+/// not connect to loopback addresses. With `block_root`, root must not connect to guests. With
+/// `block_loopback`, restricted egress keeps the guests without a user id from loopback too.
 pub(super) fn chains(
     desired: &NodeNetworks,
     confined: &BTreeSet<u32>,
     block_root: bool,
+    block_loopback: bool,
 ) -> Vec<Definition> {
     let overlays = desired.networks.iter().filter_map(NetworkConfig::overlay);
     let unreadable = desired.unreadable.iter().filter_map(|network| network.number);
@@ -50,6 +52,16 @@ pub(super) fn chains(
     input.extend(floating_input(desired));
     if !confined.is_empty() {
         output.push(format!("meta skuid {} ct state new jump loopback", set(confined)));
+    }
+
+    // A QEMU that runs as root could reach a storage service that listens on all addresses.
+    let is_confined_by_group =
+        block_loopback && desired.egress.is_some() && !desired.confined.is_empty();
+    if is_confined_by_group {
+        let groups = egress_rules::groups(&desired.confined);
+        output.push(format!("meta skgid {} ct state new jump loopback", set(groups)));
+    }
+    if is_confined_by_group || !confined.is_empty() {
         chains.push(chain("loopback", &loopback(desired)));
     }
 
@@ -80,10 +92,8 @@ pub(super) fn chains(
         }
         if is_router {
             let probes = format!("iifname \"{}\"", probe::LINK);
-            chains.push(egress_rules::managed_chain(&[
-                format!("{FROM_RESOLVER} th dport 53"),
-                probes,
-            ]));
+            let exempt = [format!("{FROM_RESOLVER} th dport 53"), probes];
+            chains.push(egress_rules::managed_chain(&exempt, &desired.floating));
         }
         if !desired.confined.is_empty() {
             let (jump, user_mode) = egress_rules::user_mode(egress, &desired.confined);

@@ -58,6 +58,7 @@ fn check_restrictions(settings: &str) {
         "ip address add fec0::15/64 dev eth0; ip route replace ::/0 via fec0::2; sleep 3",
     );
     assert_eq!(reached(&site, "web", &servers), open);
+    assert!(reached(&site, "web", &["10.0.2.2:24"]).is_empty(), "it reaches the loopback");
 
     // A forwarded port answers on every link, but lends its number to no new connection.
     sh(&site, "web", "echo served >/tmp/index.html; httpd -h /tmp </dev/null >/dev/null 2>&1");
