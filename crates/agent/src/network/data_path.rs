@@ -8,6 +8,7 @@ use novacron_driver::Machine;
 use novacron_model::network::PORT_VM_INDEX;
 use novacron_model::network::addressing::port_uid;
 use novacron_model::network::egress::EgressReport;
+use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::{Error, Object, Port, Result, Vm};
 use novacron_network::driver::Failures;
 use novacron_store::{Revision, Selection, Snapshot, object};
@@ -147,6 +148,15 @@ async fn resolve_members(
 
 /// Returns once only their peers can reach the ports of this node's replicated volumes.
 pub(crate) async fn protect_replication(node: &Node) -> Result<()> {
+    apply(node, false).await.host.map_or(Ok(()), Err)
+}
+
+/// Returns once a running guest may connect to this disk. The rules of a `user` NIC that it has just
+/// lost would reject that, and nothing else updates them before the next repair.
+pub(crate) async fn prepare_disk(node: &Node, disk: &DiskSource) -> Result<()> {
+    if !matches!(disk, DiskSource::Rbd(_)) {
+        return Ok(());
+    }
     apply(node, false).await.host.map_or(Ok(()), Err)
 }
 

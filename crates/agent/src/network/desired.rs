@@ -130,7 +130,7 @@ fn confined_guest(state: &Snapshot, vm_key: &Key) -> Option<TenantGuest> {
 
     // A VM that cannot be read may run, and may have any NIC and any disk.
     let Ok(Some(vm)) = object::by_key::<Vm>(state, vm_key.as_str()) else {
-        let uses_ceph = object::iter::<Pool>(state, None).any(|it| it.spec.kind == PoolKind::Rbd);
+        let uses_ceph = has_ceph_pool(state);
         return Some(TenantGuest { uid: meta.uid, is_container: false, uses_ceph });
     };
 
@@ -143,16 +143,25 @@ fn confined_guest(state: &Snapshot, vm_key: &Key) -> Option<TenantGuest> {
     })
 }
 
+/// A volume or pool that cannot be read may be on Ceph, and QEMU must not lose its disk.
 fn is_on_ceph(state: &Snapshot, vm_key: &Key, disk: &Disk) -> bool {
     let (Some(name), Ok(project)) = (&disk.volume, project_of(vm_key)) else { return false };
-    let Ok(Some(volume)) = object::get::<Volume>(state, Some(project), name.as_str()) else {
-        return false;
+    let volume = match object::get::<Volume>(state, Some(project), name.as_str()) {
+        Ok(Some(volume)) => volume,
+        Ok(None) => return false,
+        Err(_) => return has_ceph_pool(state),
     };
 
     volume.pools().any(|name| {
-        let pool = object::get_spec::<Pool>(state, &key::object::<Pool>(None, name.as_str()));
-        matches!(pool, Ok(Some(pool)) if pool.spec.kind == PoolKind::Rbd)
+        match object::get_spec::<Pool>(state, &key::object::<Pool>(None, name.as_str())) {
+            Ok(pool) => pool.is_some_and(|pool| pool.spec.kind == PoolKind::Rbd),
+            Err(_) => true,
+        }
     })
+}
+
+fn has_ceph_pool(state: &Snapshot) -> bool {
+    object::iter::<Pool>(state, None).any(|pool| pool.spec.kind == PoolKind::Rbd)
 }
 
 /// An object's record without its spec, which this version may be unable to decode.

@@ -100,6 +100,7 @@ async fn attach(context: EffectContext<'_>, hotplug: &dyn Hotplug, disk: &Disk) 
     let EffectContext { node, key, vm, .. } = context;
     let drive = machine::drive(node, &state, key, vm, disk).await?;
     claim::record(node, &state, key, vm, std::slice::from_ref(disk)).await?;
+    crate::network::data_path::prepare_disk(node, &drive.source).await?;
 
     if context.runtime.hardware.as_ref().is_none_or(|hardware| hardware.layout.is_none()) {
         return hotplug.attach(live_handle(context)?, &drive).await;

@@ -240,6 +240,7 @@ impl Mover<'_> {
             self.match_target_size(guest, rounded).await?;
         }
 
+        crate::network::data_path::prepare_disk(self.node, &plan.to.source).await?;
         self.driver()?.start_mirror(guest, plan).await
     }
 
