@@ -5,6 +5,9 @@ use std::io::{self, ErrorKind};
 
 use novacron_model::network::egress::ServerAddress;
 
+/// Parts of the names of the network file systems whose source names a server.
+const FILE_SYSTEMS: [&str; 6] = ["nfs", "cifs", "smb", "glusterfs", "sshfs", "lustre"];
+
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FileServers {
     pub servers: BTreeSet<ServerAddress>,
@@ -39,7 +42,10 @@ impl FileServers {
             self.has_ceph = true;
             return;
         }
-        let Some(named) = host_of(source) else { return };
+
+        // Other file systems have sources of the same form, such as rclone's `remote:/path`.
+        let is_networked = FILE_SYSTEMS.iter().any(|name| filesystem.contains(name));
+        let Some(named) = host_of(source).filter(|_| is_networked) else { return };
 
         let option = |name: &str| {
             options.split(',').find_map(|option| option.strip_prefix(name)?.strip_prefix('='))
@@ -81,6 +87,7 @@ mod tests {
         found.add_table(
             "/dev/sda1 / ext4 rw 0 0
              /dev/disk/by-path/pci-0000:00:1f.2:/x /x ext4 rw 0 0
+             https://dav.example/x /x davfs rw 0 0
              # old:/export /old nfs defaults 0 0
              nas:/vms /srv/vms nfs4 rw,port=0,clientaddr=10.0.0.1,addr=10.0.0.5 0 0
              [fd00::5]:/b /srv/b nfs rw,mountport=892,port=2050 0 0

@@ -83,6 +83,11 @@ impl EgressState {
         let closed = (self.routing.addresses.iter())
             .filter(|(address, link)| link != "lo" && !links.for_address(*address).contains(link));
 
+        let has_way_out = routes.iter().any(|route| route.allowed);
+        if !has_way_out && configured.iter().any(|link| link != DEFAULT_LINK) {
+            errors.push(format!("none of the links {} has a route", configured.join(", ")));
+        }
+
         report.links = links.ipv4.union(&links.ipv6).cloned().collect();
         report.routes = routes.iter().take(REPORT_ITEMS_MAX).copied().collect();
         report.error = errors.into_iter().next();

@@ -90,6 +90,11 @@ fn guests_leave_by_the_allowed_links() {
     let refusal = site.api.fails_with(2, &["cluster", "set", "--egress-links", "eth 1"]);
     assert!(refusal.contains("is not a link's name"), "{refusal}");
 
+    site.run("cluster set --egress-links eht0");
+    site.api.until(&["status"], "the mistyped link", |status| {
+        status.to_string().contains("none of the links eht0 has a route")
+    });
+
     // Of two default routes, only the preferred one counts, and its loss opens no other link.
     site.run("cluster set --egress-links default");
     site.shell("a", "ip route add default via 198.51.100.50 metric 200");
