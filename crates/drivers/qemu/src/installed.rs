@@ -5,7 +5,7 @@ use std::path::Path;
 
 use tokio::sync::Mutex;
 
-use crate::{probe, start};
+use crate::start;
 
 /// The version of the QEMU binary, and the inode and change time that it was read from.
 #[derive(Default)]
@@ -13,7 +13,7 @@ pub(crate) struct InstalledVersion(Mutex<Option<((u64, i64), String)>>);
 
 impl InstalledVersion {
     pub async fn read(&self, binary: &Path) -> Option<String> {
-        let file = std::fs::metadata(probe::program_file(binary)?).ok()?;
+        let file = std::fs::metadata(binary).ok()?;
         let identity = (file.ino(), file.ctime());
 
         let mut known = self.0.lock().await;
@@ -36,7 +36,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_version_of_a_program_in_the_path_is_read() {
-        let binary = Path::new("qemu-system-x86_64");
+        let binary = &crate::probe::find_binary(Path::new("qemu-system-x86_64"));
         let expected = start::version(binary).await.unwrap();
         assert_eq!(InstalledVersion::default().read(binary).await, Some(expected));
     }

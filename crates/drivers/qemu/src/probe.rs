@@ -53,26 +53,32 @@ pub(super) struct QemuFeatures {
 }
 
 /// The configured binary; or, if that is the default and is not installed, the distribution's.
+///
+/// A name is looked up here, once. Guests start with another `PATH`, and must run the very QEMU
+/// whose version has chosen their workarounds.
 pub(super) fn find_binary(configured: &Path) -> PathBuf {
-    let is_missing = configured == Path::new(DEFAULT_BINARY) && !is_in_path(DEFAULT_BINARY);
+    if let Some(file) = find_in_path(configured) {
+        return file;
+    }
+
     let rhel = Path::new(RHEL_BINARY);
-    if is_missing && rhel.is_file() { rhel.to_owned() } else { configured.to_owned() }
+    let is_default = configured == Path::new(DEFAULT_BINARY);
+    if is_default && rhel.is_file() { rhel.to_owned() } else { configured.to_owned() }
 }
 
 pub(super) fn is_in_path(program: &str) -> bool {
-    program_file(Path::new(program)).is_some()
+    find_in_path(Path::new(program)).is_some()
 }
 
-/// The file that runs for a program's path, or for a name that is looked up in `PATH`.
-pub(super) fn program_file(program: &Path) -> Option<PathBuf> {
+/// `None` also for a program that is given with a directory.
+fn find_in_path(program: &Path) -> Option<PathBuf> {
     if program.components().count() > 1 {
-        return Some(program.to_owned());
+        return None;
     }
 
     let path = std::env::var_os("PATH").unwrap_or_default();
-    std::env::split_paths(&path)
-        .map(|directory| directory.join(program))
-        .find(|file| file.is_file())
+    let mut files = std::env::split_paths(&path).map(|directory| directory.join(program));
+    std::path::absolute(files.find(|file| file.is_file())?).ok()
 }
 
 /// Proves that QEMU can build a machine and load its BIOS, and that `qemu-img` runs.
