@@ -10,6 +10,7 @@ mod apt;
 mod cloud_image;
 mod cpio;
 mod debian;
+mod fio;
 mod host_disk;
 mod host_kernel;
 mod micro;
@@ -37,6 +38,8 @@ pub struct Args {
 pub enum Guest {
     /// Debian's cloud kernel and a busybox initramfs: a bundle that is up in seconds.
     Micro,
+    /// The micro guest with fio, a dedicated writer and an AHCI driver: a bundle.
+    Fio,
     /// Debian with GRUB, cloud-init, guest agent and ssh: a qcow2 disk.
     Debian,
     /// The test host's kernel, modules and initramfs: a directory.
@@ -62,6 +65,7 @@ impl Guest {
     fn name(self) -> &'static str {
         match self {
             Self::Micro => "micro",
+            Self::Fio => "fio",
             Self::Debian => "debian",
             Self::HostKernel => "hostkernel",
             Self::HostDisk => "hostdisk",
@@ -74,7 +78,7 @@ impl Guest {
 
     fn file_name(self, key: &str) -> String {
         let extension = match self {
-            Self::Micro => ".tar",
+            Self::Micro | Self::Fio => ".tar",
             Self::Debian | Self::HostDisk => ".qcow2",
             Self::HostKernel
             | Self::Debian13Host
@@ -88,6 +92,7 @@ impl Guest {
     fn recipe(self) -> Vec<&'static str> {
         match self {
             Self::Micro => micro::RECIPE.to_vec(),
+            Self::Fio => fio::recipe(),
             Self::Debian => debian::recipe(),
             Self::HostKernel => host_kernel::RECIPE.to_vec(),
             Self::HostDisk | Self::Debian13Host | Self::ClusterHost => host_disk::recipe(),
@@ -99,6 +104,7 @@ impl Guest {
     fn build(self, work: &Path, out: &Path) -> Result<()> {
         match self {
             Self::Micro => micro::build(work, out),
+            Self::Fio => fio::build(work, out),
             Self::Debian => debian::build(work, out, &debian::Variant::GUEST),
             Self::HostKernel => host_kernel::build(work, out, apt::BOOKWORM),
             Self::HostDisk => host_disk::build(work, out),
