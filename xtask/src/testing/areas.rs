@@ -148,6 +148,12 @@ pub const AREAS: &[Area] = &[
         before: &[phases::PUBLIC_DEFINITIONS],
         ..DEFAULTS
     },
+    Area {
+        name: "integrity",
+        covers: "Guests that verify their writes during snapshots, backups, moves and migrations",
+        before: &[phases::INSTALL_STORAGE, phases::UNPACK_QEMU_BUILDS],
+        ..DEFAULTS
+    },
     Area { name: "large", covers: "Terabyte disks and guests, and slow backups", ..DEFAULTS },
     Area {
         name: "metrics",

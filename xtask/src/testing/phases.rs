@@ -35,7 +35,7 @@ pub const PREPARE: &[Phase] = &[
     Phase::new("setup", |shell| shell.run(&make(&["setup"]))),
     Phase::new("build the binary", |shell| shell.run(&make(&["build"]))),
     Phase::new("build the tests", |shell| shell.run(&nextest(&["--no-run"]))),
-    Phase::new("build the guests", |shell| build_guests(shell, &["micro", "debian"])),
+    Phase::new("build the guests", |shell| build_guests(shell, &["micro", "debian", "fio"])),
 ];
 
 pub const CHECK_CONSOLE: Phase = Phase::new("check the console", |shell| {
@@ -81,6 +81,13 @@ pub const FUZZ_API: Phase = Phase::new("fuzz the API", |shell| shell.run(&["setu
 
 pub const INSTALL_STORAGE: Phase =
     Phase::new("install LVM and Ceph", |shell| shell.run(&["setup/install", "storage"]));
+
+pub const UNPACK_QEMU_BUILDS: Phase = Phase::new("unpack the QEMU builds", |shell| {
+    for suite in ["bookworm", "bookworm-backports", "trixie"] {
+        shell.run(&["setup/unpack-qemu", suite])?;
+    }
+    Ok(())
+});
 
 pub const INSTALL_REPLICATION: Phase =
     Phase::new("install DRBD", |shell| shell.run(&["setup/install", "replication"]));

@@ -15,6 +15,7 @@ mod hosts;
 mod hyperv;
 mod identity;
 mod import;
+mod integrity;
 mod large;
 mod metrics;
 mod migration;

@@ -3,7 +3,7 @@
 mod application;
 mod clusters;
 mod crashes;
-mod fixture;
+pub mod fixture;
 mod model;
 mod pairing;
 mod random_sequences;

@@ -170,21 +170,7 @@ impl Site {
 
     /// Waits until this standby has everything that the source has written so far.
     pub fn wait_for_point_after_now(&self) {
-        let started = Instant::now();
-        eventually("a newer point", || {
-            let limit = started.elapsed().saturating_sub(SAMPLE_AGE_MAX).as_secs_f64();
-            let ages = self.lags();
-            !ages.is_empty() && ages.iter().all(|age| *age < limit)
-        });
-    }
-
-    /// The age of each VM's recovery point at the last sample, in seconds.
-    fn lags(&self) -> Vec<f64> {
-        let output = curl(self, "/metrics").output().unwrap().stdout;
-        let metrics = String::from_utf8(output).unwrap();
-        let series =
-            metrics.lines().filter(|line| line.starts_with("novacron_replication_lag_seconds"));
-        series.map(|line| line.rsplit(' ').next().unwrap().parse().unwrap()).collect()
+        wait_for_point_after_now(self);
     }
 
     /// Waits until a writer has reported some more records, and returns their number.
@@ -204,6 +190,26 @@ impl Site {
         assert!(!is_written[count..].contains(&true), "volume {volume} lacks record {}", count + 1);
         count
     }
+}
+
+/// Waits until the replicated VMs on a node have a recovery point that is newer than this call. The
+/// node must sample its metrics every second.
+pub fn wait_for_point_after_now(node: &Daemon) {
+    let started = Instant::now();
+    eventually("a newer point", || {
+        let limit = started.elapsed().saturating_sub(SAMPLE_AGE_MAX).as_secs_f64();
+        let ages = lags(node);
+        !ages.is_empty() && ages.iter().all(|age| *age < limit)
+    });
+}
+
+/// The age of each VM's recovery point at the last sample, in seconds.
+fn lags(node: &Daemon) -> Vec<f64> {
+    let output = curl(node, "/metrics").output().unwrap().stdout;
+    let metrics = String::from_utf8(output).unwrap();
+    let series =
+        metrics.lines().filter(|line| line.starts_with("novacron_replication_lag_seconds"));
+    series.map(|line| line.rsplit(' ').next().unwrap().parse().unwrap()).collect()
 }
 
 /// `east` calls the other site `west`, and `west` calls it `east`.
