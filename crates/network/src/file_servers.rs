@@ -5,9 +5,6 @@ use std::io::{self, ErrorKind};
 
 use novacron_model::network::egress::ServerAddress;
 
-/// Parts of the names of the network file systems whose source names a server.
-const FILE_SYSTEMS: [&str; 6] = ["nfs", "cifs", "smb", "glusterfs", "sshfs", "lustre"];
-
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FileServers {
     pub servers: BTreeSet<ServerAddress>,
@@ -43,9 +40,9 @@ impl FileServers {
             return;
         }
 
-        // Other file systems have sources of the same form, such as rclone's `remote:/path`.
-        let is_networked = FILE_SYSTEMS.iter().any(|name| filesystem.contains(name));
-        let Some(named) = host_of(source).filter(|_| is_networked) else { return };
+        // Neither a URL's scheme nor rclone's `remote:/path` is a host.
+        let names_host = !source.contains("://") && !filesystem.contains("rclone");
+        let Some(named) = host_of(source).filter(|_| names_host) else { return };
 
         let option = |name: &str| {
             options.split(',').find_map(|option| option.strip_prefix(name)?.strip_prefix('='))
