@@ -76,7 +76,7 @@ fn problem(root: &clap::Command, suggestion: &str) -> Option<String> {
     for (placeholder, example) in PLACEHOLDERS {
         line = line.replace(placeholder, example);
     }
-    if line.replace("MiB", "").contains(char::is_uppercase) {
+    if line.replace("KiB", "").replace("MiB", "").contains(char::is_uppercase) {
         return Some("it has a placeholder for something that the message can name".to_owned());
     }
     let words = ["novacron"].into_iter().chain(line.split(' '));

@@ -17,6 +17,7 @@ fn set(world: &mut World, patch: Value) -> novacron_model::Result<()> {
 #[test]
 fn nothing_about_egress_is_stored_before_its_version() {
     let mut world = World::single();
+    world.add_member("n2", 1, novacron_model::cluster::member::MemberRole::Auto);
     world.activate_version(GUEST_EGRESS - 1);
     for patch in [json!({"restrict_egress": true}), json!({"egress_links": ["eth1"]})] {
         assert!(set(&mut world, patch).unwrap_err().message.contains("version 7"));

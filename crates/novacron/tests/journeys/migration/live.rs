@@ -87,7 +87,7 @@ pub fn processes(vm: &Value) -> usize {
         let line = std::fs::read(entry.path().join("cmdline")).ok()?;
         Some(String::from_utf8_lossy(&line).into_owned())
     });
-    lines.filter(|line| line.starts_with("qemu-system") && line.contains(uid)).count()
+    lines.filter(|line| line.contains("/qemu-system") && line.contains(uid)).count()
 }
 
 #[test]

@@ -150,7 +150,7 @@ fn processes_of(uid: &str) -> usize {
     let command_line = |dir: &Path| std::fs::read(dir.join("cmdline")).unwrap_or_default();
     let names_guest = |line: &[u8]| {
         let args: Vec<&[u8]> = line.split(|byte| *byte == 0).collect();
-        args[0].starts_with(b"qemu-system") && args.contains(&uid.as_bytes())
+        args[0].ends_with(b"qemu-system-x86_64") && args.contains(&uid.as_bytes())
     };
     entries.filter(|entry| names_guest(&command_line(&entry.path()))).count()
 }
