@@ -114,6 +114,7 @@ fn guests_leave_by_the_allowed_links() {
     site.cluster.lab().kill("a").unwrap();
     site.shell("a", "ip route add 192.0.3.0/24 dev eth0");
     site.cluster.lab().start("a").unwrap();
+    site.cluster.lab().ready("a").unwrap();
     site.api.until(&words("cluster members"), "the report of the new daemon", |members| {
         members[0]["status"]["egress"]["routes"].to_string().contains("192.0.3.0/24")
     });

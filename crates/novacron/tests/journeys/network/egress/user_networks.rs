@@ -61,7 +61,7 @@ fn check_restrictions(settings: &str) {
     assert!(reached(&site, "web", &["10.0.2.2:24"]).is_empty(), "it reaches the loopback");
 
     // A forwarded port answers on every link, but lends its number to no new connection.
-    sh(&site, "web", "echo served >/tmp/index.html; httpd -h /tmp </dev/null >/dev/null 2>&1");
+    sh(&site, "web", "echo served >/srv/www/index.html");
     let page = site.storage.run("curl -sSf --noproxy '*' -m 20 http://198.51.100.1:30080/");
     assert_eq!(page.unwrap().trim(), "served");
     let server = site.cluster.lab().enter(OUTSIDE, || UdpSocket::bind("0.0.0.0:69")).unwrap();
