@@ -193,7 +193,9 @@ mod tests {
 
     #[test]
     fn a_volume_with_an_mbr_or_btrfs_is_not_formatted() {
-        for (offset, magic) in [(510, &b"\x55\xaa"[..]), (65_600, &b"_BHRfS_M"[..])] {
+        // libblkid 2.39 and later also require the sector size of a Btrfs superblock.
+        let btrfs = [&b"_BHRfS_M"[..], &[0; 72], &4096_u32.to_le_bytes()].concat();
+        for (offset, magic) in [(510, &b"\x55\xaa"[..]), (65_600, &btrfs[..])] {
             let volume = blank_volume();
             volume.as_file().write_all_at(magic, offset).unwrap();
 
