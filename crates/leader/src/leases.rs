@@ -11,11 +11,13 @@ use novacron_control::cluster::health::{self, HealthChange, LeaseTable};
 use novacron_model::cluster::lease::{Grant, UNSTATED_LENGTH};
 use novacron_model::{Error, Name, Result, Seconds};
 use novacron_raft::{Peer, RaftStore};
-use novacron_store::{CommitError, Revision, Store, Txn};
+use novacron_store::{CommitError, Revision, Snapshot, Store, Txn};
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
+
+use crate::resignation::{resign_if_unreachable, resign_if_witness};
 
 /// How often the leader checks for nodes that have stopped renewing.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -210,6 +212,32 @@ impl Leases {
         LeaseResponse::new(grant, leader)
     }
 
+    pub(crate) fn node_name(&self) -> &Name {
+        &self.node_name
+    }
+
+    pub(crate) fn has_silent_nodes(&self) -> bool {
+        self.lock().as_ref().is_some_and(|table| table.has_silent_nodes(self.clocks.monotonic()))
+    }
+
+    /// See [`LeaseTable::check_reachability`].
+    pub(crate) fn check_reachability(&self, state: &Snapshot, voters: &[String]) -> bool {
+        self.lock().as_mut().is_none_or(|table| {
+            table.check_reachability(
+                state,
+                self.node_name.as_str(),
+                voters,
+                self.clocks.monotonic(),
+            )
+        })
+    }
+
+    pub(crate) fn record_failed_resignation(&self) {
+        if let Some(table) = self.lock().as_mut() {
+            table.record_failed_resignation();
+        }
+    }
+
     /// The changes of health and of suspensions that are due.
     fn due_changes(&self, store: &RaftStore) -> Result<(Vec<HealthChange>, Txn)> {
         let mut table = self.lock();
@@ -261,7 +289,12 @@ async fn monitor_leases(leases: &Leases, store: &RaftStore) {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
-    tokio::join!(watch_quorum, watch_health);
+    tokio::join!(
+        watch_quorum,
+        watch_health,
+        resign_if_unreachable(leases, store),
+        resign_if_witness(leases, store)
+    );
 }
 
 /// Starts a tenure if one is due. Otherwise commits the changes of the nodes' health that follow

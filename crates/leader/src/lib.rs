@@ -46,6 +46,7 @@ mod membership;
 mod meters;
 mod models;
 mod power;
+mod resignation;
 pub mod series;
 mod term;
 mod tiering;

@@ -6,8 +6,8 @@
 //! first asks for a *pre-vote*, and campaigns only if a majority would elect it (Ongaro, 2014,
 //! section 9.6).
 //!
-//! A leader whose disk is full cannot record a lost node. It stops replicating until another voter
-//! has won an election.
+//! A leader resigns by not replicating until another voter has won an election. One whose disk is
+//! full does so by itself, because it cannot record a lost node.
 //!
 //! Older members know neither request, so openraft's timer stays on until the cluster version
 //! allows them.
@@ -116,7 +116,11 @@ impl Elections {
     async fn campaign_or_resign(&self, voters: &Voters) {
         if self.log.leading().is_some() {
             if self.shared.space.is_full() && self.has_successor(voters).await {
-                self.resign().await;
+                warn!("the store's disk is full; handing leadership to another voter");
+                // The others may lack entries, which they must receive before the next attempt.
+                if !self.resign().await {
+                    sleep(self.lease() * RESIGNATION_TIMEOUT).await;
+                }
             }
             return;
         }
@@ -150,21 +154,17 @@ impl Elections {
         futures::future::join_all(responses).await.contains(&Some(false))
     }
 
-    async fn resign(&self) {
-        warn!("the store's disk is full; handing leadership to another voter");
-        let successor_timeout = self.lease() * RESIGNATION_TIMEOUT;
+    /// Returns whether another voter has taken over.
+    pub async fn resign(&self) -> bool {
+        let _resignation = self.leadership.start_resignation();
+
         let mut metrics = self.raft.server_metrics();
-
-        self.leadership.set_resigning(true);
         let deposed = metrics.wait_for(|metrics| metrics.current_leader != Some(metrics.id));
-        let has_timed_out = timeout(successor_timeout, deposed).await.is_err();
-        self.leadership.set_resigning(false);
-
-        // The others may lack entries, which they must receive before the next attempt.
-        if has_timed_out {
-            warn!("no other voter has taken over; this member stays the leader");
-            sleep(successor_timeout).await;
+        let is_deposed = timeout(self.lease() * RESIGNATION_TIMEOUT, deposed).await.is_ok();
+        if !is_deposed {
+            warn!("no other voter is known to have taken over");
         }
+        is_deposed
     }
 
     async fn ask(&self, peer: &Peer, request: &Request) -> Option<bool> {

@@ -76,11 +76,21 @@ impl Leadership {
         self.lock().is_resigning
     }
 
-    pub fn set_resigning(&self, is_resigning: bool) {
-        self.lock().is_resigning = is_resigning;
+    pub fn start_resignation(&self) -> Resignation<'_> {
+        self.lock().is_resigning = true;
+        Resignation(self)
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
         self.0.lock()
+    }
+}
+
+/// Keeps the leader silent until it is dropped, also by a caller that is cancelled.
+pub struct Resignation<'a>(&'a Leadership);
+
+impl Drop for Resignation<'_> {
+    fn drop(&mut self) {
+        self.0.lock().is_resigning = false;
     }
 }

@@ -460,6 +460,12 @@ impl RaftStore {
         self.read_index().await.is_some()
     }
 
+    /// Lets the other voters elect a new leader, and returns whether this member has learned of one
+    /// within a few seconds. Nothing commits here meanwhile.
+    pub async fn resign(&self) -> bool {
+        self.elections.resign().await
+    }
+
     /// How long ago a loss of quorum ended, if this member has been the leader ever since. It is
     /// accurate only if [`Self::confirm_leading`] is called at least every second.
     pub fn time_since_quorum_loss(&self) -> Option<Duration> {

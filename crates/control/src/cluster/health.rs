@@ -18,6 +18,7 @@
 //! may have granted leases until the end.
 
 mod tenure;
+mod unreachable_leader;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -52,6 +53,9 @@ pub struct LeaseTable {
     started: Duration,
     /// When the last loss of quorum ended.
     quorum_returned: Option<Duration>,
+    /// When the nodes last seemed unable to reach this leader.
+    unreachable_at: Option<Duration>,
+    has_tried_to_resign: bool,
     nodes: BTreeMap<String, NodeLease>,
     pub suspensions: Countdown,
 }
@@ -82,6 +86,8 @@ impl LeaseTable {
             lengths: LeaseLengths::read(state)?,
             started: now,
             quorum_returned: None,
+            unreachable_at: None,
+            has_tried_to_resign: false,
             nodes: BTreeMap::new(),
             suspensions: Countdown::default(),
         })
@@ -271,6 +277,11 @@ impl LeaseTable {
             && lease.last_renewal.is_none_or(|renewal| renewal < returned)
         {
             deadline = deadline.max(expiry(returned, Seconds(granted.0 * TIMEOUTS_TO_RETURN)));
+        }
+
+        // While the nodes cannot reach this leader, their silence says nothing about them.
+        if let Some(unreachable_at) = self.unreachable_at {
+            deadline = deadline.max(expiry(unreachable_at, granted));
         }
 
         // An absence is a lease extension that the node has announced. It counts from when this

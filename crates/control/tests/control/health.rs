@@ -329,3 +329,57 @@ fn a_renewal_from_before_a_loss_of_quorum_does_not_count_as_a_return() {
 
     assert_eq!(second_of_loss(&mut world, &mut leases, 101), 111);
 }
+
+/// Renews the leases of these nodes every second, and returns whether the leader `a` was reachable
+/// throughout.
+fn run_leader(
+    world: &mut World,
+    leases: &mut LeaseTable,
+    seconds: std::ops::Range<u64>,
+    renewing: &[&str],
+) -> bool {
+    let voters = ["b".to_owned(), "c".to_owned()];
+    let mut is_reachable = true;
+    for now in seconds.map(secs) {
+        for node in renewing {
+            renew(world, leases, node, now);
+        }
+        is_reachable &= leases.check_reachability(&world.snapshot(), "a", &voters, now);
+        update_health(world, leases, now).unwrap();
+    }
+    is_reachable
+}
+
+#[test]
+fn a_leader_that_no_voter_reaches_declares_nobody_lost() {
+    let mut world = three_nodes();
+    let mut leases = elect(&mut world, "a", secs(0));
+    assert!(run_leader(&mut world, &mut leases, 0..5, &["b", "c"]));
+
+    assert!(!run_leader(&mut world, &mut leases, 5..20, &[]));
+    leases.record_failed_resignation();
+    assert!(!run_leader(&mut world, &mut leases, 20..60, &[]));
+    assert_eq!(states(&world), [Ready, Suspect, Suspect]);
+
+    // The first node that gets through leaves the other a whole lease to follow.
+    assert!(run_leader(&mut world, &mut leases, 60..64, &["b"]));
+    assert_eq!(states(&world), [Ready, Ready, Suspect]);
+    assert!(run_leader(&mut world, &mut leases, 64..70, &["b"]));
+    assert_eq!(states(&world), [Ready, Ready, Lost]);
+}
+
+#[test]
+fn the_workers_of_a_dead_rack_are_lost_under_the_next_leader() {
+    let names = ["a", "b", "c", "d", "e", "f"];
+    let mut world = World::new(&names.map(|name| (name, 8, 64)));
+    for (number, name) in (1..).zip(names) {
+        world.add_member(name, number, MemberRole::Auto);
+    }
+    let mut first = elect(&mut world, "a", secs(0));
+    assert!(run_leader(&mut world, &mut first, 0..5, &names[1..]));
+    assert!(!run_leader(&mut world, &mut first, 5..9, &["b", "c"]));
+
+    let mut second = elect(&mut world, "a", secs(10));
+    assert!(run_leader(&mut world, &mut second, 10..20, &["b", "c"]));
+    assert_eq!(world.get::<Node>("f").status.state, Lost);
+}
