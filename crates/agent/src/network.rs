@@ -101,8 +101,14 @@ pub(crate) async fn run(node: Arc<Node>) {
             () = node.shutdown.cancelled() => return,
             () = sleep_until(next_pass) => {}
             is_store_open = next_change(&mut watches) => if !is_store_open { return; },
-            // A bridge has changed, so the VMs' actors may have to plug NICs in again.
-            Some(()) = links.next() => wake_guests(&node),
+            // A bridge that was created again has none of its ports. The VMs' actors plug their
+            // NICs in again, and a repair does that for the networks with a VLAN tag or a filter.
+            Some(()) = links.next() => {
+                wake_guests(&node);
+                if data_path::has_bridged_networks(&node).await {
+                    repair_at = Instant::now();
+                }
+            }
             // The links by which guests may leave follow the default route.
             Some(()) = routes.next() => data_path::forget_routes(&node).await,
         }

@@ -37,7 +37,13 @@ struct Applied {
     resolved: Resolved,
     vxlan_peers: BTreeSet<Ipv4Addr>,
     handshake_peers: BTreeSet<Ipv4Addr>,
+    has_bridged_networks: bool,
     egress: EgressState,
+}
+
+/// Whether the data path has a link in a bridge of the host.
+pub(super) async fn has_bridged_networks(node: &Node) -> bool {
+    node.data_path.0.lock().await.has_bridged_networks
 }
 
 pub(super) async fn egress_report(node: &Node) -> Option<EgressReport> {
@@ -96,6 +102,8 @@ pub(super) async fn apply(node: &Node, repair: bool) -> Failures {
 
     // The network loop inspects the host again when these change.
     applied.vxlan_peers.clone_from(&wanted.peers);
+    applied.has_bridged_networks =
+        wanted.networks.iter().any(|network| network.overlay().is_none());
 
     // The driver retries the wanted networks. One that has failed and is no longer wanted keeps its
     // failure until the next repair. Otherwise a node would look healthy as soon as it lost the

@@ -4,6 +4,7 @@ use std::io::{Read, Write};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use tempfile::TempDir;
@@ -323,4 +324,27 @@ fn run_on_console(daemon: &Daemon, vm: &str, line: &str, end: &str) -> String {
     console.kill().unwrap();
     console.wait().unwrap();
     text
+}
+
+#[test]
+fn a_filtered_network_is_connected_as_soon_as_its_bridge_returns() {
+    let lan = Lan::new();
+    let daemon = lan.daemon();
+    let filter = ["--filter", "--guest-addresses", "10.77.0.192/26"];
+    daemon.run(&[&["network", "create", "lan", "--bridge", "br0"][..], &filter].concat());
+    daemon.run(&["create", "web", "--network", "lan", "--cpus", "1", "--memory", "32MiB"]);
+    daemon.run(&["start", "web"]);
+    let ports = || lan.ip(&["-oneline", "link", "show", "master", "br0"]).lines().count();
+    assert_eq!(ports(), 2);
+
+    // The periodic repair could hide a missed notification once.
+    for _ in 0..3 {
+        lan.remove_bridge();
+        lan.add_bridge();
+        let deadline = Instant::now() + Duration::from_secs(5);
+        while ports() < 2 {
+            assert!(Instant::now() < deadline, "the network waits for its periodic repair");
+            std::thread::sleep(Duration::from_millis(100));
+        }
+    }
 }
