@@ -1,19 +1,19 @@
 //! Lists the problems of all objects that a reader may see.
 //!
-//! Each kind has a check that derives conditions from an object. The match on kinds, and each
+//! Each kind has a check that derives symptoms from an object. The match on kinds, and each
 //! check's match on states, has no wildcard: a new kind or state does not compile until it is
-//! classified. Firing alerts are added last, and merge with the conditions that they describe.
+//! classified. Firing alerts are added last, and merge with the symptoms that they describe.
 
 mod alerts;
 mod backup;
 mod cluster;
 mod compute;
-mod condition;
 mod egress;
 mod network;
 mod scan;
 mod site;
 mod storage;
+mod symptom;
 mod tasks;
 
 use std::cmp::Reverse;
@@ -61,11 +61,11 @@ fn check_kind(scan: &mut ProblemScan<'_>, kind: KindId, now: Time) {
     match kind {
         KindId::Vm => {
             let checks_ceph = ceph::is_restricted(state);
-            let conditions = |vm: &mut model::Object<model::Vm>| {
+            let symptoms = |vm: &mut model::Object<model::Vm>| {
                 let exposure = checks_ceph.then(|| egress::vm(state, vm)).flatten();
                 compute::vm(vm, now).into_iter().chain(exposure)
             };
-            scan.check_stored::<model::Vm, _>(|_| true, conditions);
+            scan.check_stored::<model::Vm, _>(|_| true, symptoms);
         }
         KindId::Group => scan.check(compute::group),
         KindId::ScalingGroup => scan.check(compute::scaling_group),

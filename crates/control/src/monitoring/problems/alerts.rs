@@ -8,18 +8,18 @@ use novacron_model::monitoring::query::PROJECT_LABEL;
 use novacron_model::{Alert, AlertRoute, AlertRule, Object};
 use novacron_store::object;
 
-use super::condition::Condition;
 use super::scan::{ProblemEntry, ProblemScan};
+use super::symptom::Symptom;
 use crate::monitoring::built_in;
 
-pub(super) fn rule(rule: &Object<AlertRule>) -> Option<Condition> {
+pub(super) fn rule(rule: &Object<AlertRule>) -> Option<Symptom> {
     let error = rule.status.error.as_deref().filter(|_| !rule.spec.disabled)?;
-    Some(Condition::warning(ProblemReason::Unreadable, format!("may miss alerts: {error}")))
+    Some(Symptom::warning(ProblemReason::Unreadable, format!("may miss alerts: {error}")))
 }
 
-pub(super) fn route(route: &Object<AlertRoute>) -> Option<Condition> {
+pub(super) fn route(route: &Object<AlertRoute>) -> Option<Symptom> {
     let error = route.status.delivery.error.as_deref()?;
-    Some(Condition::warning(ProblemReason::Failed, format!("cannot deliver: {error}")))
+    Some(Symptom::warning(ProblemReason::Failed, format!("cannot deliver: {error}")))
 }
 
 /// Adds the firing alerts that are not silenced, or merges them with the problems they describe.

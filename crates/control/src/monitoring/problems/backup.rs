@@ -1,4 +1,4 @@
-//! The conditions of repositories, backups, their keys and policies, and DR plans.
+//! The symptoms of repositories, backups, their keys and policies, and DR plans.
 
 use novacron_model::backup::dr_plan::DrPlanState;
 use novacron_model::backup::policy::BackupPolicyState;
@@ -8,17 +8,17 @@ use novacron_model::monitoring::problem::ProblemReason::{AtRisk, Degraded, Faile
 use novacron_model::{Backup, BackupKey, BackupPolicy, DrPlan, Object, Repository};
 use novacron_store::Snapshot;
 
-use super::condition::Condition;
+use super::symptom::Symptom;
 use crate::backup::alerts::{DAMAGED, FAILED, OVERDUE, PLAN_AT_RISK};
 
-pub(super) fn repository(repository: &Object<Repository>) -> Option<Condition> {
+pub(super) fn repository(repository: &Object<Repository>) -> Option<Symptom> {
     let reason = repository.status.reason.as_deref();
-    let condition = match repository.status.state {
-        RepositoryState::Failed => Condition::critical(Failed, "cannot be used"),
-        RepositoryState::Ready if reason.is_some() => Condition::warning(Degraded, "is degraded"),
+    let symptom = match repository.status.state {
+        RepositoryState::Failed => Symptom::critical(Failed, "cannot be used"),
+        RepositoryState::Ready if reason.is_some() => Symptom::warning(Degraded, "is degraded"),
         RepositoryState::Pending | RepositoryState::Ready => return None,
     };
-    Some(condition.because(reason))
+    Some(symptom.because(reason))
 }
 
 /// Whether a backup may be damaged or missing. Backups far outnumber VMs, so this reads only the
@@ -32,7 +32,7 @@ pub(super) fn may_be_damaged(state: &Snapshot, backup_key: &str) -> bool {
     })
 }
 
-pub(super) fn backup(backup: &Object<Backup>) -> Option<Condition> {
+pub(super) fn backup(backup: &Object<Backup>) -> Option<Symptom> {
     let predicate = match backup.status.state {
         BackupState::Damaged => "is damaged",
         BackupState::Missing => "is missing",
@@ -44,37 +44,37 @@ pub(super) fn backup(backup: &Object<Backup>) -> Option<Condition> {
     };
 
     let labels = [("vm", backup.spec.vm.as_str()), ("repository", backup.spec.repository.as_str())];
-    let condition = Condition::critical(Failed, predicate).because(backup.status.reason.as_deref());
-    Some(condition.alerted_by(&DAMAGED, &labels))
+    let symptom = Symptom::critical(Failed, predicate).because(backup.status.reason.as_deref());
+    Some(symptom.alerted_by(&DAMAGED, &labels))
 }
 
-pub(super) fn key(key: &Object<BackupKey>) -> Option<Condition> {
+pub(super) fn key(key: &Object<BackupKey>) -> Option<Symptom> {
     let predicate = "has never been exported, so its backups would be lost with the cluster";
-    key.status.exported.is_none().then(|| Condition::warning(AtRisk, predicate))
+    key.status.exported.is_none().then(|| Symptom::warning(AtRisk, predicate))
 }
 
-pub(super) fn policy(policy: &Object<BackupPolicy>) -> Option<Condition> {
+pub(super) fn policy(policy: &Object<BackupPolicy>) -> Option<Symptom> {
     let labels = [("policy", policy.name())];
-    let condition = match policy.status.state {
+    let symptom = match policy.status.state {
         BackupPolicyState::Failed => {
-            Condition::warning(Failed, "has failed").alerted_by(&FAILED, &labels)
+            Symptom::warning(Failed, "has failed").alerted_by(&FAILED, &labels)
         }
         BackupPolicyState::Overdue => {
-            Condition::warning(AtRisk, "is overdue").alerted_by(&OVERDUE, &labels)
+            Symptom::warning(AtRisk, "is overdue").alerted_by(&OVERDUE, &labels)
         }
         BackupPolicyState::Scheduled | BackupPolicyState::Running | BackupPolicyState::Paused => {
             return None;
         }
     };
-    Some(condition.because(policy.status.reason.as_deref()))
+    Some(symptom.because(policy.status.reason.as_deref()))
 }
 
-pub(super) fn dr_plan(plan: &Object<DrPlan>) -> Option<Condition> {
-    let condition = match plan.status.state {
+pub(super) fn dr_plan(plan: &Object<DrPlan>) -> Option<Symptom> {
+    let symptom = match plan.status.state {
         // The replication has that problem itself.
         DrPlanState::AtRisk if plan.spec.replication.is_some() => return None,
-        DrPlanState::AtRisk => Condition::warning(AtRisk, "is at risk"),
-        DrPlanState::Failed => Condition::warning(Failed, "has failed"),
+        DrPlanState::AtRisk => Symptom::warning(AtRisk, "is at risk"),
+        DrPlanState::Failed => Symptom::warning(Failed, "has failed"),
         DrPlanState::Pending
         | DrPlanState::Ready
         | DrPlanState::Testing
@@ -82,5 +82,5 @@ pub(super) fn dr_plan(plan: &Object<DrPlan>) -> Option<Condition> {
         | DrPlanState::FailedOver => return None,
     };
     let labels = [("plan", plan.name())];
-    Some(condition.because(plan.status.reason.as_deref()).alerted_by(&PLAN_AT_RISK, &labels))
+    Some(symptom.because(plan.status.reason.as_deref()).alerted_by(&PLAN_AT_RISK, &labels))
 }

@@ -1,4 +1,4 @@
-//! The conditions of nodes, BMCs, identity providers, quotas and validations.
+//! The symptoms of nodes, BMCs, identity providers, quotas and validations.
 
 use novacron_model::cluster::bmc::BmcState;
 use novacron_model::cluster::node::NodeState;
@@ -8,63 +8,63 @@ use novacron_model::monitoring::problem::ProblemReason::{AtRisk, Degraded, Faile
 use novacron_model::{Bmc, Node, Object, Provider, Quota, Validation};
 use novacron_store::{Snapshot, object};
 
-use super::condition::Condition;
+use super::symptom::Symptom;
 use crate::cluster::bmc::checks::UNREACHABLE;
 use crate::monitoring::checks::NODE_DOWN;
 
-pub(super) fn node(node: &Object<Node>) -> Option<Condition> {
-    let condition = match node.status.state {
+pub(super) fn node(node: &Object<Node>) -> Option<Symptom> {
+    let symptom = match node.status.state {
         NodeState::Unknown => {
-            Condition::warning(Unreachable, "has not reported or is not a cluster member")
+            Symptom::warning(Unreachable, "has not reported or is not a cluster member")
         }
-        NodeState::Suspect => Condition::warning(Unreachable, "is not responding"),
+        NodeState::Suspect => Symptom::warning(Unreachable, "is not responding"),
         NodeState::Lost | NodeState::Fenced if node.status.maintenance.is_some() => {
-            Condition::warning(Unreachable, "is down for maintenance")
+            Symptom::warning(Unreachable, "is down for maintenance")
         }
         NodeState::Lost => {
-            Condition::critical(Unreachable, "is not responding and its lease has expired")
+            Symptom::critical(Unreachable, "is not responding and its lease has expired")
         }
-        NodeState::Fenced => Condition::critical(Unreachable, "was confirmed as powered off"),
+        NodeState::Fenced => Symptom::critical(Unreachable, "was confirmed as powered off"),
         NodeState::Ready | NodeState::Maintenance => return responding_node(node),
     };
-    Some(condition.alerted_by(&NODE_DOWN, &[("node", node.name())]))
+    Some(symptom.alerted_by(&NODE_DOWN, &[("node", node.name())]))
 }
 
-fn responding_node(node: &Object<Node>) -> Option<Condition> {
+fn responding_node(node: &Object<Node>) -> Option<Symptom> {
     let drivers = &node.status.report.as_ref()?.hypervisors;
     let predicate = "cannot back up or replicate running VMs: its QEMU lacks the block drivers";
     let lacks_backups = drivers.iter().any(|driver| !driver.has(LIVE_BACKUP));
-    lacks_backups.then(|| Condition::warning(AtRisk, predicate))
+    lacks_backups.then(|| Symptom::warning(AtRisk, predicate))
 }
 
-pub(super) fn bmc(bmc: &Object<Bmc>) -> Option<Condition> {
+pub(super) fn bmc(bmc: &Object<Bmc>) -> Option<Symptom> {
     match bmc.status.state {
         BmcState::Error => {
-            let condition = Condition::warning(Unreachable, "is not usable");
+            let symptom = Symptom::warning(Unreachable, "is not usable");
             let labels = [("node", bmc.name())];
-            Some(condition.because(bmc.status.reason.as_deref()).alerted_by(&UNREACHABLE, &labels))
+            Some(symptom.because(bmc.status.reason.as_deref()).alerted_by(&UNREACHABLE, &labels))
         }
         BmcState::Connecting | BmcState::Ready => {
             let cause = bmc.status.fencing_suspended.as_deref()?;
-            Some(Condition::warning(AtRisk, format!("does not fence its node: {cause}")))
+            Some(Symptom::warning(AtRisk, format!("does not fence its node: {cause}")))
         }
     }
 }
 
-pub(super) fn provider(provider: &Object<Provider>) -> Option<Condition> {
+pub(super) fn provider(provider: &Object<Provider>) -> Option<Symptom> {
     let error = provider.status.sync_error.as_deref()?;
-    Some(Condition::warning(Degraded, format!("cannot synchronize its users: {error}")))
+    Some(Symptom::warning(Degraded, format!("cannot synchronize its users: {error}")))
 }
 
-pub(super) fn quota(quota: &Object<Quota>) -> Option<Condition> {
+pub(super) fn quota(quota: &Object<Quota>) -> Option<Symptom> {
     let is_exceeded = !quota.status.over.is_empty();
-    is_exceeded.then(|| Condition::warning(AtRisk, "has a soft limit that is exceeded"))
+    is_exceeded.then(|| Symptom::warning(AtRisk, "has a soft limit that is exceeded"))
 }
 
 /// A failed validation is a problem until a later one has run to its end.
-pub(super) fn validation(state: &Snapshot, validation: &Object<Validation>) -> Option<Condition> {
+pub(super) fn validation(state: &Snapshot, validation: &Object<Validation>) -> Option<Symptom> {
     if let Some(error) = &validation.status.run.cleanup_error {
-        return Some(Condition::warning(Degraded, format!("cannot clean up: {error}")));
+        return Some(Symptom::warning(Degraded, format!("cannot clean up: {error}")));
     }
     if validation.status.state != ValidationState::Failed {
         return None;
@@ -75,5 +75,5 @@ pub(super) fn validation(state: &Snapshot, validation: &Object<Validation>) -> O
             && matches!(other.status.state, ValidationState::Passed | ValidationState::Failed)
     });
     let predicate = format!("has found faults: {}", validation.status.summary);
-    (!is_superseded).then(|| Condition::warning(Failed, predicate))
+    (!is_superseded).then(|| Symptom::warning(Failed, predicate))
 }

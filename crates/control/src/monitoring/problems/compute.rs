@@ -1,4 +1,4 @@
-//! The conditions of VMs, their groups, remote hypervisors and import plans.
+//! The symptoms of VMs, their groups, remote hypervisors and import plans.
 
 use novacron_model::autoscaling::group::ScalingGroupState;
 use novacron_model::compute::bulk_import::status::ImportState;
@@ -10,7 +10,7 @@ use novacron_model::monitoring::problem::ProblemReason::{
 };
 use novacron_model::{BulkImport, Group, Hypervisor, Object, ScalingGroup, Seconds, Time, Vm};
 
-use super::condition::Condition;
+use super::symptom::Symptom;
 use crate::autoscaling::alerts::STUCK;
 use crate::compute::hypervisor::alerts::UNREACHABLE;
 use crate::monitoring::guests::VM_FAILED;
@@ -18,12 +18,12 @@ use crate::monitoring::guests::VM_FAILED;
 /// A new VM is expected to be pending for this long.
 const SCHEDULING_TIME: Seconds = Seconds(10);
 
-pub(super) fn vm(vm: &Object<Vm>, now: Time) -> Vec<Condition> {
+pub(super) fn vm(vm: &Object<Vm>, now: Time) -> Vec<Symptom> {
     state(vm, now).into_iter().chain(exposure(vm)).collect()
 }
 
-/// One condition for all the defects of QEMU whose workaround the guest lacks.
-fn exposure(vm: &Object<Vm>) -> Option<Condition> {
+/// One symptom for all the defects of QEMU whose workaround the guest lacks.
+fn exposure(vm: &Object<Vm>) -> Option<Symptom> {
     let ids = &vm.status.runtime.as_ref()?.qemu_defects;
     let defects: Vec<&QemuDefect> = ids.iter().filter_map(|id| qemu_defect::by_id(id)).collect();
     let likely = defects.iter().find(|defect| defect.is_likely);
@@ -39,24 +39,24 @@ fn exposure(vm: &Object<Vm>) -> Option<Condition> {
     );
 
     if worst.is_likely {
-        return Some(Condition::critical(AtRisk, predicate));
+        return Some(Symptom::critical(AtRisk, predicate));
     }
-    Some(Condition::warning(AtRisk, predicate))
+    Some(Symptom::warning(AtRisk, predicate))
 }
 
-fn state(vm: &Object<Vm>, now: Time) -> Option<Condition> {
+fn state(vm: &Object<Vm>, now: Time) -> Option<Symptom> {
     let reason = vm.status.reason.as_deref();
-    let condition = match vm.status.state {
+    let symptom = match vm.status.state {
         VmState::Failed => {
-            Condition::critical(Failed, "has failed").alerted_by(&VM_FAILED, &[("vm", vm.name())])
+            Symptom::critical(Failed, "has failed").alerted_by(&VM_FAILED, &[("vm", vm.name())])
         }
-        VmState::Unknown => Condition::warning(Unreachable, "is in an unknown state"),
+        VmState::Unknown => Symptom::warning(Unreachable, "is in an unknown state"),
         // A pause that a user has requested has no reason; one for a full disk does.
         VmState::Paused if reason.is_some() && vm.spec.run != Run::Paused => {
-            Condition::critical(Blocked, "is not running")
+            Symptom::critical(Blocked, "is not running")
         }
         VmState::Pending if now >= vm.meta.created.plus(SCHEDULING_TIME) => {
-            Condition::warning(Blocked, "is not scheduled")
+            Symptom::warning(Blocked, "is not scheduled")
         }
         VmState::Running => return running_vm(vm),
         VmState::Pending
@@ -67,49 +67,49 @@ fn state(vm: &Object<Vm>, now: Time) -> Option<Condition> {
         | VmState::Stopped
         | VmState::Deleting => return None,
     };
-    Some(condition.because(reason))
+    Some(symptom.because(reason))
 }
 
-fn running_vm(vm: &Object<Vm>) -> Option<Condition> {
+fn running_vm(vm: &Object<Vm>) -> Option<Symptom> {
     // A VM keeps its last state while its node or hypervisor is silent, and only gains a reason.
     if let Some(reason) = &vm.status.reason {
-        return Some(Condition::warning(Degraded, format!("needs attention: {reason}")));
+        return Some(Symptom::warning(Degraded, format!("needs attention: {reason}")));
     }
 
     let cause = vm.status.runtime.as_ref()?.nics.iter().find_map(|nic| nic.unplugged.as_ref())?;
-    Some(Condition::warning(Degraded, format!("has a disconnected NIC: {cause}")))
+    Some(Symptom::warning(Degraded, format!("has a disconnected NIC: {cause}")))
 }
 
-pub(super) fn group(group: &Object<Group>) -> Option<Condition> {
+pub(super) fn group(group: &Object<Group>) -> Option<Symptom> {
     let violation = group.status.reason.as_deref().filter(|_| !group.spec.preferred)?;
-    Some(Condition::warning(AtRisk, format!("violates its rule: {violation}")))
+    Some(Symptom::warning(AtRisk, format!("violates its rule: {violation}")))
 }
 
-pub(super) fn scaling_group(group: &Object<ScalingGroup>) -> Option<Condition> {
-    let condition = match group.status.state {
-        ScalingGroupState::Blocked => Condition::warning(Blocked, "is blocked"),
-        ScalingGroupState::Halted => Condition::warning(Failed, "has halted"),
+pub(super) fn scaling_group(group: &Object<ScalingGroup>) -> Option<Symptom> {
+    let symptom = match group.status.state {
+        ScalingGroupState::Blocked => Symptom::warning(Blocked, "is blocked"),
+        ScalingGroupState::Halted => Symptom::warning(Failed, "has halted"),
         ScalingGroupState::Steady
         | ScalingGroupState::Scaling
         | ScalingGroupState::Updating
         | ScalingGroupState::Deleting => return None,
     };
     let labels = [("scaling_group", group.name())];
-    Some(condition.because(group.status.reason.as_deref()).alerted_by(&STUCK, &labels))
+    Some(symptom.because(group.status.reason.as_deref()).alerted_by(&STUCK, &labels))
 }
 
-pub(super) fn hypervisor(hypervisor: &Object<Hypervisor>) -> Option<Condition> {
-    let condition = match hypervisor.status.state {
-        HypervisorState::Unreachable => Condition::critical(Unreachable, "is unreachable"),
+pub(super) fn hypervisor(hypervisor: &Object<Hypervisor>) -> Option<Symptom> {
+    let symptom = match hypervisor.status.state {
+        HypervisorState::Unreachable => Symptom::critical(Unreachable, "is unreachable"),
         HypervisorState::Connecting | HypervisorState::Ready => return None,
     };
     let labels = [("hypervisor", hypervisor.name())];
-    Some(condition.because(hypervisor.status.reason.as_deref()).alerted_by(&UNREACHABLE, &labels))
+    Some(symptom.because(hypervisor.status.reason.as_deref()).alerted_by(&UNREACHABLE, &labels))
 }
 
-pub(super) fn bulk_import(plan: &Object<BulkImport>) -> Option<Condition> {
-    let condition = match plan.status.state {
-        ImportState::Failed => Condition::warning(Failed, "has failed"),
+pub(super) fn bulk_import(plan: &Object<BulkImport>) -> Option<Symptom> {
+    let symptom = match plan.status.state {
+        ImportState::Failed => Symptom::warning(Failed, "has failed"),
         ImportState::Created
         | ImportState::Pending
         | ImportState::Copying
@@ -121,5 +121,5 @@ pub(super) fn bulk_import(plan: &Object<BulkImport>) -> Option<Condition> {
         | ImportState::RolledBack
         | ImportState::Deleting => return None,
     };
-    Some(condition.because(plan.status.reason.as_deref()))
+    Some(symptom.because(plan.status.reason.as_deref()))
 }

@@ -7,7 +7,7 @@ use novacron_model::{Member, Node, Object, Organization, Project, Vm};
 use novacron_store::version::GUEST_EGRESS;
 use novacron_store::{Snapshot, object};
 
-use super::condition::Condition;
+use super::symptom::Symptom;
 use crate::cluster::member::version;
 use crate::cluster::settings;
 use crate::network::egress::ceph;
@@ -37,27 +37,27 @@ pub(super) fn cluster(state: &Snapshot) -> Option<HealthProblem> {
     })
 }
 
-pub(super) fn member(member: &Object<Member>) -> Option<Condition> {
+pub(super) fn member(member: &Object<Member>) -> Option<Symptom> {
     let error = member.status.egress.as_ref()?.error.as_deref()?;
-    Some(Condition::warning(Degraded, format!("does not restrict egress as configured: {error}")))
+    Some(Symptom::warning(Degraded, format!("does not restrict egress as configured: {error}")))
 }
 
 /// Such a node runs only `user` networks, on which only tenants are restricted.
-pub(super) fn node(state: &Snapshot, node: &Object<Node>) -> Option<Condition> {
+pub(super) fn node(state: &Snapshot, node: &Object<Node>) -> Option<Symptom> {
     let is_open = node.status.report.as_ref()?.lacks_packet_filter
         && settings::read(state).restrict_egress
         && !crate::storage::storage_placement::is_witness(state, node.name())
         && object::iter::<Organization>(state, None).count() > 1;
     let predicate = "cannot restrict the egress of tenants' guests: that needs root and nft";
-    is_open.then(|| Condition::warning(AtRisk, predicate))
+    is_open.then(|| Symptom::warning(AtRisk, predicate))
 }
 
 /// Call it only if [`ceph::is_restricted`].
-pub(super) fn vm(state: &Snapshot, vm: &Object<Vm>) -> Option<Condition> {
+pub(super) fn vm(state: &Snapshot, vm: &Object<Vm>) -> Option<Symptom> {
     let project =
         object::get::<Project>(state, None, vm.meta.project.as_ref()?.as_str()).ok()??;
     ceph::is_exposed(state, Some(project.meta.uid), vm).then(|| {
         let predicate = "can reach Ceph with its host's address, through its NIC on a user network";
-        Condition::critical(AtRisk, format!("{predicate}: {} and restart it", ceph::REMEDY))
+        Symptom::critical(AtRisk, format!("{predicate}: {} and restart it", ceph::REMEDY))
     })
 }

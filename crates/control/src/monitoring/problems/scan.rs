@@ -7,7 +7,7 @@ use novacron_store::{Snapshot, object};
 use uuid::Uuid;
 
 use super::ReadAccess;
-use super::condition::{AlertSelector, Condition};
+use super::symptom::{AlertSelector, Symptom};
 use crate::admission::Resource;
 use crate::events::display_ref;
 
@@ -33,15 +33,15 @@ impl<'a> ProblemScan<'a> {
         self.entries.push(ProblemEntry { problem, alert: None });
     }
 
-    /// Adds the conditions of each visible object of a kind.
-    pub fn check<K: Resource, C>(&mut self, conditions: impl Fn(&Object<K>) -> C)
+    /// Adds the symptoms of each visible object of a kind.
+    pub fn check<K: Resource, C>(&mut self, symptoms: impl Fn(&Object<K>) -> C)
     where
-        C: IntoIterator<Item = Condition>,
+        C: IntoIterator<Item = Symptom>,
     {
         let state = self.state;
         let with_derived_status = |object: &mut Object<K>| {
             K::complete(state, object);
-            conditions(object)
+            symptoms(object)
         };
         self.check_stored::<K, C>(|_| true, with_derived_status);
     }
@@ -51,19 +51,19 @@ impl<'a> ProblemScan<'a> {
     pub fn check_stored<K: Kind, C>(
         &mut self,
         is_candidate: impl Fn(&str) -> bool,
-        conditions: impl Fn(&mut Object<K>) -> C,
+        symptoms: impl Fn(&mut Object<K>) -> C,
     ) where
-        C: IntoIterator<Item = Condition>,
+        C: IntoIterator<Item = Symptom>,
     {
         let has_details = self.access.can_see_details(K::DESCRIPTOR.id);
 
         let mut entries = Vec::new();
         self.visit_matching::<K>(is_candidate, |mut object| {
-            for condition in conditions(&mut object) {
+            for symptom in symptoms(&mut object) {
                 if has_details {
-                    entries.push(entry(&object, condition));
-                } else if condition.severity == Severity::Critical {
-                    let redacted = Condition::critical(condition.reason, "cannot be used");
+                    entries.push(entry(&object, symptom));
+                } else if symptom.severity == Severity::Critical {
+                    let redacted = Symptom::critical(symptom.reason, "cannot be used");
                     entries.push(entry(&object, redacted));
                 }
             }
@@ -125,15 +125,15 @@ impl<'a> ProblemScan<'a> {
     }
 }
 
-fn entry<K: Kind>(object: &Object<K>, condition: Condition) -> ProblemEntry {
+fn entry<K: Kind>(object: &Object<K>, symptom: Symptom) -> ProblemEntry {
     let reference = object.reference();
     let problem = HealthProblem {
-        severity: condition.severity,
-        reason: condition.reason,
-        message: format!("{} {}", display_ref(&reference), condition.predicate),
+        severity: symptom.severity,
+        reason: symptom.reason,
+        message: format!("{} {}", display_ref(&reference), symptom.predicate),
         project: reference.project.as_ref().map(ToString::to_string),
         object: Some(reference),
         alert_rule: None,
     };
-    ProblemEntry { problem, alert: condition.alert }
+    ProblemEntry { problem, alert: symptom.alert }
 }

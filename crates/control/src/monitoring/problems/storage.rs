@@ -1,4 +1,4 @@
-//! The conditions of pools, volumes, images and snapshots.
+//! The symptoms of pools, volumes, images and snapshots.
 
 use novacron_model::monitoring::problem::ProblemReason::{AtRisk, Blocked, Degraded, Failed};
 use novacron_model::storage::image::ImageState;
@@ -7,83 +7,83 @@ use novacron_model::storage::snapshot::SnapshotState;
 use novacron_model::storage::volume::VolumeState;
 use novacron_model::{Image, Object, Pool, Snapshot, Volume};
 
-use super::condition::Condition;
+use super::symptom::Symptom;
 use crate::admission::Resource;
 use crate::monitoring::checks::{POOL_FILLING, high_pool_usage};
 use crate::storage::replication::monitoring::DEGRADED;
 
-pub(super) fn pool(state: &novacron_store::Snapshot, pool: &mut Object<Pool>) -> Vec<Condition> {
+pub(super) fn pool(state: &novacron_store::Snapshot, pool: &mut Object<Pool>) -> Vec<Symptom> {
     match pool.status.state {
         PoolState::Pending => Vec::new(),
         PoolState::Ready => ready_pool(pool),
         PoolState::Failed => {
             // This derives a SAN pool's reason. It also reads every volume, so other pools skip it.
             Pool::complete(state, pool);
-            vec![Condition::critical(Failed, "has failed").because(pool.status.reason.as_deref())]
+            vec![Symptom::critical(Failed, "has failed").because(pool.status.reason.as_deref())]
         }
     }
 }
 
 /// Checks each node's report, because the pool's total hides a full or broken node.
-fn ready_pool(pool: &Object<Pool>) -> Vec<Condition> {
-    let mut conditions = Vec::new();
+fn ready_pool(pool: &Object<Pool>) -> Vec<Symptom> {
+    let mut symptoms = Vec::new();
     let pool_label = ("pool", pool.name());
     for report in &pool.status.nodes {
         let node = report.node.as_str();
         if let Some(error) = &report.usage.error {
             let predicate = format!("cannot be used on node \"{node}\": {error}");
-            conditions.push(Condition::warning(Degraded, predicate));
+            symptoms.push(Symptom::warning(Degraded, predicate));
         } else if !pool.spec.shared
             && let Some(usage) = high_pool_usage(&report.usage)
         {
-            let condition = Condition::warning(AtRisk, format!("on node \"{node}\" {usage}"));
-            conditions.push(condition.alerted_by(&POOL_FILLING, &[pool_label, ("node", node)]));
+            let symptom = Symptom::warning(AtRisk, format!("on node \"{node}\" {usage}"));
+            symptoms.push(symptom.alerted_by(&POOL_FILLING, &[pool_label, ("node", node)]));
         }
     }
 
     if pool.spec.shared
         && let Some(usage) = pool.status.nodes.iter().find_map(|node| high_pool_usage(&node.usage))
     {
-        conditions.push(Condition::warning(AtRisk, usage).alerted_by(&POOL_FILLING, &[pool_label]));
+        symptoms.push(Symptom::warning(AtRisk, usage).alerted_by(&POOL_FILLING, &[pool_label]));
     }
-    conditions
+    symptoms
 }
 
-pub(super) fn volume(volume: &Object<Volume>) -> Vec<Condition> {
+pub(super) fn volume(volume: &Object<Volume>) -> Vec<Symptom> {
     let data = volume.status.data.as_ref();
     let doubt = data.and_then(|data| data.lost_write_warning(&volume.meta));
-    let doubt = doubt.map(|cause| Condition::warning(AtRisk, format!("needs a check: {cause}")));
+    let doubt = doubt.map(|cause| Symptom::warning(AtRisk, format!("needs a check: {cause}")));
     volume_state(volume).into_iter().chain(doubt).collect()
 }
 
-fn volume_state(volume: &Object<Volume>) -> Option<Condition> {
+fn volume_state(volume: &Object<Volume>) -> Option<Symptom> {
     let reason = volume.status.reason.as_deref();
     match volume.status.state {
-        VolumeState::Failed => Some(Condition::critical(Failed, "has failed").because(reason)),
+        VolumeState::Failed => Some(Symptom::critical(Failed, "has failed").because(reason)),
         VolumeState::Growing if reason.is_some() => {
-            Some(Condition::warning(Blocked, "cannot grow").because(reason))
+            Some(Symptom::warning(Blocked, "cannot grow").because(reason))
         }
         VolumeState::Ready | VolumeState::Growing => {
             let cause = volume.status.degradation()?;
-            let condition = Condition::warning(Degraded, format!("is degraded: {cause}"));
-            Some(condition.alerted_by(&DEGRADED, &[("volume", volume.name())]))
+            let symptom = Symptom::warning(Degraded, format!("is degraded: {cause}"));
+            Some(symptom.alerted_by(&DEGRADED, &[("volume", volume.name())]))
         }
         VolumeState::Creating | VolumeState::Archived | VolumeState::Deleting => None,
     }
 }
 
-pub(super) fn image(image: &Object<Image>) -> Option<Condition> {
-    let condition = match image.status.state {
-        ImageState::Failed => Condition::warning(Failed, "has failed"),
+pub(super) fn image(image: &Object<Image>) -> Option<Symptom> {
+    let symptom = match image.status.state {
+        ImageState::Failed => Symptom::warning(Failed, "has failed"),
         ImageState::Importing | ImageState::Ready | ImageState::Deleting => return None,
     };
-    Some(condition.because(image.status.reason.as_deref()))
+    Some(symptom.because(image.status.reason.as_deref()))
 }
 
-pub(super) fn snapshot(snapshot: &Object<Snapshot>) -> Option<Condition> {
-    let condition = match snapshot.status.state {
-        SnapshotState::Failed => Condition::warning(Failed, "has failed"),
+pub(super) fn snapshot(snapshot: &Object<Snapshot>) -> Option<Symptom> {
+    let symptom = match snapshot.status.state {
+        SnapshotState::Failed => Symptom::warning(Failed, "has failed"),
         SnapshotState::Creating | SnapshotState::Ready | SnapshotState::Deleting => return None,
     };
-    Some(condition.because(snapshot.status.reason.as_deref()))
+    Some(symptom.because(snapshot.status.reason.as_deref()))
 }

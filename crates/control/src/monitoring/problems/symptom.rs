@@ -8,7 +8,7 @@ use novacron_model::monitoring::problem::ProblemReason;
 use crate::monitoring::built_in::BuiltIn;
 
 /// Something that is wrong with an object.
-pub(super) struct Condition {
+pub(super) struct Symptom {
     pub severity: Severity,
     pub reason: ProblemReason,
     /// The rest of a sentence whose subject is the object: "has failed".
@@ -22,7 +22,7 @@ pub(super) struct AlertSelector {
     pub labels: BTreeMap<String, String>,
 }
 
-impl Condition {
+impl Symptom {
     /// The object cannot do its job.
     pub fn critical(reason: ProblemReason, predicate: impl Into<String>) -> Self {
         Self { severity: Severity::Critical, reason, predicate: predicate.into(), alert: None }
@@ -41,7 +41,7 @@ impl Condition {
         self
     }
 
-    /// Names the alert that describes the same condition, so that the two are listed once.
+    /// Names the alert that describes the same symptom, so that the two are listed once.
     pub fn alerted_by(mut self, rule: &BuiltIn, labels: &[(&str, &str)]) -> Self {
         let labels = labels.iter().map(|&(name, value)| (name.to_owned(), value.to_owned()));
         self.alert = Some(AlertSelector { rule: rule.name, labels: labels.collect() });
