@@ -503,6 +503,24 @@ fn a_vm_of_a_removed_node_moves_once_it_was_stopped() {
 }
 
 #[test]
+fn a_vm_that_was_stopped_before_its_node_was_removed_gets_another_node_at_once() {
+    let mut world = three_members();
+    super::failover::launch(&mut world, "web", &json!({}));
+    let (old_node, _) = super::failover::node_and_epoch(&world, "web");
+    let stop = novacron_model::request::StopRequest::default();
+    world.vm_action("web", |request, vm| vm::stop(request, vm, &stop)).unwrap();
+    world.run();
+
+    remove(&mut world, &old_node, true).unwrap();
+    world.run_control_loop();
+    assert_ne!(super::failover::node_and_epoch(&world, "web").0, old_node);
+
+    world.vm_action("web", vm::start).unwrap();
+    world.run();
+    assert_eq!(world.get::<Vm>("web").status.state, VmState::Running);
+}
+
+#[test]
 fn objects_of_a_removed_node_can_be_deleted() {
     let mut world = three_members();
     world

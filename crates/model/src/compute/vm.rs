@@ -141,7 +141,9 @@ impl Kind for Vm {
             (Some(runtime), Some(placement))
                 if runtime.is_stale(placement) && !status.is_switched_over() =>
             {
-                (VmState::Starting, None)
+                // The new node has not reported yet.
+                let stays_stopped = spec.run == Run::Stopped && runtime.state == VmState::Stopped;
+                (if stays_stopped { VmState::Stopped } else { VmState::Starting }, placement_reason)
             }
             (Some(runtime), _) => {
                 (runtime.state, placement_reason.or_else(|| runtime.reason.clone()))

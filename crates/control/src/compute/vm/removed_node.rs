@@ -1,7 +1,8 @@
 //! Handles a VM whose node has been removed from the cluster by force.
 //!
 //! Nobody knows whether its guest still runs there, and the node can no longer be fenced. Stopping
-//! the VM is therefore the operator's statement that it does not. The next start moves the VM.
+//! the VM is therefore the operator's statement that it does not. A VM without a guest moves to
+//! another node, so that it can be started, cloned and exported.
 
 use novacron_model::compute::vm::{Run, Runtime, VmState};
 use novacron_model::{Name, Object, Result, Time, Vm};
@@ -26,9 +27,12 @@ pub(super) fn plan(
 ) -> Result<Plan> {
     let project = ProjectRef::of(state, vm)?;
     // The node can no longer report or be fenced. Stopping the VM is therefore the operator's
-    // statement that no guest runs there, and lets the next start move the VM.
+    // statement that no guest runs there, and lets the VM move.
     if vm.spec.run == Run::Stopped {
-        return record_stop(state, vm_key, &project, vm, now).map(Plan::commit);
+        let txn = record_stop(state, vm_key, &project, vm, now)?;
+        if !txn.is_empty() {
+            return Ok(Plan::commit(txn));
+        }
     }
 
     let why_not_moved = if is_live(vm) {
@@ -49,8 +53,7 @@ pub(super) fn plan(
     Ok(Plan { wake: Some(scheduler::next_retry(now)), ..Plan::commit(txn) })
 }
 
-/// Records that the VM is stopped, which the agent of its removed node can no longer report, and
-/// clears the reason why the VM could not be placed.
+/// Records that the VM is stopped, which the agent of its removed node can no longer report.
 fn record_stop(
     state: &Snapshot,
     vm_key: &str,
@@ -59,7 +62,6 @@ fn record_stop(
     now: Time,
 ) -> Result<Txn> {
     let mut txn = Txn::new();
-    put_placement_reason(&mut txn, state, vm_key, vm, None)?;
 
     // If the node has never reported on the VM, there is no state to correct.
     let Some(last) = vm.status.runtime.clone() else { return Ok(txn) };

@@ -6,7 +6,7 @@
 //! the planner to take it.
 
 use novacron_model::compute::vm::{Placement, Run, VmSpec, VmState};
-use novacron_model::{Code, Error, Node, Object, Result, Time, Vm, key};
+use novacron_model::{Code, Error, Name, Node, Object, Result, Time, Vm, key};
 use novacron_store::{Snapshot, Txn, object};
 
 use super::{PLACEMENT, devices, hardware, is_live, migrate};
@@ -89,6 +89,12 @@ pub(super) fn acquire(
     let vm_key = key::object::<Vm>(Some(project.uid), vm.name());
     require_unchanged_record(txn, state, &key::section(&vm_key, PLACEMENT));
     if !is_released(vm) {
+        return Ok(());
+    }
+
+    // A VM whose node was removed gets its reservation with its next node.
+    let is_removed = |node: &Name| state.get(&key::object::<Node>(None, node.as_str())).is_none();
+    if super::node(vm).is_some_and(is_removed) {
         return Ok(());
     }
 
