@@ -1,6 +1,7 @@
 //! Nodes, cluster membership and leases.
 
 pub(crate) mod baseline;
+pub(crate) mod conditions;
 pub(crate) mod frozen_guests;
 pub(crate) mod host_command;
 pub(crate) mod host_report;

@@ -21,6 +21,7 @@ pub(crate) mod access;
 pub(crate) mod affinity;
 pub mod cidata;
 pub(crate) mod directories;
+pub(crate) mod driver_probe;
 pub(crate) mod drivers;
 pub(crate) mod file_mode;
 pub(crate) mod import;

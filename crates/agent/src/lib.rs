@@ -67,6 +67,9 @@ impl Agent {
         node.spawn(assignments::run(node.clone()));
         node.spawn(assignments::forward_guest_events(node.clone()));
         node.spawn(cluster::host_report::run(node.clone()));
+        node.spawn(cluster::conditions::run(node.clone()));
+        node.spawn(compute::driver_probe::run(node.clone()));
+        node.spawn(network::link_probe::run(node.clone()));
         node.spawn(cluster::host_command::run(node.clone()));
         node.spawn(cluster::stop_guests::watch_hold(node.clone()));
         node.spawn_on_this_runtime(cluster::lease::run(node.clone()));

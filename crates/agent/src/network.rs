@@ -17,6 +17,7 @@ pub(crate) mod data_path;
 mod desired;
 mod egress;
 mod encryption;
+pub(crate) mod link_probe;
 mod replication;
 mod status;
 pub(crate) mod uplink;

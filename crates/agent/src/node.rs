@@ -12,7 +12,7 @@ use novacron_model::{
 };
 use novacron_store::{CommitError, Key, Snapshot, Store, Txn, object};
 use tokio::runtime::Handle;
-use tokio::sync::{Mutex, OnceCell, Semaphore};
+use tokio::sync::{Mutex, Notify, OnceCell, Semaphore};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use tracing::{Instrument, Span};
@@ -20,6 +20,7 @@ use uuid::Uuid;
 
 use crate::actors::Actors;
 use crate::cluster::baseline::BaselineCache;
+use crate::cluster::conditions::Conditions;
 use crate::cluster::frozen_guests::FrozenGuests;
 use crate::cluster::lease::LeaseStates;
 use crate::cluster::lease_pause::LeasePauses;
@@ -75,6 +76,9 @@ pub(crate) struct Node {
     pub replicas: Replicas,
     pub site_replication: crate::site::Registry,
     pub baseline: BaselineCache,
+    pub conditions: Conditions,
+    /// Notified when a guest could not be started, so that the drivers are probed.
+    pub start_failed: Notify,
     pub leases: LeaseStates,
     pub frozen_guests: FrozenGuests,
     pub lease_pauses: LeasePauses,
@@ -119,6 +123,8 @@ impl Node {
             replicas: Replicas::default(),
             site_replication: crate::site::Registry::default(),
             baseline: BaselineCache::default(),
+            conditions: Conditions::default(),
+            start_failed: Notify::new(),
             leases,
             frozen_guests: FrozenGuests::default(),
             lease_pauses: LeasePauses::default(),

@@ -16,6 +16,7 @@ pub(crate) mod export;
 pub(crate) mod file_reader;
 pub(crate) mod image;
 pub mod pool;
+pub(crate) mod pool_probe;
 pub(crate) mod replica;
 mod subclusters;
 pub(crate) mod upload;

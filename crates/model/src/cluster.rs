@@ -2,6 +2,7 @@
 
 pub mod bmc;
 pub mod ca;
+pub mod condition;
 pub mod ha;
 pub mod host;
 pub mod join_string;

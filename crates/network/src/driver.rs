@@ -254,6 +254,8 @@ pub struct Tunnels {
     pub public_key: Option<PublicKey>,
     /// The peers that have not completed a handshake in time, as of the last repair.
     pub without_handshake: BTreeSet<SocketAddrV4>,
+    /// The peers that have a session, as of the last repair.
+    pub with_handshake: BTreeSet<SocketAddrV4>,
 }
 
 /// The TCP connections of the node's replicated volumes.

@@ -79,6 +79,7 @@ pub(crate) use overlay::UPLINK_PREFIX;
 use process::Holder;
 pub use resolvers::DNS_RELAY;
 use resolvers::Resolvers;
+pub(crate) use routing::default_links;
 use wireguard::WireGuard;
 pub use wireguard::check_requirements as check_wireguard;
 

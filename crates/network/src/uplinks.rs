@@ -13,6 +13,7 @@
 //! The mode is stored too, so that a boot with a late DHCP lease cannot take the host's NIC.
 
 mod build;
+mod carriers;
 mod health;
 mod inventory;
 mod layout;
@@ -28,6 +29,8 @@ use novacron_model::network::host_nic::HostNic;
 use novacron_model::network::uplink::{BondMode, UplinkLink, UplinkMode};
 use novacron_model::{Error, Result};
 use parking_lot::Mutex;
+
+pub use carriers::Carriers;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -297,6 +300,11 @@ impl HostUplinks {
             Ok(Inventory::read()?.nics(&records.all.keys().cloned().collect::<Vec<_>>()))
         };
         self.with_records(list).await
+    }
+
+    pub async fn carriers(&self) -> Result<Carriers> {
+        let read = spawn_blocking(Carriers::read).await;
+        read.map_err(|error| Error::internal(format!("cannot read the host's links: {error}")))?
     }
 
     /// Yields after any link or address of the host has changed.

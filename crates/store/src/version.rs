@@ -197,6 +197,9 @@ pub const GUEST_EGRESS: u32 = 7;
 /// Added the known defects of QEMU to the reports on nodes, guests and volumes, and the workarounds
 /// and offloads to a guest's platform.
 pub const QEMU_DEFECTS: u32 = 7;
+/// Added the conditions of nodes, the evacuation of impaired ones, further attempts of a failover,
+/// the reports on frozen guests, and the announcement of a power-off.
+pub const NODE_CONDITIONS: u32 = 7;
 
 /// Key of the record that holds the active version.
 pub const ACTIVE: &str = "version/active";

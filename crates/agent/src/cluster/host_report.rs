@@ -10,6 +10,7 @@ use novacron_base::Backoff;
 use novacron_base::task::spawn;
 use novacron_driver::Hypervisor;
 use novacron_host::zfs::ArcLimits;
+use novacron_model::cluster::condition;
 use novacron_model::cluster::host::HostSystem;
 use novacron_model::cluster::member::{DATA_ADDRESS, MemberRole};
 use novacron_model::cluster::node::{HypervisorReport, NodeReport};
@@ -23,13 +24,14 @@ use novacron_store::version::{
     REPORTED_BRIDGES, THIN_POOL_GEOMETRY, UPLINKS, ZFS_REPORTS,
 };
 use novacron_store::{Key, Selection, Snapshot, Watch, object};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument;
 use uuid::Uuid;
 
 use crate::node::Node;
 use crate::report;
+use crate::storage::pool_probe::PoolProbe;
 use crate::storage::volume_usage;
 
 /// Free space that changed by less than 1 % of the total is not worth a commit.
@@ -116,7 +118,8 @@ impl HostState {
 
 /// Unfinished usage queries, by pool uid. A query on a hung mount never returns, so each pool gets
 /// at most one.
-type UsageQueries = HashMap<Uuid, AbortOnDropHandle<Result<PoolUsage>>>;
+type UsageQueries = HashMap<Uuid, UsageQuery>;
+type UsageQuery = AbortOnDropHandle<Result<PoolUsage>>;
 
 /// Reports the node and its pools, periodically and whenever a node or pool changes. A failure is
 /// retried with a back-off; it is normal until the node's object exists.
@@ -125,10 +128,11 @@ pub(crate) async fn run(node: Arc<Node>) {
     let mut backoff = Backoff::new(Duration::from_millis(200), node.config.timing.usage);
     let mut subscriptions = watches(&node);
     let mut queries = UsageQueries::new();
+    let mut probe = PoolProbe::default();
     let mut host_cache = None;
 
     while !node.shutdown.is_cancelled() {
-        let result = report(&node, started, &mut queries, &mut host_cache).await;
+        let result = report(&node, started, &mut queries, &mut probe, &mut host_cache).await;
         let delay = match result {
             Ok(()) => {
                 backoff.reset();
@@ -169,10 +173,11 @@ async fn report(
     node: &Arc<Node>,
     started: Time,
     queries: &mut UsageQueries,
+    probe: &mut PoolProbe,
     host: &mut Option<HostState>,
 ) -> Result<()> {
     report_node(node, started, host).await?;
-    report_pools(node, queries).await?;
+    report_pools(node, queries, probe).await?;
     volume_usage::sample(node).await
 }
 
@@ -211,7 +216,13 @@ async fn report_node(node: &Node, started: Time, cache: &mut Option<HostState>) 
         return Ok(());
     }
     let key = Key::from(key::object::<NodeKind>(None, node.name()));
-    let txn = report::section(&state, &key, "report", &report)?;
+    let mut txn = report::section(&state, &key, "report", &report)?;
+
+    // What worked before a reboot has yet to be observed again.
+    let has_booted = own.status.report.is_some_and(|old| old.boot_id != report.boot_id);
+    if has_booted && !own.status.conditions.is_empty() {
+        txn = txn.delete(key::section(key.as_str(), condition::SECTION));
+    }
     commit(node, &key, txn).await
 }
 
@@ -300,7 +311,11 @@ fn driver_report(driver: &dyn Hypervisor) -> HypervisorReport {
     }
 }
 
-async fn report_pools(node: &Arc<Node>, queries: &mut UsageQueries) -> Result<()> {
+async fn report_pools(
+    node: &Arc<Node>,
+    queries: &mut UsageQueries,
+    probe: &mut PoolProbe,
+) -> Result<()> {
     let state = node.store.snapshot();
     let pools = object::list::<PoolKind>(&state, None);
     node.close_pools(&pools).await;
@@ -310,20 +325,33 @@ async fn report_pools(node: &Arc<Node>, queries: &mut UsageQueries) -> Result<()
     // A witness needs no thin pool and no SAN, and its error would hide those of the hosts.
     let is_for_hosts =
         |pool: &Object<PoolKind>| pool.spec.replication.is_some() || pool.spec.san.is_some();
-    for pool in pools.iter().filter(|pool| !is_witness || !is_for_hosts(pool)) {
-        report_pool(node, &state, pool, queries).await?;
+    let pools = pools.iter().filter(|pool| !is_witness || !is_for_hosts(pool));
+
+    // The queries run at once, so that several hung pools take no longer than one.
+    for pool in pools.clone() {
+        queries.entry(pool.meta.uid).or_insert_with(|| start_query(node, pool));
+    }
+    let deadline = Instant::now() + TIMEOUT;
+    let mut results = Vec::new();
+    for pool in pools {
+        results.push((pool, wait_for_query(pool, queries, deadline).await));
+    }
+
+    probe.record(node, &state, &results);
+    for (pool, usage) in results {
+        report_pool(node, &state, pool, usage, queries).await?;
     }
     Ok(())
 }
 
-/// Measures a pool, and stores its usage or its error if that has changed enough.
+/// Stores a pool's usage or its error if that has changed enough.
 async fn report_pool(
     node: &Arc<Node>,
     state: &Snapshot,
     pool: &Object<PoolKind>,
-    queries: &mut UsageQueries,
+    usage: Result<PoolUsage>,
+    queries: &UsageQueries,
 ) -> Result<()> {
-    let usage = query_usage(node, pool, queries).await;
     // The paths to a SAN's LUN are read separately, so that a pool that fails reports them too.
     let paths = match node.pool_if_open(state, pool.name()).await {
         Some(open) => open.paths().await,
@@ -336,7 +364,7 @@ async fn report_pool(
     let is_san = pool.spec.san.is_some();
 
     // While a slow SAN login is retried, keep the stored error, which says more than a timeout.
-    // Such a pool has no paths yet, and `query_usage` has left its timed-out query in `queries`.
+    // Such a pool has no paths yet, and `wait_for_query` has left its timed-out query in `queries`.
     let is_logging_in = is_san && paths.is_empty() && queries.contains_key(&pool.meta.uid);
     if is_logging_in && old.is_some_and(|old| old.error.is_some()) {
         return Ok(());
@@ -380,28 +408,29 @@ async fn report_pool(
     Ok(())
 }
 
-/// Asks a pool for its usage. A query that times out stays in `queries` and keeps running. The next
-/// call waits for it instead of starting another, so that queries do not pile up on a hung mount.
-async fn query_usage(
-    node: &Arc<Node>,
+fn start_query(node: &Arc<Node>, pool: &Object<PoolKind>) -> UsageQuery {
+    let name = pool.name().to_owned();
+    let span = node.span().clone();
+    let node = node.clone();
+    let query = async move { node.pool(&node.store.snapshot(), &name).await?.usage().await };
+    AbortOnDropHandle::new(spawn(query.instrument(span)))
+}
+
+/// Waits for a pool's usage. A query that times out stays in `queries` and keeps running. The next
+/// round waits for it instead of starting another, so that queries do not pile up on a hung mount.
+async fn wait_for_query(
     pool: &Object<PoolKind>,
     queries: &mut UsageQueries,
+    deadline: Instant,
 ) -> Result<PoolUsage> {
-    let uid = pool.meta.uid;
-    let mut query = queries.remove(&uid).unwrap_or_else(|| {
-        let name = pool.name().to_owned();
-        let span = node.span().clone();
-        let node = node.clone();
-        let query = async move { node.pool(&node.store.snapshot(), &name).await?.usage().await };
-        AbortOnDropHandle::new(spawn(query.instrument(span)))
-    });
-
-    if let Ok(result) = timeout(TIMEOUT, &mut query).await {
+    if let Some(query) = queries.get_mut(&pool.meta.uid)
+        && let Ok(result) = timeout_at(deadline, query).await
+    {
+        queries.remove(&pool.meta.uid);
         let aborted = |error| Error::internal(format!("the pool usage query was aborted: {error}"));
         return result.map_err(aborted)?;
     }
 
-    queries.insert(uid, query);
     let storage = match pool.spec.kind {
         pool::PoolKind::Rbd => "the Ceph cluster",
         pool::PoolKind::San => "the LUN",

@@ -3,16 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
+use novacron_model::cluster::condition::ConditionType;
 use novacron_model::cluster::member::MemberRole;
+use novacron_model::cluster::node::NodeState;
 use novacron_model::cluster::settings::{self, ClusterSettings};
 use novacron_model::network::wireguard::{SECTION, WireGuardStatus};
-use novacron_model::{Error, Member, Name, Result, key};
+use novacron_model::{Error, Member, Name, Node as NodeKind, Object, Result, key};
 use novacron_network::driver::{NodeNetworks, TunnelPeer, Tunnels};
 use novacron_store::{Key, Snapshot, Txn, object};
 
 use super::desired::{self, Resolved};
 use super::replication::ReplicaLink;
 use super::{data_path, network_keys};
+use crate::cluster::conditions::Observation;
 use crate::node::Node;
 use crate::report;
 
@@ -84,12 +87,22 @@ pub(super) async fn report(node: &Node, applied: &Snapshot, failure: Option<&Err
     let Some(member) = object::get::<Member>(&state, None, node.name())? else { return Ok(()) };
 
     let mut status = None;
+    let mut condition = Observation::unknown("only an encrypted overlay is probed");
     if is_encrypted(applied, &node.config.node) && !node.config.host.simulated {
         let tunnels = node.config.network.tunnels().await;
         let partners = data_path::partners(node).await;
         let error = failure.map(Error::with_hint).or_else(|| handshake_error(&tunnels, &partners));
+        condition = overlay_condition(&tunnels, failure, silent_nodes(&state));
         status = Some(WireGuardStatus { public_key: tunnels.public_key, error });
     }
+
+    let has_peers = status.is_some() || !data_path::peers(node).await.is_empty();
+    node.conditions.set(
+        ConditionType::Overlay,
+        Vec::from_iter(has_peers.then_some(condition)),
+        node.now(),
+    );
+
     if member.status.wireguard == status {
         return Ok(());
     }
@@ -100,6 +113,33 @@ pub(super) async fn report(node: &Node, applied: &Snapshot, failure: Option<&Err
         None => Txn::new().delete(key::section(key.as_str(), SECTION)),
     };
     node.commit(txn).await.map(drop).map_err(|error| Error::unavailable(error.to_string()))
+}
+
+/// How many nodes do not respond to the leader, and so are not expected to answer a handshake.
+fn silent_nodes(state: &Snapshot) -> usize {
+    let is_silent = |node: &Object<NodeKind>| {
+        node.status.health.as_ref().is_some_and(|health| health.state != NodeState::Ready)
+    };
+    object::iter::<NodeKind>(state, None).filter(is_silent).count()
+}
+
+/// A peer without a handshake may be at fault itself, so this node is only if it has none.
+fn overlay_condition(
+    tunnels: &Tunnels,
+    failure: Option<&Error>,
+    silent_nodes: usize,
+) -> Observation {
+    if let Some(error) = failure {
+        return Observation::failed(&error.message);
+    }
+    if !tunnels.with_handshake.is_empty() {
+        return Observation::ok();
+    }
+
+    if tunnels.without_handshake.len() <= silent_nodes {
+        return Observation::unknown("no other node has answered a WireGuard handshake yet");
+    }
+    Observation::failed("no WireGuard handshake completes; a firewall may drop the UDP port")
 }
 
 fn handshake_error(tunnels: &Tunnels, partners: &BTreeSet<Ipv4Addr>) -> Option<String> {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
+use novacron_model::cluster::condition::ConditionType;
 use novacron_model::monitoring::event::Level;
 use novacron_model::network::uplink::{self, UplinkLink, UplinkMode, UplinkNode, UplinkPhase};
 use novacron_model::{Error, Network, Node as NodeKind, Object, Result, Uplink, key};
@@ -17,6 +18,7 @@ use tokio::time::sleep;
 use tracing::Instrument;
 use uuid::Uuid;
 
+use crate::cluster::conditions::Observation;
 use crate::node::Node;
 use crate::{log_span, report};
 
@@ -94,6 +96,9 @@ async fn reconcile(node: &Node, state: &Snapshot, rollbacks: &mut Rollbacks) -> 
     let observed = observed.unwrap_or_else(|error| vec![Err(error); uplinks.len()]);
 
     // The driver returns one observation for each desired uplink, in the same order.
+    let links = uplinks.iter().zip(&observed).filter_map(|(uplink, it)| link_condition(uplink, it));
+    node.conditions.set(ConditionType::Uplink, links.collect(), node.now());
+
     let mut is_healthy = true;
     for ((uplink, desired), observed) in uplinks.iter().zip(desired).zip(observed) {
         let observed = observed.unwrap_or_else(|error| failed_observation(&desired, error));
@@ -118,6 +123,24 @@ async fn reconcile(node: &Node, state: &Snapshot, rollbacks: &mut Rollbacks) -> 
         rollbacks.remove(&uplink.meta.uid);
     }
     Ok(is_healthy)
+}
+
+/// `None` if the uplink has no NIC on this node.
+fn link_condition(
+    uplink: &Object<Uplink>,
+    observed: &Result<ObservedUplink>,
+) -> Option<Observation> {
+    let observed = observed.as_ref().ok()?;
+    let observation = match observed.link {
+        UplinkLink::Unused => return None,
+        UplinkLink::Up | UplinkLink::Degraded => Observation::ok(),
+        // The links of a new uplink are still being built.
+        UplinkLink::Down if observed.mode.is_none() => Observation::unknown("it is not built"),
+        UplinkLink::Down => {
+            Observation::failed(observed.problem.as_deref().unwrap_or("it is down"))
+        }
+    };
+    Some(observation.named(uplink.name()))
 }
 
 /// Fails if one cannot be decoded, because its links would be removed.

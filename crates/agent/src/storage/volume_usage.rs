@@ -1,13 +1,18 @@
 //! Periodically samples the pool usage of running guests' volumes. Other volumes do not grow.
 
+use std::time::Duration;
+
 use novacron_model::storage::volume::VolumeData;
-use novacron_model::{Bytes, Object, Pool, Result, Vm, Volume, key};
+use novacron_model::{Bytes, Error, Object, Pool, Result, Vm, Volume, key};
 use novacron_store::{Key, Precondition, Snapshot, object};
+use tokio::time::timeout;
 use uuid::Uuid;
 
 use crate::node::{Node, project_of};
 use crate::report;
 
+/// For the volumes of one VM.
+const TIMEOUT: Duration = Duration::from_secs(15);
 const MIN_CHANGE: Bytes = Bytes::mib(16);
 /// Divisor of the volume's size: changes below 1 % are not reported.
 const CHANGE_DIVISOR: u64 = 100;
@@ -18,7 +23,11 @@ pub(crate) async fn sample(node: &Node) -> Result<()> {
         let state = node.store.snapshot();
         let Some(vm) = object::by_key::<Vm>(&state, key.as_str())? else { continue };
         if vm.status.runtime.as_ref().is_some_and(|runtime| runtime.started.is_some()) {
-            sample_vm(node, &state, project_of(&key)?, &vm).await;
+            // A pool may have hung since its last query, and only the next one reports that.
+            let sample = sample_vm(node, &state, project_of(&key)?, &vm);
+            timeout(TIMEOUT, sample)
+                .await
+                .map_err(|_| Error::unavailable("a pool is not responding"))?;
         }
     }
     Ok(())

@@ -76,7 +76,7 @@ fn a_renamed_field_is_sent_under_its_json_name() {
 fn the_model_renames_only_known_fields_and_flattens_none() {
     let mut found = renaming_attributes(Path::new("../model/src"));
     found.sort();
-    let known = ["rename = \"for\"", "rename = \"match\""];
+    let known = ["rename = \"for\"", "rename = \"match\"", "rename = \"type\""];
     assert_eq!(found, known, "write `field!(NAME as \"KEY\")` for such a field, then list it here");
 }
 

@@ -1,7 +1,7 @@
 //! Hooks of nodes, members and join tokens.
 
-use novacron_model::cluster::host;
 use novacron_model::cluster::member::DATA_ADDRESS;
+use novacron_model::cluster::{condition, host};
 use novacron_model::network::egress::{self, EgressReport};
 use novacron_model::network::wireguard::{self, WireGuardStatus};
 use novacron_model::{Image, JoinToken, Member, Node, Result, Time, Volume};
@@ -35,6 +35,7 @@ impl Controlled for Node {
             assignment: None,
             writes: &[
                 ("report", Write::OwnObject),
+                (condition::SECTION, Write::ValidOnOwnObject(condition::is_valid_report)),
                 ("absence", Write::OwnObject),
                 ("hold", Write::OwnObject),
                 (

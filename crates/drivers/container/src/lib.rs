@@ -210,6 +210,11 @@ impl Hypervisor for ContainerDriver {
         &self.capabilities
     }
 
+    async fn self_test(&self) -> Result<Capabilities> {
+        self.engine.version().await?;
+        Ok(self.capabilities.clone())
+    }
+
     async fn ensure(&self, machine: &Machine) -> Result<Handle> {
         if let Some(run) = self.current_run(machine.uid)? {
             same_epoch(&run.handle, machine)?;

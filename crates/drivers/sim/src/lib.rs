@@ -111,6 +111,10 @@ impl Hypervisor for SimHypervisor {
         &self.capabilities
     }
 
+    async fn self_test(&self) -> Result<Capabilities> {
+        self.world.self_test().map(|()| self.capabilities.clone())
+    }
+
     async fn ensure(&self, machine: &Machine) -> Result<Handle> {
         self.latency().await;
         self.world.start(machine)

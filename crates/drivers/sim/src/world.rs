@@ -53,6 +53,7 @@ pub(super) struct State {
     random: u64,
     latency_max: Duration,
     refusal: Option<String>,
+    is_broken: bool,
     cpu: Cpu,
     guests: BTreeMap<Uuid, Guest>,
     histories: BTreeMap<Uuid, Vec<u8>>,
@@ -291,6 +292,15 @@ impl SimWorld {
     /// Starts fail with this message until `None` is given.
     pub fn refuse_starts(&self, message: Option<&str>) {
         self.lock().refusal = message.map(str::to_owned);
+    }
+
+    /// Starts and the driver's self-test fail until `false` is given.
+    pub fn break_driver(&self, is_broken: bool) {
+        self.lock().is_broken = is_broken;
+    }
+
+    pub(super) fn self_test(&self) -> Result<()> {
+        self.lock().check_driver()
     }
 
     pub fn add_bridge(&self, name: &str) {
@@ -647,6 +657,7 @@ impl State {
             random: 0,
             latency_max: Duration::ZERO,
             refusal: None,
+            is_broken: false,
             cpu: Cpu::new(DRIVER, FEATURES),
             guests: BTreeMap::new(),
             histories: BTreeMap::new(),
@@ -659,8 +670,13 @@ impl State {
         }
     }
 
+    fn check_driver(&self) -> Result<()> {
+        if self.is_broken { Err(Error::unavailable("the driver is broken")) } else { Ok(()) }
+    }
+
     /// Whether the machine can be started here.
     fn check(&self, machine: &Machine) -> Result<()> {
+        self.check_driver()?;
         if let Some(message) = &self.refusal {
             return Err(Error::unavailable(message.clone()));
         }

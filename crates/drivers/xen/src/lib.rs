@@ -104,6 +104,11 @@ impl Hypervisor for XenHypervisor {
         &self.capabilities
     }
 
+    async fn self_test(&self) -> Result<Capabilities> {
+        xl::domains().await?;
+        Ok(self.capabilities.clone())
+    }
+
     async fn ensure(&self, machine: &Machine) -> Result<Handle> {
         let mut guest = self.host.add(machine.uid)?.lock_owned().await;
         guest.refresh().await?;

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use uuid::Uuid;
 
+use crate::cluster::condition::{ConditionId, ConditionStatus, ConditionType, NodeCondition};
 use crate::cluster::host::{HostCommandRequest, HostCommandResult, HostSystem};
 use crate::compute::cpu_set::CpuSet;
 use crate::compute::host_device::HostDevice;
@@ -61,6 +62,7 @@ impl Kind for Node {
             NodeState::Ready if status.is_in_maintenance() => NodeState::Maintenance,
             health => health,
         };
+        status.summarize_conditions();
     }
 }
 
@@ -183,6 +185,15 @@ pub struct NodeStatus {
     /// record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health: Option<Health>,
+    /// What is observed to work on the node, and what does not. All are `unknown` while the node is
+    /// lost. Empty before cluster version 7. Writers: the node's agent, and for the type `state`
+    /// the leader.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub conditions: Vec<NodeCondition>,
+    /// The leader's part of `conditions`, as it is stored. Absent until it first fails.
+    #[serde(default, skip_serializing)]
+    #[schema(ignore)]
+    pub state_condition: Option<NodeCondition>,
     /// An operator or the BMC has confirmed that the host is powered off. Writers: admission of
     /// `fence`, and the leader. The node's agent removes it after it has returned and stopped the
     /// guests that it no longer owns.
@@ -322,6 +333,40 @@ pub struct Maintenance {
 }
 
 impl NodeStatus {
+    /// Adds the leader's condition to those of the agent, and hides what is no longer observed.
+    fn summarize_conditions(&mut self) {
+        let has_agent_conditions =
+            self.conditions.first().is_some_and(|first| first.kind != ConditionType::State);
+        let never_failed =
+            self.report.as_ref().filter(|_| has_agent_conditions).map(|report| NodeCondition {
+                kind: ConditionType::State,
+                name: None,
+                status: ConditionStatus::Ok,
+                reason: None,
+                changed_at: report.started,
+                is_stable: true,
+            });
+        self.conditions.splice(..0, self.state_condition.take().or(never_failed));
+
+        // A suspect node keeps its conditions, so that a short silence does not hide a fault.
+        let is_silent =
+            |health: &&Health| matches!(health.state, NodeState::Lost | NodeState::Unknown);
+        let Some(health) = self.health.as_ref().filter(is_silent) else { return };
+        for condition in &mut self.conditions {
+            condition.status = ConditionStatus::Unknown;
+            condition.reason = Some("the node is not responding".to_owned());
+            condition.changed_at = health.since;
+        }
+    }
+
+    pub fn condition(&self, id: &ConditionId) -> Option<&NodeCondition> {
+        self.conditions.iter().find(|condition| id.matches(condition))
+    }
+
+    pub fn failed_conditions(&self) -> impl Iterator<Item = &NodeCondition> {
+        self.conditions.iter().filter(|condition| condition.has_failed())
+    }
+
     /// Whether the node is lost. It gets no lease until the store records its return.
     pub fn is_lost(&self) -> bool {
         self.health.as_ref().is_some_and(|health| health.state == NodeState::Lost)

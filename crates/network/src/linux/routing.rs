@@ -17,11 +17,13 @@ use crate::namespace::Namespace;
 /// Stands for the IPv6 internet. The block is that of RFC 5180, which no host has.
 const OUTSIDE_IPV6: &str = "2001:2::1";
 
+/// The links that lead to the internet.
+pub fn default_links() -> LinkNames {
+    LinkNames { ipv4: links_towards(&OUTSIDE.ip().to_string()), ipv6: links_towards(OUTSIDE_IPV6) }
+}
+
 pub(super) fn read() -> Result<HostRouting> {
-    let default_links = LinkNames {
-        ipv4: links_towards(&OUTSIDE.ip().to_string()),
-        ipv6: links_towards(OUTSIDE_IPV6),
-    };
+    let default_links = default_links();
     let resolvers = Resolvers::read().servers.iter().map(|server| server.address).collect();
     let mut routing = HostRouting { default_links, resolvers, ..HostRouting::default() };
 

@@ -170,6 +170,10 @@ impl WireGuard {
             self.added.insert(entry, added);
         }
 
+        let endpoints = self.added.keys().map(|(endpoint, _)| *endpoint);
+        self.tunnels.with_handshake =
+            endpoints.filter(|it| !without_session.contains(it)).collect();
+
         let overdue = self.added.iter().filter(|(_, added)| added.elapsed() > HANDSHAKE_TIME);
         self.tunnels.without_handshake = overdue
             .map(|((endpoint, _), _)| *endpoint)

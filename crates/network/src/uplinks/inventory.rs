@@ -1,6 +1,7 @@
 //! The host's links as `ip` lists them, and what each NIC is used for.
 
 use std::fs;
+use std::net::IpAddr;
 
 use novacron_model::network::host_nic::{HostNic, HostNicLink, HostNicUsage};
 use novacron_model::{Error, Result};
@@ -62,6 +63,10 @@ impl HostLink {
         self.addr_info.iter().any(is_assigned)
     }
 
+    pub fn addresses(&self) -> impl Iterator<Item = IpAddr> {
+        self.addr_info.iter().filter_map(|entry| entry["local"].as_str()?.parse().ok())
+    }
+
     /// The network manager that has a configuration for the link, and would undo changes to it.
     pub fn manager(&self) -> Option<&'static str> {
         let has_key = |directory: &str, key: &str| {
@@ -75,7 +80,7 @@ impl HostLink {
     }
 
     /// In a container, the NICs are veth devices. Those of containers on this host are left out.
-    fn is_nic(&self) -> bool {
+    pub fn is_nic(&self) -> bool {
         let is_own_end = ["nc", "veth", "vif"].iter().any(|prefix| self.name.starts_with(prefix));
         let is_device = match self.kind() {
             None => !self.name.starts_with("vif"),

@@ -119,9 +119,7 @@ impl StepRisk {
     fn of_step(step: &Step, runtime: &Runtime) -> Option<Self> {
         let Step::Do(effect) = step else { return None };
         match effect {
-            Effect::Start { .. } | Effect::RestoreMemory { .. } | Effect::LoadState => {
-                Some(Self::Start)
-            }
+            _ if effect.starts_guest() => Some(Self::Start),
             Effect::Hotplug(
                 LiveChange::Attach(_)
                 | LiveChange::Cpus(_)
@@ -311,6 +309,10 @@ impl Actor {
         }
 
         let error = result.as_ref().err();
+        if error.is_some() && effect.starts_guest() {
+            context.node.start_failed.notify_one();
+        }
+
         let view = View { runtime: context.runtime, now: context.node.now(), ..*view };
         (self.runtime, self.local_state) = outcome::after(&view, effect, error);
         if let Ok(EffectOutput::Saved(saved)) = &result {

@@ -326,6 +326,12 @@ pub enum Side {
     Target,
 }
 
+impl Effect {
+    pub fn starts_guest(&self) -> bool {
+        matches!(self, Self::Start { .. } | Self::RestoreMemory { .. } | Self::LoadState)
+    }
+}
+
 impl fmt::Display for Effect {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

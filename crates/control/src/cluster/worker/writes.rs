@@ -2,7 +2,7 @@
 //!
 //! | section | for |
 //! |---|---|
-//! | `node#report`, `#absence`, `#hold`; deleting `node#fence` and `member#awaited` | itself |
+//! | `node#report`, `#conditions`, `#absence`, `#hold`; deleting `node#fence` and `member#awaited` | itself |
 //! | `node#host_command_result`, `member#data_address`, `#wireguard`, `uplink#nodes/NODE` | itself |
 //! | `pool#nodes/NODE`, `#founder`, `network#nodes/NODE`, `image#copies/NODE` | itself |
 //! | its own part of `san-lock/POOL` | itself |
