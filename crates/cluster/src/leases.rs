@@ -7,7 +7,7 @@ use http_body_util::{BodyExt, Limited};
 use hyper::Request;
 use hyper::body::Incoming;
 use novacron_agent::cluster::lease::{LeaseClient, RenewResponse};
-use novacron_leader::LeaseResponse;
+use novacron_leader::{LeaseResponse, Renewal};
 use novacron_model::Member as MemberKind;
 use novacron_pki::member_name;
 use novacron_raft::transport::{PeerConnections, full};
@@ -18,6 +18,8 @@ use crate::Member;
 
 /// The endpoint for lease renewals.
 pub const LEASE: &str = "/member/lease";
+/// `true` or `false`. It is a header, because older leaders take the whole body for the node's name.
+const RECEIVES_STATE: &str = "novacron-receives-state";
 /// Size limit of a request and of a response.
 const BYTES_MAX: usize = 1024;
 
@@ -31,22 +33,23 @@ impl LeaseClient for LeaseTransport {
         let Ok(store) = member.store() else { return RenewResponse::Refused };
 
         let connections = &member.peers.connections;
-        let node = member.name.as_str();
-        member
-            .leases
-            .renew(store, |peer| async move { request_renewal(connections, &peer, node).await })
-            .await
+        let call =
+            |peer, renewal| async move { request_renewal(connections, &peer, renewal).await };
+        member.leases.renew(store, call).await
     }
 }
 
-/// Asks a member to renew the lease of node `node`.
+/// Asks a member to renew a node's lease.
 pub async fn request_renewal(
     connections: &PeerConnections,
     peer: &Peer,
-    node: &str,
+    renewal: Renewal,
 ) -> Option<LeaseResponse> {
-    let uri = format!("https://{}{LEASE}", member_name(peer.number));
-    let request = Request::post(uri).body(full(node.to_owned())).ok()?;
+    let mut request = Request::post(format!("https://{}{LEASE}", member_name(peer.number)));
+    if let Some(receives_state) = renewal.receives_state {
+        request = request.header(RECEIVES_STATE, receives_state.to_string());
+    }
+    let request = request.body(full(renewal.node)).ok()?;
     let response = connections.request_promptly(peer, request).await.ok()?;
 
     let body = Limited::new(response.into_body(), BYTES_MAX).collect().await.ok()?;
@@ -54,11 +57,18 @@ pub async fn request_renewal(
     novacron_model::json::from_bytes(&body.to_bytes()).ok()
 }
 
-/// The node named in the request, if it belongs to the member number in the caller's certificate.
-pub async fn requesting_node(store: &RaftStore, number: u64, body: Incoming) -> Option<String> {
-    let name = Limited::new(body, BYTES_MAX).collect().await.ok()?.to_bytes();
+/// The renewal in a request, if its node belongs to the member number in the caller's certificate.
+pub async fn read_renewal(
+    store: &RaftStore,
+    number: u64,
+    request: Request<Incoming>,
+) -> Option<Renewal> {
+    let header = request.headers().get(RECEIVES_STATE);
+    let receives_state = header.and_then(|value| value.to_str().ok()?.parse().ok());
+
+    let name = Limited::new(request.into_body(), BYTES_MAX).collect().await.ok()?.to_bytes();
     let name = std::str::from_utf8(&name).ok()?;
 
     let member = object::get::<MemberKind>(&store.snapshot(), None, name).ok()??;
-    (member.spec.number == number).then(|| name.to_owned())
+    (member.spec.number == number).then(|| Renewal { node: name.to_owned(), receives_state })
 }

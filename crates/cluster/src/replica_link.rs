@@ -15,7 +15,7 @@ use hyper::{Request, Response, StatusCode};
 use novacron_agent::Secrets;
 use novacron_agent::cluster::lease::{LeaseClient, RenewResponse};
 use novacron_api::{Upstream, agents};
-use novacron_leader::LeaderSearch;
+use novacron_leader::{LeaderSearch, Renewal};
 use novacron_model::{Code, Error, Name, Result, Secret};
 use novacron_pki::member_name;
 use novacron_raft::transport::{PeerConnections, Service, full};
@@ -44,6 +44,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(300);
 /// A replica that is silent for this long is down or partitioned. All replicas are silent during a
 /// leader election.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(6);
+/// Allows for one silent replica, and for the connection to the next.
+const STATE_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a transaction waits for a replica to accept it.
 const COMMIT_RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the replica may take to respond.
@@ -65,6 +67,8 @@ pub struct ReplicaLink {
     guests: GuestLister,
     connections: Arc<PeerConnections>,
     replicas: Mutex<Replicas>,
+    /// When a patch or a heartbeat last arrived.
+    last_frame_at: Arc<Mutex<Instant>>,
     /// Cancelled when this node is removed from the cluster.
     pub removed: CancellationToken,
 }
@@ -103,6 +107,7 @@ impl ReplicaLink {
             guests,
             connections,
             replicas: Mutex::default(),
+            last_frame_at: Arc::new(Mutex::new(Instant::now())),
             removed: CancellationToken::new(),
         }
     }
@@ -209,7 +214,7 @@ impl ReplicaLink {
         let timed_out = |_| CallError::NotSent(format!("{peer} did not respond in time"));
         let response =
             timeout(IDLE_TIMEOUT, self.post(peer, FOLLOW, &follow)).await.map_err(timed_out)??;
-        Ok(decode_patches(response.into_body()))
+        Ok(decode_patches(response.into_body(), self.last_frame_at.clone()))
     }
 
     /// Tries the replicas in turn until one streams its patches.
@@ -277,10 +282,14 @@ impl ReplicaLink {
 }
 
 /// Decodes the response to [`FOLLOW`].
-fn decode_patches(body: Incoming) -> BoxStream<'static, Patch> {
+fn decode_patches(body: Incoming, last_frame_at: Arc<Mutex<Instant>>) -> BoxStream<'static, Patch> {
     let chunks = body.into_data_stream().map(|chunk| chunk.map_err(std::io::Error::other));
     let codec = LengthDelimitedCodec::builder().max_frame_length(FRAME_BYTES_MAX).new_codec();
-    let frames = FramedRead::new(StreamReader::new(chunks), codec);
+    let frames = FramedRead::new(StreamReader::new(chunks), codec).inspect(move |frame| {
+        if frame.is_ok() {
+            *last_frame_at.lock() = Instant::now();
+        }
+    });
 
     let patches = futures::stream::unfold(frames, async |mut frames| {
         loop {
@@ -323,7 +332,9 @@ impl ReplicaClient for ReplicaLink {
 impl LeaseClient for ReplicaLink {
     async fn renew(&self) -> RenewResponse {
         let Some(peer) = self.lock().lease_target() else { return RenewResponse::Refused };
-        let response = leases::request_renewal(&self.connections, &peer, self.node.as_str()).await;
+        let receives_state = Some(self.last_frame_at.lock().elapsed() < STATE_TIMEOUT);
+        let renewal = Renewal { node: self.node.to_string(), receives_state };
+        let response = leases::request_renewal(&self.connections, &peer, renewal).await;
         self.lock().leader.record(&peer, response.as_ref())
     }
 }

@@ -111,11 +111,11 @@ impl ReplicaRpcHandler {
         let Ok(store) = self.member.store() else {
             return refuse(StatusCode::SERVICE_UNAVAILABLE, "this member is starting");
         };
-        let Some(node) = leases::requesting_node(store, number, request.into_body()).await else {
+        let Some(renewal) = leases::read_renewal(store, number, request).await else {
             return refuse(StatusCode::FORBIDDEN, "the node belongs to another member");
         };
 
-        let response = self.member.leases.handle_renewal(store, &node).await;
+        let response = self.member.leases.handle_renewal(store, &renewal).await;
         match serde_json::to_vec(&response) {
             Ok(body) => Response::new(full(body)),
             Err(error) => refuse(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),

@@ -23,6 +23,18 @@ use crate::resignation::{resign_if_unreachable, resign_if_witness};
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How often it checks that it has a quorum, at the least.
 const QUORUM_INTERVAL: Duration = Duration::from_secs(1);
+/// How often it stores what the nodes say about the state.
+const CONDITION_INTERVAL: Duration = Duration::from_secs(2);
+/// A replica that hears from no leader, or stays behind it, for this long does not receive the state.
+const STATE_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// A node's request to renew its lease.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Renewal {
+    pub node: String,
+    /// Whether the node receives the cluster's state; `None` from a release that does not say it.
+    pub receives_state: Option<bool>,
+}
 
 /// The response to a lease renewal request.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -39,6 +51,9 @@ pub struct LeaseResponse {
     /// See [`Grant::suspension`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub suspension_seconds: Option<Seconds>,
+    /// The revision of the leader's store.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub revision: Option<Revision>,
 }
 
 impl LeaseResponse {
@@ -49,6 +64,7 @@ impl LeaseResponse {
             leader,
             length_seconds: length.filter(|length| *length != UNSTATED_LENGTH),
             suspension_seconds: grant.and_then(|grant| grant.suspension),
+            revision: None,
         }
     }
 
@@ -113,11 +129,19 @@ pub struct Leases {
     table: Mutex<Option<LeaseTable>>,
     /// With the leader that Raft named at the last renewal.
     search: Mutex<(LeaderSearch, Option<u64>)>,
+    /// A revision that the leader had and this replica lacked, and when the leader named it.
+    awaited_revision: Mutex<Option<(Revision, Duration)>>,
 }
 
 impl Leases {
     pub fn new(node_name: Name, clocks: Arc<dyn Clocks>) -> Arc<Self> {
-        Arc::new(Self { node_name, clocks, table: Mutex::default(), search: Mutex::default() })
+        Arc::new(Self {
+            node_name,
+            clocks,
+            table: Mutex::default(),
+            search: Mutex::default(),
+            awaited_revision: Mutex::default(),
+        })
     }
 
     /// The wall clock of this member.
@@ -138,7 +162,7 @@ impl Leases {
     pub async fn renew<F: Future<Output = Option<LeaseResponse>>>(
         &self,
         store: &RaftStore,
-        call_leader: impl FnOnce(Peer) -> F,
+        call_leader: impl FnOnce(Peer, Renewal) -> F,
     ) -> RenewResponse {
         let members = store.known_members();
         // The lease keeps other nodes from starting this node's VMs, so a sole member needs none.
@@ -161,17 +185,24 @@ impl Leases {
         };
         let Some(peer) = peer else { return RenewResponse::Refused };
 
+        let is_own = peer.number == store.number();
+        let receives_state = Some(is_own || self.receives_state(store));
+        let renewal = Renewal { node: self.node_name.to_string(), receives_state };
         let request = async {
-            if peer.number == store.number() {
-                return Some(self.handle_renewal(store, self.node_name.as_str()).await);
+            if is_own {
+                return Some(self.handle_renewal(store, &renewal).await);
             }
-            call_leader(peer.clone()).await
+            call_leader(peer.clone(), renewal).await
         };
         let response = tokio::select! {
             response = request => response,
             // The previous leader may never respond.
             _ = leader_watch.changed() => None,
         };
+
+        if let Some(revision) = response.as_ref().and_then(|response| response.revision) {
+            self.awaited_revision.lock().get_or_insert((revision, self.clocks.monotonic()));
+        }
 
         // `record` sets the next candidate: the peer if it has granted the lease, or else the
         // leader that a peer named in response to a round-robin request.
@@ -186,6 +217,16 @@ impl Leases {
         outcome
     }
 
+    /// Whether a leader's heartbeats arrive, and its entries too. A wrong MTU drops only those.
+    fn receives_state(&self, store: &RaftStore) -> bool {
+        let mut awaited = self.awaited_revision.lock();
+        awaited.take_if(|(revision, _)| store.snapshot().revision() >= *revision);
+
+        let now = self.clocks.monotonic();
+        let is_behind = awaited.is_some_and(|(_, named_at)| now >= named_at + STATE_TIMEOUT);
+        !is_behind && store.time_since_leader_message() < STATE_TIMEOUT
+    }
+
     fn search(&self) -> MutexGuard<'_, (LeaderSearch, Option<u64>)> {
         self.search.lock()
     }
@@ -196,7 +237,7 @@ impl Leases {
 
     /// Handles a renewal request as the leader. Confirms leadership with a quorum first, so a
     /// deposed leader grants nothing.
-    pub async fn handle_renewal(&self, store: &RaftStore, node: &str) -> LeaseResponse {
+    pub async fn handle_renewal(&self, store: &RaftStore, renewal: &Renewal) -> LeaseResponse {
         let leader = *store.leader().borrow();
         let denied = LeaseResponse::new(None, leader);
 
@@ -208,8 +249,13 @@ impl Leases {
         // Read the store under the lock, so that the node cannot be declared lost in between.
         let mut table = self.lock();
         let Some(table) = table.as_mut() else { return denied };
-        let grant = table.renew_lease(&store.snapshot(), node, self.clocks.monotonic());
-        LeaseResponse::new(grant, leader)
+        let state = store.snapshot();
+        let now = self.clocks.monotonic();
+        let grant = table.renew_lease(&state, &renewal.node, now);
+        if let Some(receives_state) = renewal.receives_state {
+            table.record_reception(&renewal.node, receives_state, now);
+        }
+        LeaseResponse { revision: Some(state.revision()), ..LeaseResponse::new(grant, leader) }
     }
 
     pub(crate) fn node_name(&self) -> &Name {
@@ -251,6 +297,12 @@ impl Leases {
         Ok((health, checkpoint))
     }
 
+    fn due_conditions(&self, store: &RaftStore) -> Option<Txn> {
+        let txn =
+            self.lock().as_ref()?.update_state_conditions(&store.snapshot(), self.clocks.now());
+        (!txn.is_empty()).then_some(txn)
+    }
+
     /// The transaction that starts a tenure, if one is due.
     fn next_tenure(&self, store: &RaftStore) -> Result<Option<Txn>> {
         let table = self.lock();
@@ -289,9 +341,20 @@ async fn monitor_leases(leases: &Leases, store: &RaftStore) {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
+    let watch_conditions = async {
+        loop {
+            tokio::time::sleep(CONDITION_INTERVAL).await;
+            if let Some(txn) = leases.due_conditions(store)
+                && let Err(error) = commit(store, txn).await
+            {
+                warn!(%error, "cannot store the nodes' conditions");
+            }
+        }
+    };
     tokio::join!(
         watch_quorum,
         watch_health,
+        watch_conditions,
         resign_if_unreachable(leases, store),
         resign_if_witness(leases, store)
     );

@@ -57,7 +57,7 @@ pub use commit_log::CommitLogger;
 pub use directory_sync::DirectorySync;
 pub use history_mirror::HistoryMirror;
 pub use leadership::{LeaderFlag, leader_flag};
-pub use leases::{Clocks, LeaderSearch, LeaseResponse, Leases};
+pub use leases::{Clocks, LeaderSearch, LeaseResponse, Leases, Renewal};
 pub use membership::accepts_raft_from;
 pub use models::Models;
 pub use power::PowerControl;

@@ -466,6 +466,11 @@ impl RaftStore {
         self.elections.resign().await
     }
 
+    /// How long ago this member accepted a message of another that leads, or started.
+    pub fn time_since_leader_message(&self) -> Duration {
+        self.elections.leadership.followed_at().elapsed()
+    }
+
     /// How long ago a loss of quorum ended, if this member has been the leader ever since. It is
     /// accurate only if [`Self::confirm_leading`] is called at least every second.
     pub fn time_since_quorum_loss(&self) -> Option<Duration> {

@@ -17,6 +17,7 @@
 //! lost until the longest earlier lease has run out under the new leader, because the previous one
 //! may have granted leases until the end.
 
+mod state_condition;
 mod tenure;
 mod unreachable_leader;
 
@@ -28,6 +29,7 @@ use novacron_model::cluster::node::{Health, NodeState};
 use novacron_model::{Level, Member, Node, Object, Result, Seconds, Time, key};
 use novacron_store::{Key, Precondition, Record, Revision, Snapshot, Txn, object};
 
+use self::state_condition::Reception;
 use self::tenure::LeaseLengths;
 pub use self::tenure::start_tenure;
 use super::ha_suspension::{self, Countdown};
@@ -68,6 +70,8 @@ struct NodeLease {
     absent: Option<(Revision, Duration)>,
     /// The node was declared lost; that may not be committed yet.
     declared_lost: bool,
+    /// Absent for a node of a release that does not say it.
+    reception: Option<Reception>,
 }
 
 /// A change of one node's health state, ready to commit.

@@ -383,3 +383,23 @@ fn the_workers_of_a_dead_rack_are_lost_under_the_next_leader() {
     assert!(run_leader(&mut world, &mut second, 10..20, &["b", "c"]));
     assert_eq!(world.get::<Node>("f").status.state, Lost);
 }
+
+#[test]
+fn a_node_that_keeps_lacking_the_state_gets_a_failed_condition() {
+    let mut world = three_nodes();
+    world.activate_version(version::NODE_CONDITIONS);
+    let mut leases = elect(&mut world, "a", secs(0));
+    let mut say = |world: &mut World, receives_state, seconds: std::ops::Range<u64>| {
+        for now in seconds.map(secs) {
+            renew(world, &mut leases, "b", now);
+            leases.record_reception("b", receives_state, now);
+            world.commit(&leases.update_state_conditions(&world.snapshot(), world.now)).unwrap();
+        }
+        world.get::<Node>("b").status.failed_conditions().count()
+    };
+
+    assert_eq!(say(&mut world, false, 0..2), 0);
+    assert_eq!(say(&mut world, false, 60..62), 0, "an outage lay between the renewals");
+    assert_eq!(say(&mut world, false, 62..64), 1);
+    assert_eq!(say(&mut world, true, 64..68), 0);
+}

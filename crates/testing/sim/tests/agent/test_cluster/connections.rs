@@ -11,7 +11,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use novacron_agent::cluster::lease::{LeaseClient, RenewResponse};
 use novacron_agent::{ByteStream, Duplex, PeerClient};
-use novacron_leader::{LeaseResponse, Leases};
+use novacron_leader::{LeaseResponse, Leases, Renewal};
 use novacron_model::{Error, Name, Result};
 use novacron_raft::{Peer, RaftStore};
 use novacron_raft_sim::{SimNetwork, SimTransport};
@@ -81,11 +81,10 @@ impl SimLeaseClient {
         self.lease_services.lock().unwrap()[&of].clone()
     }
 
-    async fn call_leader(&self, leader: Peer) -> Option<LeaseResponse> {
-        let (leases, node) = (self.leases(leader.number), name(self.store.number()));
-        let handler = |store: Arc<RaftStore>| async move {
-            leases.handle_renewal(&store, node.as_str()).await
-        };
+    async fn call_leader(&self, leader: Peer, renewal: Renewal) -> Option<LeaseResponse> {
+        let leases = self.leases(leader.number);
+        let handler =
+            |store: Arc<RaftStore>| async move { leases.handle_renewal(&store, &renewal).await };
         self.transport.call_member(leader.number, IDLE_TIMEOUT, handler).await.ok()
     }
 }
@@ -95,7 +94,9 @@ impl LeaseClient for SimLeaseClient {
     async fn renew(&self) -> RenewResponse {
         let member_id = self.store.number();
         self.network.wait_unpaused(member_id).await;
-        self.leases(member_id).renew(&self.store, |leader| self.call_leader(leader)).await
+        self.leases(member_id)
+            .renew(&self.store, |leader, renewal| self.call_leader(leader, renewal))
+            .await
     }
 }
 
