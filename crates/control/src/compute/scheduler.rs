@@ -35,9 +35,8 @@ mod simulation;
 mod tournament;
 
 use novacron_model::compute::vm::Ha;
-use novacron_model::storage::pool;
-use novacron_model::{Name, Object, Pool, Result, Time, Vm};
-use novacron_store::{Snapshot, Txn, object, version};
+use novacron_model::{Name, Object, Result, Time, Vm};
+use novacron_store::{Snapshot, Txn, version};
 
 use crate::admission::ProjectRef;
 use crate::cluster::settings;
@@ -83,17 +82,6 @@ pub(crate) fn plan(
     Ok(Plan { wake: Some(next_retry(now)), ..Plan::commit(txn) })
 }
 
-/// The nodes that could not start a VM that fails over, with the reason. The default pool is in a
-/// node's data directory.
-fn nodes_with_full_disks(state: &Snapshot) -> Result<Vec<(Name, String)>> {
-    let Some(pool) = object::get::<Pool>(state, None, pool::DEFAULT)? else {
-        return Ok(Vec::new());
-    };
-
-    let full = pool.status.nodes.into_iter().filter(|report| report.usage.is_full());
-    Ok(full.map(|report| (report.node, "its data directory is full".to_owned())).collect())
-}
-
 /// When to try again to find room for a VM.
 pub(crate) fn next_retry(now: Time) -> Time {
     Time((now.0 / RETRY_MS + 1).saturating_mul(RETRY_MS))
@@ -110,14 +98,26 @@ pub(crate) fn assign(
     now: Time,
     cache: &mut NodeCache,
 ) -> Result<std::result::Result<Txn, String>> {
-    cache.refresh(state);
     let mut constraints = placement_constraints(state, project, vm)?;
-    cache.add_group_members(&mut constraints);
-    // A VM that already has a node is failing over from a lost or removed one. A failover avoids
-    // nodes whose data directory is full, because the guest would never start there.
+    // A VM that already has a node is failing over from a lost or removed one.
     if crate::compute::vm::node(vm).is_some() {
-        constraints.excluded_nodes.extend(nodes_with_full_disks(state)?);
+        constraints = constraints.for_failover(state)?;
     }
+    assign_within(state, vm_key, project, vm, constraints, now, cache)
+}
+
+/// Like [`assign`], with the caller's constraints.
+pub(crate) fn assign_within(
+    state: &Snapshot,
+    vm_key: &str,
+    project: &ProjectRef,
+    vm: &Object<Vm>,
+    mut constraints: PlacementConstraints,
+    now: Time,
+    cache: &mut NodeCache,
+) -> Result<std::result::Result<Txn, String>> {
+    cache.refresh(state);
+    cache.add_group_members(&mut constraints);
 
     let request = PlacementRequest::of(cache, vm, &constraints);
     let best = cache.best(&request).and_then(|candidate| candidate.assignment(&request));

@@ -7,16 +7,16 @@ use novacron_model::{Kind, Member, Name, Node, Object, Pool, Result, key};
 use novacron_store::{Key, Precondition, Snapshot, Txn, object};
 
 use crate::admission::{require_unchanged, require_unchanged_record};
+use crate::cluster::hosting;
 use crate::index::{self, row};
 
 /// Status section with the node that holds an image or a volume.
 pub(crate) const LOCATION: &str = "location";
 
+/// The nodes that take new work.
 pub(crate) fn ready_nodes(state: &Snapshot) -> Vec<Object<Node>> {
     let mut nodes = object::list::<Node>(state, None);
-    nodes.retain(|node| node.status.remote.is_none());
-    let is_eligible = |node: &str| !is_witness(state, node) && !is_awaited(state, node);
-    nodes.retain(|node| node.status.state == NodeState::Ready && is_eligible(node.name()));
+    nodes.retain(|node| hosting::unavailability(state, node).is_none());
     nodes
 }
 

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use novacron_model::cluster::node::{Allocation, NodeState};
+use novacron_model::cluster::node::Allocation;
 use novacron_model::compute::host_device::AssignedDevice;
 use novacron_model::{Bytes, Kind, Member, MilliCpu, Name, Node, Object, key};
 use novacron_store::{Revision, Snapshot, object};
@@ -15,9 +15,9 @@ use super::filter::{devices, numa};
 use super::place::Assignment;
 use super::rejection::Rejection;
 use super::request::PlacementRequest;
+use crate::cluster::hosting;
 use crate::compute::capacity::cells::{self, CellCapacity};
 use crate::compute::capacity::{self, Capacity, VmAllocation, huge_pages};
-use crate::storage::storage_placement;
 
 #[derive(Debug, Clone)]
 pub(crate) struct CandidateNode {
@@ -308,23 +308,11 @@ impl CandidateNode {
 }
 
 fn unschedulable_reason(state: &Snapshot, node: &Object<Node>) -> Option<Rejection<'static>> {
-    let Some(report) = &node.status.report else { return Some(Rejection::Unreported) };
-    if node.status.is_in_maintenance() {
-        return Some(Rejection::Maintenance);
+    if let Some(obstacle) = hosting::unavailability(state, node) {
+        return Some(Rejection::Host(obstacle));
     }
-    if node.status.state != NodeState::Ready {
-        return Some(Rejection::NotReady);
-    }
-    if storage_placement::is_witness(state, node.name()) {
-        return Some(Rejection::Witness);
-    }
-    if storage_placement::is_awaited(state, node.name()) {
-        return Some(Rejection::Awaited);
-    }
-    if report.hypervisors.is_empty() {
-        return Some(Rejection::NoHypervisor);
-    }
-    None
+    let report = node.status.report.as_ref()?;
+    report.hypervisors.is_empty().then_some(Rejection::NoHypervisor)
 }
 
 /// The fraction `used / capacity` in thousandths, at most 1000.

@@ -6,11 +6,13 @@ use novacron_model::compute::driver::Driver;
 use novacron_model::compute::vm::VmNodeSelector;
 use novacron_model::network::NetworkKind;
 use novacron_model::storage::catalogue::ImageName;
+use novacron_model::storage::pool;
 use novacron_model::tenancy::project::PlacementPolicy;
 use novacron_model::{Bytes, Image, Name, Network, Object, Pool, Project, Result, Vm, Volume, key};
 use novacron_store::{Snapshot, object};
 
 use crate::admission::ProjectRef;
+use crate::cluster::hosting::Needs;
 use crate::compute::capacity::devices::DeviceNeed;
 use crate::compute::group::{self, GroupMembers};
 use crate::compute::migration;
@@ -43,6 +45,10 @@ pub(crate) struct PlacementConstraints {
     pub(super) image_nodes: Vec<BTreeSet<Name>>,
     /// Bridge and managed networks, which some nodes may lack.
     pub(super) networks: Vec<Object<Network>>,
+    /// The conditions of its driver and its networks.
+    pub needs: Needs,
+    /// The VM is down, and leaves a node that cannot run it.
+    pub(super) is_failover: bool,
     /// Machine features that some nodes lack, named as in node reports.
     pub(super) features: Vec<&'static str>,
     pub(super) machine_type: Option<String>,
@@ -111,6 +117,19 @@ pub(crate) fn migration_constraints(
 }
 
 impl PlacementConstraints {
+    /// Makes these the constraints of a failover. It avoids the nodes whose data directory, which
+    /// holds the default pool, is full, because the guest would never start there.
+    pub fn for_failover(mut self, state: &Snapshot) -> Result<Self> {
+        self.is_failover = true;
+
+        let default_pool = object::get::<Pool>(state, None, pool::DEFAULT)?;
+        let reports = default_pool.into_iter().flat_map(|pool| pool.status.nodes);
+        for report in reports.filter(|report| report.usage.is_full()) {
+            self.excluded_nodes.push((report.node, "its data directory is full".to_owned()));
+        }
+        Ok(self)
+    }
+
     /// Also allows the nodes that can be given copies of the replicated volumes.
     pub fn allow_new_copies(&mut self, state: &Snapshot) -> Result<()> {
         if self.replicated.is_empty() {
@@ -178,6 +197,7 @@ pub(crate) fn placement_constraints(
     let is_placed = crate::compute::vm::node(vm).is_some();
     let mut constraints = PlacementConstraints {
         driver: vm.spec.driver,
+        needs: Needs::of_driver(vm.spec.driver),
         features: vm.spec.required_features(),
         machine_type: vm.spec.machine_type.clone(),
         on: vm.spec.on.clone(),
@@ -206,10 +226,10 @@ pub(crate) fn placement_constraints(
 
     for name in vm.spec.nics.iter().flatten().filter_map(|nic| nic.network.as_ref()) {
         let network = object::get::<Network>(state, Some(project_ref.uid), name.as_str())?;
+        let Some(network) = network else { continue };
+        constraints.needs.add_network(&network.spec);
         // User-mode networking is available on every node.
-        if let Some(network) = network
-            && network.spec.kind != NetworkKind::User
-        {
+        if network.spec.kind != NetworkKind::User {
             constraints.networks.push(network);
         }
     }

@@ -15,7 +15,7 @@ use crate::index;
 /// Where each VM of a node would be placed, in order, if the node failed.
 pub fn dry_run_node_failure(state: &Snapshot, node: &Object<Node>) -> Result<PlacementDryRun> {
     dry_run_without(state, node, &|vm| {
-        placement_constraints(state, &ProjectRef::of(state, vm)?, vm)
+        placement_constraints(state, &ProjectRef::of(state, vm)?, vm)?.for_failover(state)
     })
 }
 

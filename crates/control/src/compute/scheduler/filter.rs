@@ -1,6 +1,7 @@
 //! Filters decide where a VM can run. Each checks one condition and returns why a node fails it.
 
 pub(super) mod capacity;
+mod conditions;
 pub(super) mod devices;
 pub(super) mod groups;
 pub(super) mod machine;
@@ -12,16 +13,18 @@ pub(super) mod storage;
 use super::candidate::CandidateNode;
 use super::rejection::Rejection;
 use super::request::PlacementRequest;
+use crate::cluster::hosting::Obstacle;
 
 type Filter = for<'a> fn(&'a CandidateNode, &'a PlacementRequest<'a>) -> Result<(), Rejection<'a>>;
 
 /// Ordered by usefulness to the user: if a VM's disks are elsewhere, no other reason matters.
-static FILTERS: [Filter; 15] = [
+static FILTERS: [Filter; 16] = [
     not_excluded,
     storage::local_disks,
     schedulable,
     storage::replicas,
     machine::check,
+    conditions::check,
     storage::shared_pools,
     storage::destination_pools,
     networks::check,
@@ -92,7 +95,11 @@ fn schedulable<'a>(
     request: &'a PlacementRequest<'a>,
 ) -> Result<(), Rejection<'a>> {
     match &candidate.unschedulable {
-        Some(Rejection::Maintenance) if request.constraints.accepts_drained_node => Ok(()),
+        Some(Rejection::Host(Obstacle::Maintenance))
+            if request.constraints.accepts_drained_node =>
+        {
+            Ok(())
+        }
         Some(reason) => Err(reason.clone()),
         None => Ok(()),
     }

@@ -23,6 +23,7 @@ use super::ranking::Rankings;
 use super::rejection::Rejection;
 use super::request::PlacementRequest;
 use super::{filter, score};
+use crate::cluster::hosting::{Needs, Obstacle};
 use crate::compute::group;
 
 #[derive(Debug, Default)]
@@ -34,6 +35,8 @@ pub(crate) struct NodeCache {
     new_members: Vec<NewMember>,
     is_refreshed: bool,
     has_cells: bool,
+    /// A condition has failed on some node.
+    has_faults: bool,
 }
 
 /// A VM of a placement group that has been placed tentatively.
@@ -92,6 +95,8 @@ impl NodeCache {
 
         // NUMA cells matter to a placement only if some node has more than one.
         self.has_cells = self.nodes.iter().any(|candidate| candidate.cells.len() > 1);
+        self.has_faults =
+            self.nodes.iter().any(|it| it.node.status.failed_conditions().next().is_some());
     }
 
     pub fn candidate_nodes(&self) -> &[CandidateNode] {
@@ -102,6 +107,14 @@ impl NodeCache {
     pub fn best(&mut self, request: &PlacementRequest<'_>) -> Option<&CandidateNode> {
         let nodes = &self.nodes;
         let fits = |candidate: &&CandidateNode| filter::check(candidate, request).is_ok();
+
+        // Only the filters of a failover let a node with a fault pass.
+        if self.has_faults && request.constraints.is_failover {
+            return nodes.iter().rev().filter(fits).max_by_key(|candidate| {
+                let faults = request.needs.faults(&candidate.node).count();
+                (Reverse(faults), score::sum(candidate, request))
+            });
+        }
 
         if request.constraints.released {
             // The scores of overbooked nodes are equal, so the number of VMs breaks the tie.
@@ -146,6 +159,19 @@ impl NodeCache {
         self.nodes.iter().any(|candidate| {
             candidate.unschedulable.is_none() && !filter::machine::lacks(candidate, driver, feature)
         })
+    }
+
+    /// Those of `needs` that some node may meet. One in maintenance counts, so that its drain moves
+    /// no guest to a node that is worse.
+    pub fn deciding_needs(&self, needs: &Needs) -> Needs {
+        if !self.has_faults {
+            return Needs::default();
+        }
+
+        let hosts = self.nodes.iter().filter(|candidate| {
+            matches!(candidate.unschedulable, None | Some(Rejection::Host(Obstacle::Maintenance)))
+        });
+        needs.without_common_faults(&hosts.map(|candidate| &candidate.node))
     }
 
     /// Whether this node, or any node in this zone, is schedulable.

@@ -12,6 +12,7 @@ use super::constraints::PlacementConstraints;
 use super::request::PlacementRequest;
 use super::tournament::Tournament;
 use super::{filter, score};
+use crate::cluster::hosting::Needs;
 use crate::compute::capacity::cells::ResourceRequest;
 
 /// Maximum number of cached shapes. The least recently used one is evicted.
@@ -143,6 +144,7 @@ impl Shape {
 
     fn request(&self) -> PlacementRequest<'_> {
         PlacementRequest {
+            needs: Needs::default(),
             size: self.size,
             constraints: &self.constraints,
             features: self.features.clone(),

@@ -6,18 +6,14 @@ use std::fmt;
 use novacron_model::compute::driver::Driver;
 use novacron_model::{Bytes, Name, Time};
 
+use crate::cluster::hosting::Obstacle;
 use crate::compute::capacity::cells::NumaMisfit;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Rejection<'a> {
     /// (`volume "data"`, its node)
     Elsewhere(&'a str, &'a Name),
-    Unreported,
-    NotReady,
-    Maintenance,
-    Witness,
-    /// The node has not returned since the cluster was recovered.
-    Awaited,
+    Host(Obstacle<'a>),
     NoHypervisor,
     MissingDriver(Driver),
     /// A dry run assumes that the node has failed or is drained.
@@ -82,11 +78,7 @@ impl fmt::Display for Rejection<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Elsewhere(volume, node) => write!(f, "{volume} is on node \"{node}\""),
-            Self::Unreported => f.write_str("it has not reported yet"),
-            Self::NotReady => f.write_str("it is not ready"),
-            Self::Maintenance => f.write_str("it is in maintenance"),
-            Self::Witness => f.write_str("it is a witness"),
-            Self::Awaited => f.write_str("it has not come back since the cluster was recovered"),
+            Self::Host(obstacle) => obstacle.fmt(f),
             Self::NoHypervisor => f.write_str("it has no hypervisor"),
             Self::MissingDriver(driver) => write!(f, "it does not have the {driver} driver"),
             Self::AssumedUnavailable => f.write_str("it would be unavailable"),

@@ -9,6 +9,7 @@ use novacron_model::{Group, Name, Object, Vm};
 
 use super::constraints::PlacementConstraints;
 use super::node_cache::NodeCache;
+use crate::cluster::hosting::Needs;
 use crate::compute::capacity::Capacity;
 use crate::compute::capacity::cells::ResourceRequest;
 use crate::compute::group::{GroupMembers, MembersAtLocation};
@@ -20,6 +21,8 @@ pub(crate) struct PlacementRequest<'a> {
     /// Required machine features that at least one node supports. If no node supports a feature,
     /// the VM is placed anywhere and reports the error when it starts.
     pub features: Vec<&'static str>,
+    /// The conditions that tell nodes apart. Empty while none has failed anywhere.
+    pub needs: Needs,
     pub groups: Vec<GroupConstraint<'a>>,
     /// The VM's current node and its allocation there.
     pub current: Option<(&'a Name, Capacity)>,
@@ -85,6 +88,7 @@ impl<'a> PlacementRequest<'a> {
         Self {
             size: ResourceRequest::of(&vm.spec),
             features: features.collect(),
+            needs: cache.deciding_needs(&constraints.needs),
             failover: vm.status.failover_reservation.as_ref(),
             groups: groups.collect(),
             constraints,

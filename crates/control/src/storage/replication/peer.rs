@@ -2,13 +2,13 @@
 
 use std::cmp::Reverse;
 
-use novacron_model::cluster::node::NodeState;
 use novacron_model::storage::pool::ThinPoolGeometry;
 use novacron_model::storage::replication::ReplicaReport;
 use novacron_model::{Bytes, Name, Node, Object, Pool, Result, Seconds, Time, Vm};
 use novacron_store::{Snapshot, Txn, object};
 
 use super::{ReplicatedVolume, is_lost};
+use crate::cluster::hosting;
 use crate::compute::{migration, scheduler};
 use crate::plan::Plan;
 use crate::storage::storage_placement;
@@ -21,9 +21,8 @@ const MIGRATION_RETRY_DELAY: Seconds = Seconds(2);
 /// Whether the node is ready and has the pool.
 pub(crate) fn is_up(state: &Snapshot, pool: &Object<Pool>, node: &Name) -> bool {
     let found = object::get::<Node>(state, None, node.as_str()).ok().flatten();
-    found.is_some_and(|found| found.status.state == NodeState::Ready)
+    found.is_some_and(|found| hosting::unavailability(state, &found).is_none())
         && storage_placement::can_access(pool, node.as_str())
-        && !storage_placement::is_witness(state, node.as_str())
 }
 
 /// The free space of a pool on a node; `None` if the node lacks the pool.

@@ -1,5 +1,9 @@
 //! Filter for bridge networks: rejects a node that lacks a bridge that other nodes have. If no node
-//! has it, the VM is placed anywhere and reports the error when it starts. An uplink must be up.
+//! has it, the VM is placed anywhere and reports the error when it starts. An uplink must be up,
+//! except in a failover.
+
+use novacron_model::Name;
+use novacron_model::cluster::condition::{ConditionId, ConditionType, NodeCondition};
 
 use super::{CandidateNode, PlacementRequest, Rejection};
 
@@ -8,6 +12,11 @@ pub(super) fn check<'a>(
     request: &'a PlacementRequest<'a>,
 ) -> Result<(), Rejection<'a>> {
     for network in &request.constraints.networks {
+        let is_down = |uplink| has_lost_link(candidate, uplink);
+        if request.constraints.is_failover && network.spec.uplink.as_ref().is_some_and(is_down) {
+            continue;
+        }
+
         let has_uplink = network.spec.uplink.is_some();
         let failed_report = match network.status.on(candidate.name.as_str()) {
             Some(report) if !report.ready => report,
@@ -21,4 +30,9 @@ pub(super) fn check<'a>(
         }
     }
     Ok(())
+}
+
+fn has_lost_link(candidate: &CandidateNode, uplink: &Name) -> bool {
+    let id = ConditionId::named(ConditionType::Uplink, uplink.as_str());
+    candidate.node.status.condition(&id).is_some_and(NodeCondition::has_failed)
 }
