@@ -148,6 +148,28 @@ impl Needs {
         self.check(state, target).is_ok() && self.faults(source).all(is_confirmed)
     }
 
+    /// The first of the `candidates` that can take the work.
+    ///
+    /// Work that an `impaired` node still does moves only to a better one. Other work has no node,
+    /// and takes one with a fault rather than none.
+    pub fn choose<T>(
+        &self,
+        state: &Snapshot,
+        candidates: impl Iterator<Item = (T, Object<Node>)>,
+        impaired: Option<&Object<Node>>,
+    ) -> Option<T> {
+        let mut fallback = None;
+        for (candidate, node) in candidates {
+            match (self.check(state, &node), impaired) {
+                (Ok(()), Some(source)) if !self.is_better(state, &node, source) => {}
+                (Ok(()), _) => return Some(candidate),
+                (Err(Obstacle::Failed(_)), None) => fallback = fallback.or(Some(candidate)),
+                (Err(_), _) => {}
+            }
+        }
+        fallback
+    }
+
     /// Whether the node should give up running work that has these needs: one of them has failed
     /// there for a while, and not on most nodes.
     pub fn should_leave(&self, state: &Snapshot, node: &Object<Node>) -> bool {

@@ -4,15 +4,20 @@
 use novacron_model::cluster::node::NodeState;
 use novacron_model::network::routing::{GATEWAY, MTU, NetworkGateway, UNDERLAY, UnderlayNode};
 use novacron_model::network::{ATTACHED_INDEX, NetworkKind, NetworkState, access_row};
-use novacron_model::{Kind, Level, Member, Name, Network, Node, Object, Port, Result, Time};
+use novacron_model::{
+    Kind, Level, Member, Name, Network, Node, Object, Port, Result, Seconds, Time,
+};
 use novacron_store::{Key, Snapshot, Txn, object, version};
 
 use super::{GATEWAY_INDEX, allocate};
 use crate::admission::require_unchanged_record;
+use crate::cluster::hosting::{self, Needs, Obstacle};
 use crate::events::{self, CONTROL, EventDraft};
 use crate::index::row;
 use crate::plan::Plan;
-use crate::storage::storage_placement::is_witness;
+
+/// How often a gateway on an impaired node looks for a better one.
+const RETRY_DELAY: Seconds = Seconds(5);
 
 /// Updates a managed network's list of nodes, its MTU and its gateway, where they have changed.
 pub(crate) fn plan(state: &Snapshot, network_key: &str, now: Time) -> Result<Plan> {
@@ -44,7 +49,17 @@ pub(crate) fn plan(state: &Snapshot, network_key: &str, now: Time) -> Result<Pla
     }
 
     update_gateway(&mut txn, state, network_key, &network, &members, now)?;
-    Ok(Plan::commit(txn))
+
+    // Only the changes of the gateway's own node wake this planner, and another may become better.
+    let gateway = current_gateway(state, &network)?;
+    let is_impaired =
+        gateway.is_some_and(|node| Needs::of_gateway().faults(&node).next().is_some());
+    Ok(Plan { wake: is_impaired.then(|| now.plus(RETRY_DELAY)), ..Plan::commit(txn) })
+}
+
+fn current_gateway(state: &Snapshot, network: &Object<Network>) -> Result<Option<Object<Node>>> {
+    let name = network.status.gateway.as_ref().and_then(|gateway| gateway.node.as_ref());
+    name.map_or(Ok(None), |name| object::get(state, None, name.as_str()))
 }
 
 /// Stores the network's gateway node, with an event if it moves. A network without ports and
@@ -59,7 +74,7 @@ fn update_gateway(
 ) -> Result<()> {
     let is_used = !allocate::is_free(state, &row(ATTACHED_INDEX, &network.meta.uid));
     let before = network.status.gateway.as_ref().and_then(|gateway| gateway.node.as_ref());
-    let node = if is_used { choose_gateway(state, network, members, before) } else { None };
+    let node = if is_used { choose_gateway(state, network, members)? } else { None };
     let is_stored = network.status.gateway.is_some();
     if is_stored && node.as_ref() == before {
         return Ok(());
@@ -151,8 +166,7 @@ fn choose_gateway(
     state: &Snapshot,
     network: &Object<Network>,
     members: &[Object<Member>],
-    current: Option<&Name>,
-) -> Option<Name> {
+) -> Result<Option<Name>> {
     let is_worker = |node: &Name| {
         members.iter().any(|member| member.name() == node.as_str() && !member.spec.replica)
     };
@@ -160,17 +174,21 @@ fn choose_gateway(
         let ports = object::indexed::<Port>(state, ATTACHED_INDEX, &network.meta.uid.to_string());
         ports.iter().any(|port| port.status.binding.node.as_ref() == Some(node))
     };
-    let is_eligible = |node: &Name, states: &[NodeState]| {
-        let found = object::get::<Node>(state, None, node.as_str()).ok().flatten();
-        found.is_some_and(|found| states.contains(&found.status.state))
-            && network.status.on(node.as_str()).is_some_and(|report| report.ready)
-            && !is_witness(state, node.as_str())
+    let has_network = |node: &Name| {
+        network.status.on(node.as_str()).is_some_and(|report| report.ready)
             && (!is_worker(node) || has_port(node))
     };
 
     // The gateway stays while it may work, because a move breaks translated connections.
-    if current.is_some_and(|node| is_eligible(node, &[NodeState::Ready, NodeState::Suspect])) {
-        return current.cloned();
+    let needs = Needs::of_gateway();
+    let current = network.status.gateway.as_ref().and_then(|gateway| gateway.node.as_ref());
+    let serving = current_gateway(state, network)?.filter(|node| {
+        matches!(node.status.state, NodeState::Ready | NodeState::Suspect)
+            && hosting::unavailability(state, node) != Some(Obstacle::Witness)
+            && current.is_some_and(has_network)
+    });
+    if serving.as_ref().is_some_and(|node| !needs.should_leave(state, node)) {
+        return Ok(current.cloned());
     }
 
     // The best candidate sorts first: it reports no problem with the network, is no worker, and is
@@ -183,10 +201,16 @@ fn choose_gateway(
         let gateway_count = state.index_keys(GATEWAY_INDEX, node.as_str(), "").count();
         (is_impaired, is_worker(node), gateway_count)
     });
-    let chosen = candidates.into_iter().find(|node| is_eligible(node, &[NodeState::Ready]));
+    candidates.retain(|node| has_network(node));
+
+    // A node that cannot be decoded is no candidate.
+    let nodes = candidates
+        .into_iter()
+        .filter_map(|name| Some((name, object::get::<Node>(state, None, name.as_str()).ok()??)));
+    let chosen = needs.choose(state, nodes, serving.as_ref());
 
     // Without an alternative, the current gateway stays as long as it has a report on the network.
     // A node in maintenance or with a stopped daemon still forwards traffic.
     let fallback = current.filter(|node| network.status.on(node.as_str()).is_some());
-    chosen.or(fallback).cloned()
+    Ok(chosen.or(fallback).cloned())
 }

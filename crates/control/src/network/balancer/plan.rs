@@ -2,6 +2,7 @@
 
 use std::net::Ipv4Addr;
 
+use novacron_model::cluster::condition::NodeCondition;
 use novacron_model::cluster::node::NodeState;
 use novacron_model::network::balancer::{
     ACCEPTED, AcceptedSpec, BalancerPlacement, LoadBalancerSpec, PLACEMENT, PROXY, REFUSED,
@@ -15,11 +16,11 @@ use crate::admission::{
     ProjectRef, commit_error, require_unchanged, require_unchanged_record, rewrite,
 };
 use crate::cluster::data_key;
+use crate::cluster::hosting::Needs;
 use crate::compute::vm::ports;
 use crate::events::{self, CONTROL, EventDraft};
 use crate::index::{self, row};
 use crate::plan::Plan;
-use crate::storage::storage_placement::is_witness;
 
 /// The inputs of one planning pass.
 pub(super) struct Context<'a> {
@@ -97,8 +98,8 @@ struct NodeChoice {
 }
 
 /// Chooses the proxy's node: the one that the spec pins it to, the current one, or else the least
-/// loaded one. Only an unpinned proxy with a floating IP leaves a node that is lost or in
-/// maintenance.
+/// loaded one. Only an unpinned proxy with a floating IP leaves a node that is lost, in
+/// maintenance or cut off.
 fn choose_node(state: &Snapshot, balancer: &Object<LoadBalancer>) -> NodeChoice {
     let spec = &balancer.spec;
     let is_pinned = spec.node.is_some();
@@ -118,28 +119,35 @@ fn choose_node(state: &Snapshot, balancer: &Object<LoadBalancer>) -> NodeChoice 
     // a lost node, where it may still be serving them.
     let can_move = spec.floating_ip.is_some() && !is_pinned;
     let is_lost = matches!(node.status.state, NodeState::Lost | NodeState::Fenced);
-    let should_move = is_lost || node.status.state == NodeState::Maintenance;
+    let is_down = is_lost || node.status.state == NodeState::Maintenance;
+    let needs = Needs::of_gateway();
     if can_move
-        && should_move
-        && let Some(other) = least_loaded_node(state, spec)
+        && (is_down || needs.should_leave(state, &node))
+        && let Some(other) = least_loaded_node(state, spec, (!is_down).then_some(&node))
     {
         return NodeChoice { node: Some(other), reason: None };
     }
 
     // A proxy that cannot move, or has nowhere to go, stays assigned even to a lost node.
-    let reason = is_lost.then(|| format!("node \"{name}\" is lost"));
+    let fault = needs.faults(&node).next().map(NodeCondition::failure);
+    let predicate = if is_lost { Some("is lost".to_owned()) } else { fault };
+    let reason = predicate.map(|predicate| format!("node \"{name}\" {predicate}"));
     NodeChoice { node: Some(name.clone()), reason }
 }
 
 fn choose_new_node(state: &Snapshot, spec: &LoadBalancerSpec) -> NodeChoice {
-    let node = least_loaded_node(state, spec);
+    let node = least_loaded_node(state, spec, None);
     let reason = node.is_none().then(|| "no node is ready".to_owned());
     NodeChoice { node, reason }
 }
 
 /// The ready node with the fewest load balancers. A node where a guest may hold one of the ports on
-/// all addresses comes last.
-fn least_loaded_node(state: &Snapshot, spec: &LoadBalancerSpec) -> Option<Name> {
+/// all addresses comes last. See [`Needs::choose`] for `impaired`.
+fn least_loaded_node(
+    state: &Snapshot,
+    spec: &LoadBalancerSpec,
+    impaired: Option<&Object<Node>>,
+) -> Option<Name> {
     let listeners = host_ports(spec, Ipv4Addr::UNSPECIFIED.into());
     let taken: Vec<Name> =
         listeners.iter().filter_map(|port| ports::wildcard_node(state, port)).collect();
@@ -152,11 +160,10 @@ fn least_loaded_node(state: &Snapshot, spec: &LoadBalancerSpec) -> Option<Name> 
         (has_port_conflict, count)
     };
 
-    let ready = object::list::<Node>(state, None)
-        .into_iter()
-        .filter(|node| node.status.remote.is_none())
-        .filter(|node| node.status.state == NodeState::Ready && !is_witness(state, node.name()));
-    Name::new(ready.min_by_key(load)?.name()).ok()
+    let mut nodes = object::list::<Node>(state, None);
+    nodes.sort_by_cached_key(load);
+    let named = nodes.into_iter().map(|node| (node.meta.name.clone(), node));
+    Name::new(Needs::of_gateway().choose(state, named, impaired)?).ok()
 }
 
 /// The host part of a node's cluster address; `localhost` for a node without one.

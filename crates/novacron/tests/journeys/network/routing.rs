@@ -231,3 +231,29 @@ fn a_fragmented_datagram_passes_a_security_group_through_a_floating_ip() {
             && server.recv(&mut [0; 4096]).is_ok_and(|length| length == 4000)
     });
 }
+
+#[test]
+fn a_gateway_and_a_load_balancer_leave_a_node_without_its_front_link() {
+    let mut site = site_with_network();
+    let front = "ip link add front up type veth peer name front-port; ip link set front-port up
+        ip address add 10.90.0.2/24 dev front; ip route add default via 10.90.0.1";
+    for node in ["a", "b", "c"] {
+        site.lab().shell(node, front).unwrap();
+    }
+    let _guest = site.guest("default", "web", "a", "");
+    site.run("floating-ip create shop");
+    site.run("lb create shop --floating-ip shop --listen http:80 --target-label tier=web");
+
+    for (command, pointer) in
+        [("lb show shop", "/status/placement/node"), ("network show app", "/status/gateway/node")]
+    {
+        let node_of =
+            |object: &serde_json::Value| Some(object.pointer(pointer)?.as_str()?.to_owned());
+        let placed = site.api.until(&words(command), "a node", |it| node_of(it).is_some());
+        let first = node_of(&placed).unwrap();
+
+        site.lab().shell(&first, "ip link set front-port down").unwrap();
+        site.api.until(&words(command), "a move", |it| node_of(it).is_some_and(|it| it != first));
+        site.lab().shell(&first, "ip link set front-port up").unwrap();
+    }
+}
