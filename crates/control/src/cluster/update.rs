@@ -145,6 +145,7 @@ pub fn start(
         is_updated: false,
         is_drained: false,
         preexisting_faults: Vec::new(),
+        working_before: Vec::new(),
     };
     // The nodes that an interrupted update has finished are listed as done, so that they are
     // skipped again if this update is interrupted too.

@@ -72,9 +72,12 @@ pub struct NodeUpdate {
     /// The update has put the node into maintenance, and will end that.
     #[serde(default)]
     pub is_drained: bool,
-    /// What was wrong with the node's pools and uplinks before its update.
+    /// What was wrong with the node before its update.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub preexisting_faults: Vec<String>,
+    /// The drivers and links that were observed to work before its update, and must be again.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub working_before: Vec<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -1,6 +1,7 @@
 //! The conditions under which a node may be updated or rebooted. Each problem is a sentence.
 
 use novacron_model::cluster::MemberView;
+use novacron_model::cluster::condition::{ConditionStatus, ConditionType, NodeCondition};
 use novacron_model::cluster::host::HostAction;
 use novacron_model::cluster::member::MemberRole;
 use novacron_model::cluster::update::{ClusterUpdateRequest, RebootPolicy};
@@ -168,9 +169,27 @@ pub(super) fn unmet_requirements(state: &Snapshot, node: &Object<Node>) -> Vec<S
     unmet
 }
 
-/// What is wrong with the node's pools and uplinks.
+/// Whether the node's reports on pools and uplinks cover a condition. Older nodes have those too.
+fn has_own_report(condition: &NodeCondition) -> bool {
+    matches!(condition.kind, ConditionType::Pool | ConditionType::Uplink)
+}
+
+/// What is observed to work on the node. A bridge is left out, because its networks may be deleted.
+pub(super) fn working(node: &Object<Node>) -> Vec<String> {
+    let conditions = node.status.conditions.iter().filter(|condition| {
+        condition.status == ConditionStatus::Ok
+            && condition.kind != ConditionType::Bridge
+            && !has_own_report(condition)
+    });
+    conditions.map(NodeCondition::subject).collect()
+}
+
+/// What is wrong with the node.
 pub(super) fn faults(state: &Snapshot, node: &Object<Node>) -> Vec<String> {
-    let mut faults = Vec::new();
+    let failed = node.status.failed_conditions().filter(|condition| !has_own_report(condition));
+    let mut faults: Vec<String> =
+        failed.map(|condition| format!("{} does not work", condition.subject())).collect();
+
     let node = node.name();
     for pool in object::list::<Pool>(state, None) {
         if pool.status.on(node).is_some_and(|usage| usage.error.is_some()) {

@@ -216,6 +216,7 @@ impl Updater<'_> {
         entry.is_drained = self.was_drained_by_update(node);
         if !entry.is_drained {
             entry.preexisting_faults = checks::faults(self.state, node);
+            entry.working_before = checks::working(node);
         }
 
         let drains_first = self.update.request.reboot == RebootPolicy::Always;
@@ -354,6 +355,11 @@ impl Updater<'_> {
 
         let mut faults = checks::faults(self.state, node);
         faults.retain(|fault| !entry.preexisting_faults.contains(fault));
+
+        // After a reboot, a condition is unknown until it has been observed again.
+        let working = checks::working(node);
+        let unconfirmed = entry.working_before.iter().filter(|part| !working.contains(part));
+        faults.extend(unconfirmed.map(|part| format!("{part} is not known to work")));
 
         // These are never excused, because an earlier run of the same update may have caused them.
         faults.extend(checks::unmet_requirements(self.state, node));

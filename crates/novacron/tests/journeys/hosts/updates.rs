@@ -222,3 +222,28 @@ fn an_update_that_breaks_qemu_ends_at_the_first_node() {
     assert_eq!(api.run(&words("cluster update")), "3 of 3 nodes are updated\n");
     assert_eq!(hosts.take_journal(), ["update c", "update a"]);
 }
+
+#[test]
+fn an_update_returns_no_vm_to_a_node_whose_overlay_is_dead() {
+    let mut hosts = Hosts::start("");
+    let api = hosts.api("a");
+    api.run(&words(&format!("network create app --subnet {SUBNET}")));
+    api.run(&words("cluster set --encrypt-overlay true"));
+    api.run(&words("create web --node c --network app --cpus 1 --memory 32MiB"));
+    api.run(&words("start web"));
+    api.until(&words("node show c"), "a working overlay", |node| {
+        let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
+        conditions.any(|it| it["type"] == "overlay" && it["status"] == "ok")
+    });
+
+    // The host comes back with a firewall that drops WireGuard, and without its old sessions.
+    let firewall = "ip -o link | grep -o 'ncw[0-9a-f]*' | xargs -rn1 ip link delete
+        nft 'table ip site { chain input { type filter hook input priority 0; \
+            udp dport 7602 drop; }; }'";
+    std::fs::write(hosts.file("c", "env"), firewall).unwrap();
+    let task = hosts.submit("cluster update --reboot --node c --node-timeout 30s");
+
+    let outcome = hosts.outcome(&task);
+    assert!(outcome.starts_with("failed: ") && outcome.contains("overlay"), "{outcome}");
+    assert_ne!(node_of(&api.vm("web")), "c");
+}
