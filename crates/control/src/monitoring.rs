@@ -17,6 +17,7 @@ pub mod evaluate;
 mod finding;
 mod guests;
 mod host_health;
+mod impairments;
 mod interruptions;
 pub mod notify;
 mod predictions;

@@ -269,6 +269,11 @@ pub fn test_nodes(
 
     for node in inventory.nodes.iter().filter(|node| is_selected(&spec.nodes, node.name())) {
         let name = node.name();
+        for fault in node.status.failed_conditions() {
+            let message = format!("node \"{name}\" {}", fault.failure_with_reason());
+            report.fail("nodes", message, "repair that, and run the validation again");
+        }
+
         match (node.status.state, real_qemu(node)) {
             (NodeState::Ready, None) => without_qemu.push(name),
             (NodeState::Ready, Some(qemu)) => {

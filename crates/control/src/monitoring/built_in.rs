@@ -10,7 +10,7 @@ use novacron_model::{AlertRule, Meta, Object, Project, ProjectName, Result, Seco
 use novacron_store::{Snapshot, Txn, object, version};
 use uuid::Uuid;
 
-use super::{Finding, checks, guests, host_health, interruptions, predictions};
+use super::{Finding, checks, guests, host_health, impairments, interruptions, predictions};
 use crate::cluster::bmc;
 use crate::cluster::member::version::require;
 use crate::site;
@@ -43,6 +43,7 @@ pub enum Check {
 
 pub const ALL: &[BuiltIn] = &[
     checks::NODE_DOWN,
+    impairments::NODE_IMPAIRED,
     interruptions::RULE,
     guests::VM_FAILED,
     guests::FILESYSTEM_FILLING,
@@ -101,6 +102,7 @@ const OPTIONAL: &[(&str, FeatureTest)] = &[
     (host_health::MEMORY_PRESSURE.name, host_health::supports_memory_pressure),
     (guests::VM_FAILED.name, guests::is_supported),
     (guests::FILESYSTEM_FILLING.name, guests::is_supported),
+    (impairments::NODE_IMPAIRED.name, impairments::is_supported),
     (interruptions::RULE.name, interruptions::is_supported),
     (host_health::NETWORK_DOWN.name, interruptions::is_supported),
 ];

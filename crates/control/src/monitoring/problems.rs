@@ -97,7 +97,10 @@ fn check_kind(scan: &mut ProblemScan<'_>, kind: KindId, now: Time) {
         KindId::Replication => scan.check(site::replication),
 
         KindId::Node => {
-            scan.check(|node| cluster::node(node).into_iter().chain(egress::node(state, node)));
+            scan.check(|node| {
+                let symptoms = cluster::node(node).into_iter().chain(egress::node(state, node));
+                symptoms.chain(cluster::impairments(state, node))
+            });
         }
         KindId::Member => scan.check(egress::member),
         KindId::Bmc => scan.check(cluster::bmc),

@@ -1,6 +1,7 @@
 //! The symptoms of nodes, BMCs, identity providers, quotas and validations.
 
 use novacron_model::cluster::bmc::BmcState;
+use novacron_model::cluster::condition::{ConditionType, NodeCondition};
 use novacron_model::cluster::node::NodeState;
 use novacron_model::cluster::validation::ValidationState;
 use novacron_model::compute::vm::platform::LIVE_BACKUP;
@@ -11,6 +12,7 @@ use novacron_store::{Snapshot, object};
 use super::symptom::Symptom;
 use crate::cluster::bmc::checks::UNREACHABLE;
 use crate::monitoring::checks::NODE_DOWN;
+use crate::monitoring::impairments::{self, NODE_IMPAIRED};
 
 pub(super) fn node(node: &Object<Node>) -> Option<Symptom> {
     let symptom = match node.status.state {
@@ -28,6 +30,20 @@ pub(super) fn node(node: &Object<Node>) -> Option<Symptom> {
         NodeState::Ready | NodeState::Maintenance => return responding_node(node),
     };
     Some(symptom.alerted_by(&NODE_DOWN, &[("node", node.name())]))
+}
+
+/// A lost pool is a problem of that pool.
+pub(super) fn impairments(state: &Snapshot, node: &Object<Node>) -> Vec<Symptom> {
+    let mut faults = impairments::faults(state, node);
+    faults.retain(|fault| fault.kind != ConditionType::Pool);
+
+    let symptom = |fault: &NodeCondition| {
+        let kind = fault.kind.to_string();
+        let name = fault.name.as_deref().unwrap_or_default();
+        let labels = [("node", node.name()), ("condition", &kind), ("name", name)];
+        Symptom::critical(Degraded, fault.failure_with_reason()).alerted_by(&NODE_IMPAIRED, &labels)
+    };
+    faults.into_iter().map(symptom).collect()
 }
 
 fn responding_node(node: &Object<Node>) -> Option<Symptom> {

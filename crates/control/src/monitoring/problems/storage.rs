@@ -10,6 +10,7 @@ use novacron_model::{Image, Object, Pool, Snapshot, Volume};
 use super::symptom::Symptom;
 use crate::admission::Resource;
 use crate::monitoring::checks::{POOL_FILLING, high_pool_usage};
+use crate::monitoring::impairments::NODE_IMPAIRED;
 use crate::storage::replication::monitoring::DEGRADED;
 
 pub(super) fn pool(state: &novacron_store::Snapshot, pool: &mut Object<Pool>) -> Vec<Symptom> {
@@ -32,7 +33,9 @@ fn ready_pool(pool: &Object<Pool>) -> Vec<Symptom> {
         let node = report.node.as_str();
         if let Some(error) = &report.usage.error {
             let predicate = format!("cannot be used on node \"{node}\": {error}");
-            symptoms.push(Symptom::warning(Degraded, predicate));
+            let labels = [("node", node), ("condition", "pool"), ("name", pool.name())];
+            symptoms
+                .push(Symptom::warning(Degraded, predicate).alerted_by(&NODE_IMPAIRED, &labels));
         } else if !pool.spec.shared
             && let Some(usage) = high_pool_usage(&report.usage)
         {
