@@ -40,7 +40,7 @@ use crate::index::{self, OPEN, row};
 
 /// After a loss of quorum, a node has this many HA timeouts to return. The outage has probably cut
 /// it off too, and its guests are frozen rather than gone.
-const TIMEOUTS_TO_RETURN: u64 = 2;
+pub(crate) const TIMEOUTS_TO_RETURN: u64 = 2;
 
 /// Status section of a node.
 pub(crate) const HEALTH: &str = "health";

@@ -12,12 +12,15 @@
 //! returning node is decided atomically.
 
 use novacron_model::cluster::ha::FAILED_OVER;
+use novacron_model::cluster::node::{Health, NodeState};
 use novacron_model::compute::vm::{Ha, Run, Runtime, VmState};
 use novacron_model::{Error, Level, Name, Node, Object, Result, Seconds, Time, Vm, key};
 use novacron_store::{Snapshot, Txn, object};
 
 use crate::admission::{ProjectRef, require_unchanged_record};
 use crate::cluster::fence::require_still_lost;
+use crate::cluster::health::TIMEOUTS_TO_RETURN;
+use crate::cluster::settings;
 use crate::compute::scheduler::{self, NodeCache};
 use crate::compute::vm::{self, is_live, put_placement_reason};
 use crate::events::{self, CONTROL, EventDraft, display_ref};
@@ -84,7 +87,7 @@ fn plan_for_lost_node(
             // A volume that cannot be read may be in a SAN pool.
             Err(cause) => format!("{loss_text}; {}", cause.message),
             Ok(None) if may_fail_over(&vm, is_fenced) => {
-                match fail_over(state, node, &vm, now, cache) {
+                match leave_lost_node(state, node, &vm, now, cache) {
                     Ok(txn) => return Ok(Plan::commit(txn)),
                     Err(cause) => format!("{loss_text}; {}", cause.message),
                 }
@@ -154,10 +157,61 @@ fn stays_stopped(vm: &Object<Vm>) -> bool {
 
 /// Places a VM of the `lost` node on another node, or fails with the reason why it cannot move. The
 /// caller has checked that the old guest no longer runs.
-fn fail_over(
+fn leave_lost_node(
     state: &Snapshot,
     lost: &Object<Node>,
     vm: &Object<Vm>,
+    now: Time,
+    cache: &mut NodeCache,
+) -> Result<Txn> {
+    cache.refresh(state);
+    let may_be_frozen = is_live(vm) && !lost.status.is_off();
+    let excluded_nodes =
+        if may_be_frozen { just_returned(state, lost, now, cache) } else { Vec::new() };
+    let failover = Failover { cause: describe_loss(lost), excluded_nodes };
+    let mut txn = fail_over(state, vm, failover, now, cache)?;
+
+    // If the node returns first, the guest may be running there.
+    require_still_lost(&mut txn, state, lost.name());
+    Ok(txn)
+}
+
+/// The nodes that have come back since `lost` was lost, and only just. The same outage has probably
+/// cut off both, so `lost` may be about to return too, with a frozen guest that can continue.
+fn just_returned(
+    state: &Snapshot,
+    lost: &Object<Node>,
+    now: Time,
+    cache: &NodeCache,
+) -> Vec<(Name, String)> {
+    let Some(loss) = &lost.status.health else { return Vec::new() };
+    let grace = Seconds(settings::read(state).ha_timeout_seconds.0 * TIMEOUTS_TO_RETURN);
+    let has_just_returned = |health: &Health| {
+        health.state == NodeState::Ready
+            && health.losses > 0
+            && health.since > loss.since
+            && (health.since..health.since.plus(grace)).contains(&now)
+    };
+
+    let reason = "it has only just come back, and the VM's own node may follow";
+    let nodes = cache.candidate_nodes().iter();
+    let returned = nodes.filter(|it| it.node.status.health.as_ref().is_some_and(has_just_returned));
+    returned.map(|candidate| (candidate.name.clone(), reason.to_owned())).collect()
+}
+
+/// Why a VM leaves its node, and where it must not go.
+struct Failover {
+    cause: String,
+    /// Each with the reason.
+    excluded_nodes: Vec<(Name, String)>,
+}
+
+/// Places a VM on another node, or fails with the reason why it cannot move. The caller must see to
+/// it that no guest of the VM runs on the old node when the next one starts.
+fn fail_over(
+    state: &Snapshot,
+    vm: &Object<Vm>,
+    failover: Failover,
     now: Time,
     cache: &mut NodeCache,
 ) -> Result<Txn> {
@@ -167,15 +221,17 @@ fn fail_over(
 
     let project = ProjectRef::of(state, vm)?;
     let vm_key = key::object::<Vm>(Some(project.uid), vm.name());
-    let assigned = scheduler::assign(state, &vm_key, &project, vm, now, cache)?;
+    let mut constraints =
+        scheduler::placement_constraints(state, &project, vm)?.for_failover(state)?;
+    constraints.excluded_nodes.extend(failover.excluded_nodes);
+    let assigned = scheduler::assign_within(state, &vm_key, &project, vm, constraints, now, cache)?;
     let mut txn = assigned.map_err(Error::conflict)?;
 
-    // If the node returns or reports on the guest first, the guest may be running there.
-    require_still_lost(&mut txn, state, lost.name());
+    // A node reports before it starts a guest, so the guest may be running there if it reports first.
     require_unchanged_record(&mut txn, state, &key::section(&vm_key, "runtime"));
 
     let reference = vm.reference();
-    let text = format!("{} is failing over: {}", display_ref(&reference), describe_loss(lost));
+    let text = format!("{} is failing over: {}", display_ref(&reference), failover.cause);
     let event = EventDraft {
         actor: CONTROL,
         level: Level::Warning,

@@ -363,3 +363,22 @@ fn a_vm_with_a_tpm_fails_over_if_the_store_has_its_state() {
     world.run_control_loop();
     assert_eq!(node_and_epoch(&world, "win"), ("b".into(), 2));
 }
+
+#[test]
+fn a_frozen_guest_gets_time_to_return_after_its_neighbour() {
+    let mut world = World::new(&[("a", 8, 64), ("b", 8, 8)]);
+    launch(&mut world, "web", &json!({"ha": "restart"}));
+    set_health(&mut world, "b", NodeState::Lost);
+    set_health(&mut world, "a", NodeState::Lost);
+    world.advance_clock(60);
+    set_health(&mut world, "b", NodeState::Ready);
+
+    world.advance_clock(9);
+    world.run_planners();
+    assert_eq!(node_and_epoch(&world, "web"), ("a".into(), 1));
+    assert!(world.get::<Vm>("web").status.reason.unwrap().contains("only just come back"));
+
+    world.advance_clock(1);
+    world.run_planners();
+    assert_eq!(node_and_epoch(&world, "web"), ("b".into(), 2));
+}
