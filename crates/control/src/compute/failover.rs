@@ -7,15 +7,20 @@
 //!  back ───▶ the reported reasons are cleared
 //! ```
 //!
+//! [`responding_node`] handles the VMs of a node that is not lost.
+//!
 //! A node recorded as lost has no lease ([`crate::cluster::health`]). Each transaction requires
 //! that the health record and the VM's last runtime report are unchanged, so a race with a
 //! returning node is decided atomically.
 
+mod next_node;
+pub(crate) mod responding_node;
+
 use novacron_model::cluster::ha::FAILED_OVER;
 use novacron_model::cluster::node::{Health, NodeState};
-use novacron_model::compute::vm::{Ha, Run, Runtime, VmState};
+use novacron_model::compute::vm::{FailoverAttempts, Ha, Run, Runtime, VmState};
 use novacron_model::{Error, Level, Name, Node, Object, Result, Seconds, Time, Vm, key};
-use novacron_store::{Snapshot, Txn, object};
+use novacron_store::{Snapshot, Txn, object, version};
 
 use crate::admission::{ProjectRef, require_unchanged_record};
 use crate::cluster::fence::require_still_lost;
@@ -35,29 +40,25 @@ const RETRY_SOON: Seconds = Seconds(1);
 /// Maximum number of VMs whose reason is updated in one transaction.
 const BATCH: usize = 64;
 
-/// Plans the next step for the VMs of a lost node, or clears their reasons once it is back.
+/// Plans the next step for the VMs of a lost node.
 pub(crate) fn plan(
     state: &Snapshot,
     node_key: &str,
     now: Time,
     cache: &mut NodeCache,
 ) -> Result<Plan> {
-    let Some(node) = object::by_key::<Node>(state, node_key)? else { return Ok(Plan::default()) };
-    // The node has never had a health record, so its VMs have no reason to clear.
-    if node.status.health.is_none() {
-        return Ok(Plan::default());
-    }
+    let node = object::by_key::<Node>(state, node_key)?;
+    let Some(node) = node.filter(|node| node.status.is_lost()) else { return Ok(Plan::default()) };
+    plan_for_lost_node(state, &node, vms_on(state, node.name()), now, cache)
+}
 
-    let mut vms = object::indexed::<Vm>(state, index::NODE, node.name());
+/// The VMs that are placed on a node, in restart order.
+fn vms_on(state: &Snapshot, node: &str) -> Vec<Object<Vm>> {
+    let mut vms = object::indexed::<Vm>(state, index::NODE, node);
     // Exclude VMs that have left this node or are migrating to it.
-    vms.retain(|vm| vm::node(vm).is_some_and(|name| name.as_str() == node.name()));
+    vms.retain(|vm| vm::node(vm).is_some_and(|name| name.as_str() == node));
     vms.sort_by_key(|vm| vm.spec.restart_order);
-
-    if !node.status.is_lost() {
-        let reasons = vms.into_iter().map(|vm| (vm, None));
-        return update_reasons(state, &node, reasons).map(Plan::commit);
-    }
-    plan_for_lost_node(state, &node, vms, now, cache)
+    vms
 }
 
 /// Fails over the first of `vms` that can move. If none can, records why each of them stays, and
@@ -168,7 +169,8 @@ fn leave_lost_node(
     let may_be_frozen = is_live(vm) && !lost.status.is_off();
     let excluded_nodes =
         if may_be_frozen { just_returned(state, lost, now, cache) } else { Vec::new() };
-    let failover = Failover { cause: describe_loss(lost), excluded_nodes };
+    let failover =
+        Failover { cause: describe_loss(lost), excluded_nodes, failed_nodes: Vec::new() };
     let mut txn = fail_over(state, vm, failover, now, cache)?;
 
     // If the node returns first, the guest may be running there.
@@ -204,6 +206,8 @@ struct Failover {
     cause: String,
     /// Each with the reason.
     excluded_nodes: Vec<(Name, String)>,
+    /// See [`FailoverAttempts::failed_nodes`].
+    failed_nodes: Vec<Name>,
 }
 
 /// Places a VM on another node, or fails with the reason why it cannot move. The caller must see to
@@ -224,6 +228,12 @@ fn fail_over(
     let mut constraints =
         scheduler::placement_constraints(state, &project, vm)?.for_failover(state)?;
     constraints.excluded_nodes.extend(failover.excluded_nodes);
+    if version::active(state.state()) >= version::NODE_CONDITIONS {
+        let failed_nodes = failover.failed_nodes;
+        constraints.attempts =
+            Some(FailoverAttempts { generation: vm.meta.generation, failed_nodes });
+    }
+
     let assigned = scheduler::assign_within(state, &vm_key, &project, vm, constraints, now, cache)?;
     let mut txn = assigned.map_err(Error::conflict)?;
 

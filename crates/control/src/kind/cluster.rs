@@ -97,7 +97,17 @@ fn decodes_as<T: serde::de::DeserializeOwned>(json: &str) -> bool {
 /// Plans failover first, then maintenance.
 fn plan_node(state: &Snapshot, key: &str, now: Time, node_cache: &mut NodeCache) -> Result<Plan> {
     let plan = failover::plan(state, key, now, node_cache)?;
-    if plan.is_idle() { maintenance::plan(state, key, now) } else { Ok(plan) }
+    if !plan.is_idle() {
+        return Ok(plan);
+    }
+
+    // A VM that waits on an impaired node must not keep that node from being drained.
+    let plan = failover::responding_node::plan(state, key, now, node_cache)?;
+    if plan.txn.is_some() {
+        return Ok(plan);
+    }
+    let maintenance = maintenance::plan(state, key, now)?;
+    Ok(Plan { wake: plan.wake.into_iter().chain(maintenance.wake).min(), ..maintenance })
 }
 
 fn related_to_node(state: &Snapshot, key: &str) -> Vec<Key> {

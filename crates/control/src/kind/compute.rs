@@ -5,7 +5,9 @@ use novacron_model::compute::vm::Placement;
 use novacron_model::compute::vm::migration::{ARRIVAL, DEPARTURE, LEFT};
 use novacron_model::storage::catalogue::ImageName;
 use novacron_model::tenancy::quota::{Amounts, QuotaResource};
-use novacron_model::{Bytes, Group, Image, Member, Name, Network, Site, Vm, Volume, key, network};
+use novacron_model::{
+    Bytes, Group, Image, Member, Name, Network, Node, Site, Vm, Volume, key, network,
+};
 use novacron_store::{Key, Snapshot, object};
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -74,8 +76,13 @@ fn related_to_vm(state: &Snapshot, key: &str) -> Vec<Key> {
         related.extend(super::storage::replicated_volumes(state, key));
     }
 
-    // The capacity that the VM has freed may suffice for a pending VM or for a failover.
+    // The node's planner takes a failover to the next node if the guest cannot start.
     let placement = object::section::<Placement>(state, key, vm::PLACEMENT).ok().flatten();
+    if let Some(Placement { node: Some(node), failover: Some(_), .. }) = &placement {
+        related.push(Key::from(key::object::<Node>(None, node.as_str())));
+    }
+
+    // The capacity that the VM has freed may suffice for a pending VM or for a failover.
     if !exists || placement.is_some_and(|placement| placement.released) {
         related.extend(state.indexed(index::PENDING, OPEN, "").into_iter().take(WAKE_LIMIT));
         related.extend(state.indexed(index::LOST, OPEN, ""));

@@ -42,6 +42,7 @@ pub mod cloud_init;
 pub mod container;
 pub mod cpu;
 pub mod device;
+pub mod failover;
 mod fields;
 pub mod firmware_state;
 pub mod generation_id;
@@ -66,6 +67,7 @@ pub use cloud_init::CloudInit;
 pub use container::{ContainerMount, ContainerSpec};
 pub use cpu::{Cpu, CpuModel, KvmCpu};
 pub use device::{Disk, Nic, PortForward, Protocol};
+pub use failover::FailoverAttempts;
 pub use guest_agent_setup::{GuestAgentInstallation, GuestAgentInstallationState};
 pub use hardware::{Cdrom, DiskBus, Firmware, Hardware, NicModel, Pending, Preset};
 pub use layout::Layout;
@@ -700,6 +702,9 @@ pub struct Placement {
     /// The host devices that are reserved for this VM.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub devices: Vec<AssignedDevice>,
+    /// Set if the VM came to this node by a failover. Absent before cluster version 7.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failover: Option<FailoverAttempts>,
 }
 
 impl Placement {

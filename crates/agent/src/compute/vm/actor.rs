@@ -315,6 +315,7 @@ impl Actor {
 
         let view = View { runtime: context.runtime, now: context.node.now(), ..*view };
         (self.runtime, self.local_state) = outcome::after(&view, effect, error);
+        self.runtime.awaits_lock &= context.node.has_version(version::NODE_CONDITIONS);
         if let Ok(EffectOutput::Saved(saved)) = &result {
             suspend::record_saved(&mut self.runtime, &view, saved.clone());
         }

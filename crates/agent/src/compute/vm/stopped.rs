@@ -287,6 +287,7 @@ fn announce_start(view: &View<'_>, mut runtime: Runtime) -> Decision {
     enter(&mut runtime, VmState::Starting, None, view.now);
     runtime.epoch = view.vm.status.placement.as_ref().map_or(0, |placement| placement.epoch);
     runtime.failure = None;
+    runtime.awaits_lock = false;
     runtime.done.restart = view.vm.status.orders.restart;
 
     if let Some(saved) = view.vm.status.loadable_state(view.runtime) {
@@ -326,11 +327,10 @@ pub fn start_failed(view: &View<'_>, error: &Error) -> Runtime {
     runtime.observed_generation = generation;
 
     // Locked disks are tried again under any restart policy, or a failover would end here.
+    runtime.awaits_lock = awaits_lock(view, error);
     runtime.retry_at =
         match policy::after_exit(view.vm.spec.restart, ExitCause::Crash, runtime.restarts) {
-            _ if awaits_lock(view, error) => {
-                Some(view.now.plus(policy::lock_retry(runtime.restarts)))
-            }
+            _ if runtime.awaits_lock => Some(view.now.plus(policy::lock_retry(runtime.restarts))),
             Consequence::Retry(delay) => Some(view.now.plus(delay)),
             _ => None,
         };

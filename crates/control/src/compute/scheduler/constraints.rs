@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use novacron_model::compute::driver::Driver;
-use novacron_model::compute::vm::VmNodeSelector;
+use novacron_model::compute::vm::{FailoverAttempts, VmNodeSelector};
 use novacron_model::network::NetworkKind;
 use novacron_model::storage::catalogue::ImageName;
 use novacron_model::storage::pool;
@@ -49,6 +49,8 @@ pub(crate) struct PlacementConstraints {
     pub needs: Needs,
     /// The VM is down, and leaves a node that cannot run it.
     pub(super) is_failover: bool,
+    /// Is stored with the new placement.
+    pub attempts: Option<FailoverAttempts>,
     /// Machine features that some nodes lack, named as in node reports.
     pub(super) features: Vec<&'static str>,
     pub(super) machine_type: Option<String>,

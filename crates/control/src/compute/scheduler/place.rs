@@ -61,7 +61,9 @@ pub(crate) fn place(
 
     // Operations that still carry the epoch of the earlier placement are rejected.
     let epoch = old_placement.epoch + 1;
-    let mut placement = Placement { node: Some(name.clone()), epoch, ..Placement::default() };
+    let failover = constraints.attempts.clone();
+    let mut placement =
+        Placement { node: Some(name.clone()), epoch, failover, ..Placement::default() };
     allocation.clone().write_to(&mut placement);
     let groups = constraints.groups.iter().map(|members| &members.group);
     let rows = group::rows(groups.clone(), node);

@@ -56,6 +56,10 @@ pub struct Runtime {
     /// Time of the next retry, while `state` is `failed` and the restart policy retries.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry_at: Option<Time>,
+    /// The last start may have failed only because an earlier guest still had its disks locked.
+    /// Absent before cluster version 7.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_lock: bool,
     /// The guest is stopped only because its node has stopped all guests, or because others start
     /// before it.
     #[serde(default)]

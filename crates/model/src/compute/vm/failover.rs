@@ -1,0 +1,16 @@
+//! The records of a VM that leaves a node which cannot run it.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::name::Name;
+
+/// The nodes that a failover has tried.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct FailoverAttempts {
+    /// The VM's generation at the failover. A later one starts no further attempt.
+    pub generation: u64,
+    /// The earlier nodes on which the guest has failed to start.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failed_nodes: Vec<Name>,
+}
