@@ -17,7 +17,7 @@ use novacron_store::{Change, Key, Record, Selection, Snapshot, Watch, object, ve
 use tokio::time::sleep;
 
 use crate::actors::ActorSlot;
-use crate::cluster::rejoin;
+use crate::cluster::{eviction, rejoin};
 use crate::compute::{import, stale_guests, vm};
 use crate::log_span::spawn_for_object;
 use crate::node::{Node, project_of};
@@ -174,6 +174,10 @@ fn wake_if_needed(node: &Arc<Node>, object_key: &Key, records: &[&Record]) {
         AgentWork::VmActor => object::assemble::<Vm>(records).map(|vm| {
             if vm.as_ref().is_some_and(|vm| vm.status.replication.is_some()) {
                 crate::site::wake(node, object_key);
+            }
+
+            if let Some(vm) = &vm {
+                eviction::start_if_needed(node, object_key, vm);
             }
 
             if vm.is_some_and(|vm| !vm::is_idle(&vm)) {

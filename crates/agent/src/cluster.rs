@@ -2,6 +2,7 @@
 
 pub(crate) mod baseline;
 pub(crate) mod conditions;
+pub(crate) mod eviction;
 pub(crate) mod frozen_guests;
 pub(crate) mod host_command;
 pub(crate) mod host_report;

@@ -19,13 +19,6 @@ pub fn containing(path: &Path) -> Option<PoolMount> {
     Some(mount)
 }
 
-/// Whether it is known what becomes of the locks and the pending writes of a frozen process. The
-/// local file systems are those that an NFS server may export to the other nodes.
-pub fn has_known_locks(mount: &PoolMount) -> bool {
-    let known = ["nfs", "nfs4", "ext4", "xfs", "btrfs", "zfs", "tmpfs", "overlay"];
-    known.contains(&mount.filesystem.as_str()) && mount.ha_problem.is_none()
-}
-
 /// In `mountinfo` (proc(5)) the fifth field is the mount point; after `-` come the type, the source
 /// and the file system's options. A later line hides an earlier one with the same mount point.
 fn find(mountinfo: &str, path: &Path) -> Option<PoolMount> {

@@ -93,6 +93,9 @@ pub trait Sharing: Send + Sync {
     /// Stores who has the volume open, so that they can be evicted after they have gone silent.
     /// Fails if nobody is known to have it open.
     async fn record_clients(&self, name: &str) -> Result<()>;
+
+    /// Writes to the pool outside of any volume.
+    async fn test_write(&self) -> Result<()>;
 }
 
 /// The volumes of one LVM or RBD pool. Every `ensure` and `delete` is idempotent.
@@ -286,6 +289,12 @@ impl BlockPool {
     pub async fn check_claim(&self, uid: Uuid, claim: &Claim) -> Result<()> {
         let Some(sharing) = self.backend.sharing() else { return Ok(()) };
         check_epoch(read_claim(sharing, &self.name(uid)).await?, claim)
+    }
+
+    /// See [`Sharing::test_write`].
+    pub async fn test_write(&self) -> Result<()> {
+        let sharing = self.backend.sharing();
+        sharing.ok_or_else(|| Error::unsupported("the pool is not shared"))?.test_write().await
     }
 
     /// See [`Sharing::evict_clients`].

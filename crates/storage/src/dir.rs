@@ -23,6 +23,7 @@ pub(crate) mod migration_owner;
 pub(crate) mod records;
 
 use std::fs::{self, File, OpenOptions};
+use std::io::Write;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
@@ -382,6 +383,23 @@ impl DirPool {
         let path = self.inner.path.clone();
         let claim = *claim;
         blocking(move || claims::claim(&path, volume, &claim)).await
+    }
+
+    /// Writes, syncs and removes a small file.
+    pub async fn test_write(&self) -> Result<()> {
+        // An empty mount point would accept the file too.
+        self.usage().await?;
+
+        let work_dir = self.create_work_dir(Uuid::nil()).await?;
+        blocking(move || {
+            let path = work_dir.file();
+            let written = File::create(&path).and_then(|mut file| {
+                file.write_all(&[0xff; 4096])?;
+                file.sync_all()
+            });
+            written.map_err(io_error::at(&path, "write"))
+        })
+        .await
     }
 
     /// The directory of a pool that other nodes use too.

@@ -24,7 +24,7 @@ use novacron_store::version::{
     REPORTED_BRIDGES, THIN_POOL_GEOMETRY, UPLINKS, ZFS_REPORTS,
 };
 use novacron_store::{Key, Selection, Snapshot, Watch, object};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument;
 use uuid::Uuid;
@@ -38,6 +38,7 @@ use crate::storage::volume_usage;
 const FREE_SPACE_DIVISOR: u64 = 100;
 /// How long a pool may take to respond. A pool on a mount whose server is gone never does.
 const TIMEOUT: Duration = Duration::from_secs(10);
+const WRITE_TEST_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// Reading the node's addresses runs a program, and every node's changes wake this loop.
 const ADDRESSES_MAX_AGE: Duration = Duration::from_secs(5);
@@ -412,7 +413,23 @@ fn start_query(node: &Arc<Node>, pool: &Object<PoolKind>) -> UsageQuery {
     let name = pool.name().to_owned();
     let span = node.span().clone();
     let node = node.clone();
-    let query = async move { node.pool(&node.store.snapshot(), &name).await?.usage().await };
+    let write_test = pool.status.write_test;
+    let mut passed_write_test = pool.status.on(node.name()).and_then(|old| old.passed_write_test);
+
+    let query = async move {
+        let pool = node.pool(&node.store.snapshot(), &name).await?;
+        let usage = pool.usage().await?;
+
+        // A pool that takes no writes, such as a full one, is not lost. Nor is one that is slow to.
+        if passed_write_test != write_test {
+            match timeout(WRITE_TEST_TIMEOUT, pool.test_write()).await {
+                Ok(Ok(())) => passed_write_test = write_test,
+                Ok(Err(error)) => tracing::warn!(pool = name, %error, "cannot write to the pool"),
+                Err(_) => tracing::warn!(pool = name, "a write to the pool has timed out"),
+            }
+        }
+        Ok(PoolUsage { passed_write_test, ..usage })
+    };
     AbortOnDropHandle::new(spawn(query.instrument(span)))
 }
 
@@ -450,6 +467,7 @@ fn should_report(old: &PoolUsage, new: &PoolUsage) -> bool {
         || old.mount != new.mount
         || old.paths != new.paths
         || old.geometry != new.geometry
+        || old.passed_write_test != new.passed_write_test
 }
 
 async fn commit(node: &Node, key: &Key, txn: novacron_store::Txn) -> Result<()> {

@@ -142,6 +142,13 @@ impl LeaseStates {
         }
     }
 
+    /// Kills a guest, and does not wait for its process to exit.
+    pub async fn kill(&self, guest: &Handle, reason: &'static str) -> Result<()> {
+        let leasing = self.leasing.as_ref();
+        let leasing = leasing.ok_or_else(|| Error::unsupported("the node has no watchdog"))?;
+        leasing.watchdog.kill(guest.into(), reason).await
+    }
+
     pub fn guards(&self, guest: &Handle) -> bool {
         self.leasing.as_ref().is_some_and(|leasing| leasing.watchdog.guards(guest.into()))
     }

@@ -79,6 +79,11 @@ pub trait Pools: Send + Sync + 'static {
 pub trait Pool: Send + Sync + 'static {
     async fn usage(&self) -> Result<PoolUsage>;
 
+    /// Writes to a pool that other nodes use too, and waits until that is durable.
+    async fn test_write(&self) -> Result<()> {
+        Err(Error::unsupported("the pool has no write test"))
+    }
+
     /// The paths to a SAN. Returns at once, also while they are down.
     async fn paths(&self) -> Vec<SanPath> {
         Vec::new()

@@ -30,6 +30,9 @@ pub struct SetArgs {
     /// The hosts' links by which guests may leave; `default` is that of the default route
     #[arg(long, value_name = "LINK,...", value_delimiter = ',')]
     egress_links: Option<Vec<String>>,
+    /// Move HA guests off a node that has lost a link or their pool [new clusters: true]
+    #[arg(long, value_name = "true|false")]
+    evacuate_impaired_nodes: Option<bool>,
 }
 
 pub async fn show(session: &Session) -> Result<()> {
@@ -43,6 +46,7 @@ pub async fn set(session: &Session, args: &SetArgs) -> Result<()> {
         ha_timeout_seconds: args.ha_timeout,
         restrict_egress: args.restrict_egress,
         egress_links: args.egress_links.clone(),
+        evacuate_impaired_nodes: args.evacuate_impaired_nodes,
     };
     report(session, &session.client.call(ApiRequest::patch(PATH, &patch)).await?.value)
 }
@@ -61,6 +65,11 @@ fn report(session: &Session, response: &Value) -> Result<()> {
         "the overlay is not encrypted"
     };
     let ha = format!("the HA timeout is {} s", settings.ha_timeout_seconds.0);
+    let evacuation = if settings.evacuate_impaired_nodes {
+        "HA guests leave a node that has lost a link or their pool"
+    } else {
+        "HA guests stay on a node that has lost a link or their pool"
+    };
     let egress = if !settings.restrict_egress {
         "guests can reach whatever their host can".to_owned()
     } else if settings.egress_links.is_empty() {
@@ -69,5 +78,5 @@ fn report(session: &Session, response: &Value) -> Result<()> {
         format!("egress is restricted to the links {}", settings.egress_links.join(", "))
     };
 
-    session.report(&format!("{stopped_vms}\n{overlay}\n{ha}\n{egress}"), response)
+    session.report(&format!("{stopped_vms}\n{overlay}\n{ha}\n{evacuation}\n{egress}"), response)
 }

@@ -4,7 +4,7 @@ pub(crate) use novacron_model::cluster::settings::KEY;
 use novacron_model::cluster::settings::{ClusterSettings, ClusterSettingsPatch, HA_TIMEOUTS};
 use novacron_model::network::egress;
 use novacron_model::{Error, Node, Result, Seconds, Vm, key};
-use novacron_store::version::{CLUSTER_SETTINGS, FROZEN_GUESTS, GUEST_EGRESS};
+use novacron_store::version::{CLUSTER_SETTINGS, FROZEN_GUESTS, GUEST_EGRESS, NODE_CONDITIONS};
 use novacron_store::{Key, Put, Snapshot, Txn, object};
 
 use super::member::version;
@@ -29,6 +29,9 @@ pub fn update(
         ha_timeout_seconds: patch.ha_timeout_seconds.unwrap_or(current.ha_timeout_seconds),
         restrict_egress: patch.restrict_egress.unwrap_or(current.restrict_egress),
         egress_links: patch.egress_links.unwrap_or_else(|| current.egress_links.clone()),
+        evacuate_impaired_nodes: patch
+            .evacuate_impaired_nodes
+            .unwrap_or(current.evacuate_impaired_nodes),
     };
     if new == current {
         return Ok((Admitted::done(Txn::new()), new));
@@ -44,6 +47,9 @@ pub fn update(
     if new.restrict_egress != current.restrict_egress || new.egress_links != current.egress_links {
         egress::check_links(&new.egress_links)?;
         version::require(request.state, GUEST_EGRESS, "restricting the egress of guests")?;
+    }
+    if new.evacuate_impaired_nodes && !current.evacuate_impaired_nodes {
+        version::require(request.state, NODE_CONDITIONS, "evacuating impaired nodes")?;
     }
 
     let mut txn = Txn::new();
@@ -78,6 +84,12 @@ fn stored_form(state: &Snapshot, settings: &ClusterSettings) -> serde_json::Valu
     {
         fields.remove("restrict_egress");
         fields.remove("egress_links");
+    }
+
+    if !settings.evacuate_impaired_nodes
+        && let Some(fields) = stored.as_object_mut()
+    {
+        fields.remove("evacuate_impaired_nodes");
     }
     stored
 }

@@ -13,6 +13,8 @@
 //! that the health record and the VM's last runtime report are unchanged, so a race with a
 //! returning node is decided atomically.
 
+mod evacuation;
+mod lost_pool;
 mod next_node;
 pub(crate) mod responding_node;
 
@@ -22,6 +24,7 @@ use novacron_model::compute::vm::{FailoverAttempts, Ha, Run, Runtime, VmState};
 use novacron_model::{Error, Level, Name, Node, Object, Result, Seconds, Time, Vm, key};
 use novacron_store::{Snapshot, Txn, object, version};
 
+pub(crate) use self::lost_pool::end_evictions;
 use crate::admission::{ProjectRef, require_unchanged_record};
 use crate::cluster::fence::require_still_lost;
 use crate::cluster::health::TIMEOUTS_TO_RETURN;
@@ -186,12 +189,12 @@ fn just_returned(
     now: Time,
     cache: &NodeCache,
 ) -> Vec<(Name, String)> {
-    let Some(loss) = &lost.status.health else { return Vec::new() };
+    let Some(outage) = &lost.status.health else { return Vec::new() };
     let grace = Seconds(settings::read(state).ha_timeout_seconds.0 * TIMEOUTS_TO_RETURN);
     let has_just_returned = |health: &Health| {
         health.state == NodeState::Ready
             && health.losses > 0
-            && health.since > loss.since
+            && health.since > outage.since
             && (health.since..health.since.plus(grace)).contains(&now)
     };
 

@@ -17,7 +17,7 @@ use serde_json::Value;
 
 use crate::admission::{Admitted, DeleteOptions, Request, Resource};
 use crate::compute::scheduler::{self, NodeCache};
-use crate::compute::{import, migration};
+use crate::compute::{failover, import, migration};
 use crate::plan::Plan;
 use crate::storage::pending_image;
 
@@ -188,6 +188,11 @@ pub(crate) fn plan(
     }
     if let Some(txn) = crate::network::port::plan(state, &vm)? {
         return Ok(Plan::commit(txn));
+    }
+
+    let ended_evictions = failover::end_evictions(state, vm_key, &vm)?;
+    if !ended_evictions.is_empty() {
+        return Ok(Plan::commit(ended_evictions));
     }
 
     // Until a migration ends, none of the later steps may change the VM's spec or placement.

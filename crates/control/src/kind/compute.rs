@@ -2,6 +2,7 @@
 
 use novacron_model::compute::host_device::DeviceRequest;
 use novacron_model::compute::vm::Placement;
+use novacron_model::compute::vm::failover::EVICTIONS;
 use novacron_model::compute::vm::migration::{ARRIVAL, DEPARTURE, LEFT};
 use novacron_model::storage::catalogue::ImageName;
 use novacron_model::tenancy::quota::{Amounts, QuotaResource};
@@ -49,6 +50,7 @@ impl Controlled for Vm {
                 (DEPARTURE, Write::MigrationSource),
                 (ARRIVAL, Write::MigrationTarget),
                 (LEFT, Write::DeletePerNode),
+                (EVICTIONS, Write::DeletePerNode),
             ],
         }),
     };

@@ -216,6 +216,8 @@ fn add_shared_records(state: &Snapshot, view: &mut NodeView, pool: &str) {
     let pool_name = pool.rsplit('/').next().unwrap_or_default();
     view.add_record(state, &pool::SanLock::key(pool_name));
 
+    view.add_record(state, &key::section(pool, pool::WRITE_TEST));
+
     let section = key::section(pool, "founder");
     view.add_record(state, &section);
     let founder = state.get(&section).map(|record| serde_json::from_str(record.value.get()));

@@ -36,6 +36,10 @@ pub struct ClusterSettings {
     /// default route, and so does an empty list.
     #[serde(default)]
     pub egress_links: Vec<String>,
+    /// HA guests migrate off a node that has lost a link, and restart elsewhere if it has lost their
+    /// pool. It is on in a new cluster, and off in one that was created before cluster version 7.
+    #[serde(default)]
+    pub evacuate_impaired_nodes: bool,
 }
 
 impl ClusterSettings {
@@ -45,6 +49,7 @@ impl ClusterSettings {
         encrypt_overlay: false,
         ha_timeout_seconds: Seconds(15),
         restrict_egress: true,
+        evacuate_impaired_nodes: true,
         egress_links: Vec::new(),
     };
     /// The settings of a cluster that has stored none.
@@ -53,6 +58,7 @@ impl ClusterSettings {
         encrypt_overlay: false,
         ha_timeout_seconds: UNSTATED_LENGTH,
         restrict_egress: false,
+        evacuate_impaired_nodes: false,
         egress_links: Vec::new(),
     };
 }
@@ -81,4 +87,7 @@ pub struct ClusterSettingsPatch {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(max_items = 32)]
     pub egress_links: Option<Vec<String>>,
+    /// Whether HA guests leave a node that has lost a link or their pool.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub evacuate_impaired_nodes: Option<bool>,
 }

@@ -67,7 +67,7 @@ pub use cloud_init::CloudInit;
 pub use container::{ContainerMount, ContainerSpec};
 pub use cpu::{Cpu, CpuModel, KvmCpu};
 pub use device::{Disk, Nic, PortForward, Protocol};
-pub use failover::FailoverAttempts;
+pub use failover::{Eviction, FailoverAttempts};
 pub use guest_agent_setup::{GuestAgentInstallation, GuestAgentInstallationState};
 pub use hardware::{Cdrom, DiskBus, Firmware, Hardware, NicModel, Pending, Preset};
 pub use layout::Layout;
@@ -592,6 +592,10 @@ pub struct VmStatus {
     /// Nodes that still have to clean up after a migration of this VM.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub left: Vec<MigrationCleanup>,
+    /// Nodes that have lost the VM's pool, and have yet to kill its guest. Writer: the failover
+    /// controller; the node's agent removes its entry.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub evictions: Vec<Eviction>,
     /// What it holds on the node of its replicated volumes' other copies. Writer: its planner.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failover_reservation: Option<crate::storage::replication::FailoverReservation>,

@@ -28,6 +28,8 @@ pub use tier::{PoolCost, PoolTier};
 
 /// Prefix of the per-node status sections: `nodes/NODE`.
 pub const NODES: &str = "nodes";
+/// The section with [`PoolStatus::write_test`].
+pub const WRITE_TEST: &str = "write_test";
 
 /// The built-in pool.
 pub const DEFAULT: &str = "default";
@@ -191,6 +193,10 @@ pub struct PoolStatus {
     /// For a shared pool: the node that initializes it. Writer: that node's agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub founder: Option<PoolInitializer>,
+    /// Asks each node to write to the pool, because one has lost it. It is the store's revision at
+    /// the request. Writer: the failover controller.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub write_test: Option<u64>,
 }
 
 /// The node that writes the marker file into a shared pool's directory, or the volume group to its
@@ -297,6 +303,10 @@ pub struct PoolUsage {
     /// cluster version 6.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub geometry: Option<ThinPoolGeometry>,
+    /// The last `write_test` of the pool after which the node has written to it. Absent in the total
+    /// over all nodes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub passed_write_test: Option<u64>,
 }
 
 /// The mounted file system that holds a pool's directory.
@@ -310,6 +320,15 @@ pub struct PoolMount {
     /// The `recordsize` of a ZFS dataset. Absent for other file systems, and before cluster version 6.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub record_size_bytes: Option<Bytes>,
+}
+
+impl PoolMount {
+    /// Whether it is known what becomes of the locks and the pending writes of a frozen process. The
+    /// local file systems are those that an NFS server may export to the other nodes.
+    pub fn has_known_locks(&self) -> bool {
+        let known = ["nfs", "nfs4", "ext4", "xfs", "btrfs", "zfs", "tmpfs", "overlay"];
+        known.contains(&self.filesystem.as_str()) && self.ha_problem.is_none()
+    }
 }
 
 impl PoolUsage {

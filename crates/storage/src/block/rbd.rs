@@ -34,6 +34,8 @@ const BLOCKLIST_SECONDS: &str = "2592000";
 /// The metadata key with an image's name and the addresses of its clients. The name tells the
 /// image's own record from one that it has inherited as a clone.
 const CLIENTS: &str = "novacron.clients";
+/// The empty RADOS object that nodes write to show that they can.
+const WRITE_TEST_OBJECT: &str = "novacron.write_test";
 /// The exit code of `rbd` for a missing image, `ENOENT`.
 const NOT_FOUND: Option<i32> = Some(2);
 
@@ -241,6 +243,11 @@ impl Backend for Rbd {
 
 #[async_trait]
 impl Sharing for Rbd {
+    async fn test_write(&self) -> Result<()> {
+        let put = ["put", WRITE_TEST_OBJECT, "/dev/null", "--pool", &self.pool];
+        self.run("rados", &put, TIMEOUT).await?.text().map(drop)
+    }
+
     async fn read_metadata(&self, name: &str, key: &str) -> Result<Option<String>> {
         let args = ["image-meta", "list", &self.spec(name), "--format", "json"];
         let mut all: BTreeMap<String, String> = self.run("rbd", &args, TIMEOUT).await?.json()?;

@@ -313,6 +313,10 @@ impl SimPool {
 
 #[async_trait]
 impl Pool for SimPool {
+    async fn test_write(&self) -> Result<()> {
+        self.usage().await.map(drop)
+    }
+
     async fn usage(&self) -> Result<PoolUsage> {
         if let Some(node) = &self.node {
             node.check_mounted()?;

@@ -496,9 +496,15 @@ impl Actor {
             }
         }
 
-        // A fence or a cluster recovery blocks a start in the same way, so it is listed under the
-        // VM's name. It goes first, because the first entry decides whether the VM waits or fails.
-        if !has_guest && let Some(reason) = rejoin::start_blocker(self.node.name(), state) {
+        // A fence, a cluster recovery or an eviction blocks a start in the same way, so it is listed
+        // under the VM's name. It goes first, because the first entry decides whether the VM waits
+        // or fails.
+        let eviction = vm.status.evictions.first().map(|eviction| {
+            format!("waiting for node \"{}\" to stop the VM's earlier guest", eviction.node)
+        });
+        if !has_guest
+            && let Some(reason) = rejoin::start_blocker(self.node.name(), state).or(eviction)
+        {
             let disk = Name::new(vm.name())?;
             unready.insert(0, Unready { disk, state: Disks::Waiting(reason) });
         }

@@ -51,6 +51,10 @@ impl Pool for Block {
         Ok(PoolUsage { path, total: usage.total, free: usage.free, ..PoolUsage::default() })
     }
 
+    async fn test_write(&self) -> Result<()> {
+        self.pool.test_write().await
+    }
+
     fn volumes(&self) -> &dyn VolumeStore {
         self
     }

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use futures::StreamExt;
 use novacron_base::task::spawn_blocking;
-use novacron_host::mounts::has_known_locks;
 use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::encryption::VolumeKey;
 use novacron_model::storage::image::{ImageContent, Uploaded};
@@ -174,15 +173,11 @@ impl Pool for Dir {
         let mount = spawn_blocking(move || novacron_host::mounts::containing(&directory));
         let mount = mount.await.ok().flatten();
 
-        Ok(PoolUsage {
-            path,
-            total: usage.total,
-            free: usage.free,
-            error: None,
-            mount,
-            paths: Vec::new(),
-            geometry: None,
-        })
+        Ok(PoolUsage { path, total: usage.total, free: usage.free, mount, ..PoolUsage::default() })
+    }
+
+    async fn test_write(&self) -> Result<()> {
+        self.pool.test_write().await
     }
 
     fn volumes(&self) -> &dyn VolumeStore {
@@ -243,7 +238,7 @@ impl VolumeStore for Dir {
         }
 
         let mount = spawn_blocking(move || novacron_host::mounts::containing(&path));
-        Ok(mount.await.ok().flatten().is_some_and(|mount| has_known_locks(&mount)))
+        Ok(mount.await.ok().flatten().is_some_and(|mount| mount.has_known_locks()))
     }
 
     async fn volume_used(&self, uid: Uuid) -> Result<Bytes> {

@@ -6,7 +6,7 @@
 //! | `node#host_command_result`, `member#data_address`, `#wireguard`, `uplink#nodes/NODE` | itself |
 //! | `pool#nodes/NODE`, `#founder`, `network#nodes/NODE`, `image#copies/NODE` | itself |
 //! | its own part of `san-lock/POOL` | itself |
-//! | deleting `vm#left/NODE` | itself |
+//! | deleting `vm#left/NODE` and `#evictions/NODE` | itself |
 //! | `vm#runtime`, `volume#data`, `image#content`, `snapshot#data`, `#cleaned` | objects on it |
 //! | `volume#replica_set`; `volume#replica_reports/NODE` | volumes on it; its own copies |
 //! | `vm#firmware`, `snapshot#firmware`, `volume#keys`, `#encryption` | objects on it |

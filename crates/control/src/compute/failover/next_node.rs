@@ -4,12 +4,13 @@
 //! move requires that last report to be unchanged, so no attempt on the old node can still write.
 
 use novacron_model::cluster::condition::{ConditionId, ConditionType, NodeCondition};
-use novacron_model::compute::vm::{FailoverAttempts, Ha, Run, VmState};
-use novacron_model::{Name, Object, Result, Vm};
+use novacron_model::compute::vm::{FailoverAttempts, Ha, Run, Runtime, VmState};
+use novacron_model::{Error, Name, Object, Result, Vm};
 use novacron_store::Txn;
 
 use super::responding_node::{Step, Subject};
 use super::{Failover, fail_over, stays_stopped};
+use crate::cluster::{ha_suspension, settings};
 use crate::compute::scheduler::NodeCache;
 use crate::compute::vm::is_live;
 use crate::conflict::{self, Operation};
@@ -19,7 +20,7 @@ const FAILED_NODES_MAX: usize = 4;
 
 /// Whether the VM's node is known to have no process of it.
 pub(super) fn has_no_guest(vm: &Object<Vm>) -> bool {
-    let has_exited = !is_live(vm) && !vm.status.runtime.as_ref().is_some_and(|it| it.has_guest());
+    let has_exited = !is_live(vm) && !vm.status.runtime.as_ref().is_some_and(Runtime::has_guest);
     has_exited || is_untried_failover(vm)
 }
 
@@ -63,7 +64,7 @@ pub(super) fn step(subject: Subject<'_>, cache: &mut NodeCache) -> Result<Step> 
 
     match attempts(vm) {
         Some(attempts)
-            if has_failed_to_start(vm) && attempts.failed_nodes.len() < FAILED_NODES_MAX =>
+            if has_failed_to_start(vm) && attempts.failed_nodes.len() + 1 < FAILED_NODES_MAX =>
         {
             try_another_node(subject, attempts, cache)
         }
@@ -74,7 +75,9 @@ pub(super) fn step(subject: Subject<'_>, cache: &mut NodeCache) -> Result<Step> 
 fn leave_impaired_node(subject: Subject<'_>, fault: &NodeCondition, cache: &mut NodeCache) -> Step {
     let Subject { state, vm, .. } = subject;
     let cause = subject.describe(fault);
-    let may_leave = attempts(vm).is_some() || vm.spec.ha == Ha::Restart;
+    let is_allowed =
+        fault.kind != ConditionType::Pool || settings::read(state).evacuate_impaired_nodes;
+    let may_leave = attempts(vm).is_some() || (vm.spec.ha == Ha::Restart && is_allowed);
     if !may_leave || !fault.is_stable {
         return Step::Retry(Some(cause));
     }
@@ -117,6 +120,9 @@ fn try_another_node(
 
 fn move_on(subject: Subject<'_>, failover: Failover, cache: &mut NodeCache) -> Result<Txn> {
     let Subject { state, vm, now, .. } = subject;
+    if ha_suspension::is_suspended(state) {
+        return Err(Error::conflict("the VM stays while HA is suspended"));
+    }
 
     // The node may be working on the disks of a VM that it has had for longer.
     let no_conflict = if is_untried_failover(vm) {

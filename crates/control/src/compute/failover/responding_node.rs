@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 
 use novacron_model::cluster::condition::{ConditionId, ConditionType, NodeCondition};
 use novacron_model::cluster::node::NodeState;
-use novacron_model::compute::vm::{Placement, Run};
-use novacron_model::{Name, Node, Object, Result, Seconds, Time, Vm, Volume, key};
+use novacron_model::compute::vm::{Ha, Placement, Run};
+use novacron_model::{Name, Node, Object, Pool, Result, Seconds, Time, Vm, Volume, key};
 use novacron_store::{Snapshot, Txn, object};
 
-use super::{RETRY, next_node, update_reasons, vms_on};
+use super::{RETRY, evacuation, lost_pool, next_node, update_reasons, vms_on};
 use crate::admission::ProjectRef;
 use crate::cluster::hosting::Needs;
 use crate::compute::scheduler::{self, NodeCache};
@@ -127,10 +127,32 @@ fn step(
         return next_node::step(subject, cache);
     }
 
-    // A running guest no longer needs its driver to start one.
+    // A running guest no longer needs its driver. A lost pool sorts before the links, because a
+    // guest could not migrate without its disks.
     let mut faults = needs.faults(node).filter(|fault| fault.kind != ConditionType::Driver);
     let Some(fault) = faults.next() else { return Ok(Step::Done) };
-    Ok(Step::Retry(Some(subject.describe(fault))))
+    let cause = subject.describe(fault);
+    if !should_run || vm.spec.ha != Ha::Restart {
+        return Ok(Step::Retry(Some(cause)));
+    }
+
+    Ok(match evacuate(subject, fault, cache) {
+        Ok(txn) => Step::Commit(txn),
+        Err(obstacle) => Step::Retry(Some(format!("{cause}; {}", obstacle.message))),
+    })
+}
+
+/// Takes the next step in moving an HA guest off its node, or fails with what it waits for.
+fn evacuate(subject: Subject<'_>, fault: &NodeCondition, cache: &mut NodeCache) -> Result<Txn> {
+    if fault.kind == ConditionType::Pool {
+        let name = fault.name.as_deref().unwrap_or_default();
+        let pool = object::expect::<Pool>(subject.state, None, name)?;
+        // A guest on a replicated pool continues with the copy on the other node.
+        if pool.spec.shared {
+            return lost_pool::restart(subject, fault, &pool, cache);
+        }
+    }
+    evacuation::migrate(subject, fault)
 }
 
 impl Subject<'_> {

@@ -5,6 +5,16 @@ use utoipa::ToSchema;
 
 use crate::name::Name;
 
+/// The VM's list of [`Eviction`]s, with a section for each node.
+pub const EVICTIONS: &str = "evictions";
+
+/// A node that has yet to kill the VM's earlier guest. The VM does not start until it has.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Eviction {
+    /// The node's name.
+    pub node: Name,
+}
+
 /// The nodes that a failover has tried.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FailoverAttempts {
