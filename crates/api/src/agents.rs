@@ -1,5 +1,6 @@
 //! The API's interface to the node that runs a VM or holds an image.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 
 use async_trait::async_trait;
@@ -173,4 +174,10 @@ pub trait Agents: Send + Sync + 'static {
 
     /// Incremented whenever any progress changes.
     fn live_changes(&self) -> watch::Receiver<u64>;
+
+    /// The UIDs of the VMs whose guests are frozen on this node. Without a lease, it cannot store
+    /// that.
+    fn frozen_guests(&self) -> BTreeSet<Uuid> {
+        BTreeSet::new()
+    }
 }

@@ -1,6 +1,6 @@
 //! Implements the API's `Agents` for this process: each call goes to the responsible agent.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::sync::Arc;
 use std::time::Duration;
@@ -308,6 +308,10 @@ impl Agents for LocalAgents {
     async fn node_readings(&self, nodes: &[Object<Node>]) -> Vec<Reading> {
         let reading = |node: &Object<Node>| Some(self.agents.get(&node.meta.name)?.node_reading());
         nodes.iter().map(|node| reading(node).unwrap_or_default()).collect()
+    }
+
+    fn frozen_guests(&self) -> BTreeSet<Uuid> {
+        self.agents.values().flat_map(AgentHandle::frozen_guests).collect()
     }
 
     fn live(&self, target: Uuid) -> Option<Live> {

@@ -16,10 +16,11 @@ use novacron_base::task::spawn;
 use novacron_driver::Handle;
 use novacron_host::watchdog::{FencingWatchdog, GuestProcess};
 use novacron_model::cluster::ha::{FROZEN, THAWED};
-use novacron_model::compute::vm::Run;
+use novacron_model::compute::vm::failover::FREEZE;
+use novacron_model::compute::vm::{Freeze, Run};
 use novacron_model::storage::replication::SET;
 use novacron_model::{Error, Kind, Level, Name, Object, Result, Vm, Volume, key};
-use novacron_store::{Key, Snapshot, Txn, object};
+use novacron_store::{Key, Snapshot, Txn, object, version};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
@@ -30,7 +31,7 @@ use super::lease::LeaseState;
 use super::{rejoin, stop_guests};
 use crate::compute::vm::{is_part_of_migration, machine};
 use crate::node::{Node, object_key_of};
-use crate::{log_span, report};
+use crate::{AgentHandle, log_span, report};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long after a change of the lease a watchdog may still be freezing guests.
@@ -48,6 +49,13 @@ pub(crate) struct FrozenGuests {
     seen: Mutex<BTreeSet<Uuid>>,
     /// Those that have a task, which ends once they are no longer frozen.
     resolving: Mutex<BTreeSet<GuestProcess>>,
+}
+
+impl AgentHandle {
+    /// The UIDs of the VMs whose guests are frozen on this node.
+    pub fn frozen_guests(&self) -> BTreeSet<Uuid> {
+        self.node.frozen_guests.seen.lock().clone()
+    }
 }
 
 impl FrozenGuests {
@@ -237,13 +245,15 @@ impl FrozenGuest {
         // While this node is fenced, or a member has not returned after a cluster recovery, the VM
         // may run on another node without this state showing it.
         if let Some(reason) = rejoin::start_blocker(node.name(), &state) {
-            return self.stay_frozen(&state, &vm, &reason).await;
+            return self.stay_frozen(&state, &vm_key, &vm, &reason).await;
         }
         // An NFS server releases QEMU's disk locks if the node is out of contact for too long. The
         // guest's next I/O would then fail.
         match self.has_lost_locks().await {
             None => {
-                return self.stay_frozen(&state, &vm, "its file server is not responding").await;
+                return self
+                    .stay_frozen(&state, &vm_key, &vm, "its file server is not responding")
+                    .await;
             }
             Some(true) => return self.kill("the file server has released its locks").await,
             Some(false) => {}
@@ -263,11 +273,24 @@ impl FrozenGuest {
     async fn stay_frozen(
         &mut self,
         state: &Snapshot,
+        vm_key: &Key,
         vm: &Object<Vm>,
         reason: &str,
     ) -> Result<bool> {
         if self.is_forced_stop_due(state, vm) {
             return self.kill("it was stopped by force while frozen").await;
+        }
+
+        let epoch = vm.status.runtime.as_ref().map_or(0, |runtime| runtime.epoch);
+        let freeze = Freeze { pid: self.process.pid, epoch, reason: reason.to_owned() };
+        let stored: Option<Freeze> = object::section(state, vm_key.as_str(), FREEZE)?;
+        if stored.as_ref() != Some(&freeze) && self.node.has_version(version::NODE_CONDITIONS) {
+            let placement = report::unchanged(state, &key::section(vm_key.as_str(), "placement"));
+            let txn = report::section(state, vm_key, FREEZE, &freeze)?.require(placement);
+            // This report must not keep the event below from being stored.
+            if let Err(error) = self.node.commit(txn).await {
+                report::warn(vm_key, &error);
+            }
         }
 
         let now = Instant::now();
@@ -313,7 +336,7 @@ impl FrozenGuest {
         }))
     }
 
-    /// Builds the transaction that permits a thaw. It writes only an event, and commits only if the
+    /// Builds the transaction that permits a thaw. It ends the freeze with an event, and commits only if the
     /// node has not been fenced and these are still as in `state`: the VM's placement and
     /// migration, and the replica set (`SET`) and primary location of each replicated volume.
     fn thaw_txn(
@@ -341,6 +364,10 @@ impl FrozenGuest {
         let mut txn =
             Txn::new().allow_when_store_full().require(rejoin::unfenced(self.node.name(), state));
         txn.preconditions.extend(records.iter().map(|record| report::unchanged(state, record)));
+
+        if vm.status.freeze.is_some() && placed_on == Some(&self.node.config.node) {
+            txn = txn.delete(key::section(vm_key.as_str(), FREEZE));
+        }
 
         let node = self.node.name();
         let was_frozen_before_daemon_start = self.is_inherited;

@@ -34,7 +34,8 @@ async fn list(call: RequestContext) -> ApiResult<HealthProblemList> {
 
     // The scan reads every object, which would block the runtime.
     let now = entropy::now();
-    let scan = spawn_blocking(move || problems::list(&access.state, &access, now));
+    let frozen = call.api.agents.frozen_guests();
+    let scan = spawn_blocking(move || problems::list(&access.state, &access, &frozen, now));
     let mut items = scan.await.map_err(|error| Error::internal(error.to_string()))?;
 
     // Without a quorum no failure is recorded, so the stored state looks healthy.

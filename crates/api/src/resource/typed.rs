@@ -283,6 +283,11 @@ pub(super) fn render<K: Resource>(
     mut object: Object<K>,
 ) -> ApiResult<RenderedObject> {
     K::complete(state, &mut object);
+    if let Some(vm) = (&mut object as &mut dyn Any).downcast_mut::<Object<novacron_model::Vm>>()
+        && api.agents.frozen_guests().contains(&vm.meta.uid)
+    {
+        novacron_control::compute::vm::observed::mark_frozen(vm);
+    }
     if let Some(task) = (&mut object as &mut dyn Any).downcast_mut::<Object<Task>>()
         && task.status.outcome.is_none()
     {

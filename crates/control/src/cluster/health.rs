@@ -45,7 +45,7 @@ pub(crate) const TIMEOUTS_TO_RETURN: u64 = 2;
 /// Status section of a node.
 pub(crate) const HEALTH: &str = "health";
 /// Status section in which a node's agent announces its absence.
-const ABSENCE: &str = "absence";
+pub(crate) const ABSENCE: &str = "absence";
 
 /// One leader's in-memory lease state for all nodes. Times use its monotonic clock.
 #[derive(Debug)]

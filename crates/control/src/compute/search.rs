@@ -58,6 +58,7 @@ fn match_vm(vm: &Object<Vm>, floating: &[String], words: &[String]) -> Option<(b
     let hit = SearchHit {
         vm: vm.reference(),
         state: vm.status.state,
+        observed_state: vm.status.observed_state,
         node: super::vm::node(vm).cloned(),
         field,
         value: if field == SearchField::Notes { excerpt(value) } else { value.to_owned() },

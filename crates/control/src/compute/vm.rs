@@ -45,6 +45,7 @@ pub(crate) mod machine_type;
 mod max_size;
 mod migrate;
 mod nic_identity;
+pub mod observed;
 pub(crate) mod overrides;
 pub(crate) mod ports;
 mod power;
@@ -120,6 +121,8 @@ impl Resource for Vm {
     }
 
     fn complete(state: &Snapshot, vm: &mut Object<Self>) {
+        observed::observe(state, vm);
+
         let nics = vm.spec.nics.iter().flatten().enumerate();
         let macs = nics.map(|(position, nic)| nic.mac_address(vm.meta.uid, position).to_string());
         vm.status.mac_addresses = macs.collect();

@@ -2,7 +2,7 @@
 
 use novacron_model::compute::host_device::DeviceRequest;
 use novacron_model::compute::vm::Placement;
-use novacron_model::compute::vm::failover::EVICTIONS;
+use novacron_model::compute::vm::failover::{EVICTIONS, FREEZE};
 use novacron_model::compute::vm::migration::{ARRIVAL, DEPARTURE, LEFT};
 use novacron_model::storage::catalogue::ImageName;
 use novacron_model::tenancy::quota::{Amounts, QuotaResource};
@@ -41,6 +41,7 @@ impl Controlled for Vm {
             assignment: Some(|key| Some(key::section(key, vm::PLACEMENT))),
             writes: &[
                 ("runtime", Write::Assigned),
+                (FREEZE, Write::Assigned),
                 (novacron_model::compute::vm::firmware_state::SECTION, Write::Assigned),
                 (novacron_model::compute::vm::firmware_state::CERTIFICATES, Write::Assigned),
                 (novacron_model::compute::vm::generation_id::ROLLED_BACK_AT, Write::Assigned),

@@ -17,11 +17,14 @@ mod symptom;
 mod tasks;
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use novacron_model::monitoring::problem::HealthProblem;
 use novacron_model::{self as model, KindId, Time};
 use novacron_store::Snapshot;
+use uuid::Uuid;
 
+use crate::compute::vm::observed;
 use crate::network::egress::ceph;
 use scan::ProblemScan;
 
@@ -37,8 +40,14 @@ pub trait ReadAccess {
     fn can_see_details(&self, kind: KindId) -> bool;
 }
 
-/// The current problems, the most severe first.
-pub fn list(state: &Snapshot, access: &dyn ReadAccess, now: Time) -> Vec<HealthProblem> {
+/// The current problems, the most severe first. `frozen` are the UIDs of the VMs whose guests are
+/// frozen on the caller's node.
+pub fn list(
+    state: &Snapshot,
+    access: &dyn ReadAccess,
+    frozen: &BTreeSet<Uuid>,
+    now: Time,
+) -> Vec<HealthProblem> {
     let mut scan = ProblemScan::new(state, access);
     if access.can_list(KindId::Member, None)
         && let Some(problem) = egress::cluster(state)
@@ -46,7 +55,7 @@ pub fn list(state: &Snapshot, access: &dyn ReadAccess, now: Time) -> Vec<HealthP
         scan.add(problem);
     }
     for kind in KindId::all() {
-        check_kind(&mut scan, kind, now);
+        check_kind(&mut scan, kind, frozen, now);
     }
     tasks::add_failed(&mut scan, now);
     alerts::add_firing(&mut scan);
@@ -56,12 +65,17 @@ pub fn list(state: &Snapshot, access: &dyn ReadAccess, now: Time) -> Vec<HealthP
     problems
 }
 
-fn check_kind(scan: &mut ProblemScan<'_>, kind: KindId, now: Time) {
+fn check_kind(scan: &mut ProblemScan<'_>, kind: KindId, frozen: &BTreeSet<Uuid>, now: Time) {
     let state = scan.state;
     match kind {
         KindId::Vm => {
             let checks_ceph = ceph::is_restricted(state);
             let symptoms = |vm: &mut model::Object<model::Vm>| {
+                observed::observe(state, vm);
+                if frozen.contains(&vm.meta.uid) {
+                    observed::mark_frozen(vm);
+                }
+
                 let exposure = checks_ceph.then(|| egress::vm(state, vm)).flatten();
                 compute::vm(vm, now).into_iter().chain(exposure)
             };

@@ -111,7 +111,12 @@ impl ReadAccess for TaskReader {
 #[test]
 fn a_failure_is_a_problem_until_its_own_vms_have_migrated() {
     let is_listed = |world: &World| {
-        let listed = problems::list(&world.snapshot(), &TaskReader, world.now);
+        let listed = problems::list(
+            &world.snapshot(),
+            &TaskReader,
+            &std::collections::BTreeSet::new(),
+            world.now,
+        );
         listed.iter().any(|problem| problem.message.contains("did not migrate"))
     };
     let mut world = world();

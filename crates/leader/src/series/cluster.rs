@@ -6,6 +6,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use novacron_base::task::spawn_blocking;
 use novacron_control::compute::capacity;
+use novacron_control::compute::vm::observed;
 use novacron_control::storage::replication;
 use novacron_model::cluster::node::NodeState;
 use novacron_model::monitoring::collect::{MetricSource, Scrape, float};
@@ -124,9 +125,10 @@ fn count_vms(state: &Snapshot) -> Scrape {
     let mut out = Scrape::default();
     let mut counts = BTreeMap::<(String, String), usize>::new();
     let mut pending = 0;
-    for vm in object::iter::<Vm>(state, None) {
+    for mut vm in object::iter::<Vm>(state, None) {
+        observed::observe(state, &mut vm);
         let project = vm.meta.project.as_ref().map(ToString::to_string).unwrap_or_default();
-        let state = format!("{:?}", vm.status.state).to_lowercase();
+        let state = vm.status.shown_state();
         pending += usize::from(state == "pending");
         *counts.entry((project, state)).or_default() += 1;
     }

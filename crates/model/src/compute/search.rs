@@ -21,6 +21,9 @@ pub struct SearchHit {
     pub vm: ObjectRef,
     /// The VM's current state.
     pub state: VmState,
+    /// Present if `state` is not known to hold now; see the VM's `observed_state`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub observed_state: Option<crate::compute::vm::ObservedState>,
     /// The VM's node; absent if it has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<Name>,

@@ -67,7 +67,7 @@ pub use cloud_init::CloudInit;
 pub use container::{ContainerMount, ContainerSpec};
 pub use cpu::{Cpu, CpuModel, KvmCpu};
 pub use device::{Disk, Nic, PortForward, Protocol};
-pub use failover::{Eviction, FailoverAttempts};
+pub use failover::{Eviction, FailoverAttempts, Freeze, ObservedState};
 pub use guest_agent_setup::{GuestAgentInstallation, GuestAgentInstallationState};
 pub use hardware::{Cdrom, DiskBus, Firmware, Hardware, NicModel, Pending, Preset};
 pub use layout::Layout;
@@ -155,6 +155,13 @@ impl Kind for Vm {
             }
             (None, _) => (VmState::Pending, placement_reason),
         };
+
+        let process = status.runtime.as_ref().map(|runtime| (runtime.pid, runtime.epoch));
+        status.freeze.take_if(|freeze| process != Some((Some(freeze.pid), freeze.epoch)));
+        if let Some(freeze) = &status.freeze {
+            status.observed_state = Some(ObservedState::Frozen);
+            status.reason = Some(freeze.reason.clone());
+        }
 
         status.suspended =
             status.runtime.as_ref().is_some_and(|runtime| status.loadable_state(runtime).is_some());
@@ -526,6 +533,10 @@ pub struct VmStatus {
     /// The overall state, derived from the other fields.
     #[serde(default)]
     pub state: VmState,
+    /// Derived when read: present if `state` is only the last one that the VM's node has reported,
+    /// and is not known to hold now. Clients should show it in place of `state`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub observed_state: Option<ObservedState>,
     /// Explains the state, if needed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
@@ -577,6 +588,9 @@ pub struct VmStatus {
     /// What the node observes of the guest. Writer: the agent of `placement.node`.
     #[serde(default)]
     pub runtime: Option<Runtime>,
+    /// Why its guest is not thawed. Writer: the agent of `placement.node`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub freeze: Option<Freeze>,
     /// The runs of the snapshot schedule. Writer: the controller of `spec.snapshots`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<ScheduleStatus>,
@@ -611,6 +625,11 @@ pub struct VmStatus {
 }
 
 impl VmStatus {
+    /// The state to show to people: `observed_state`, or else `state`.
+    pub fn shown_state(&self) -> String {
+        self.observed_state.map_or_else(|| self.state.to_string(), |observed| observed.to_string())
+    }
+
     /// Whether a running guest was live-migrated to the current placement, so that the runtime
     /// status from the previous node is still valid.
     pub fn is_switched_over(&self) -> bool {

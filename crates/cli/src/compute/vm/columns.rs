@@ -15,7 +15,7 @@ use crate::table::{Column, NONE, lines, size, text};
 
 pub const NOUN: ResourceKind<Vm> = ResourceKind::new(&[
     Column::NAME,
-    Column::new("State", |vm| text(&vm.status.state)),
+    Column::new("State", |vm| vm.status.shown_state()),
     Column::detail("Reason", |vm| text(&vm.status.reason)),
     Column::number("CPUs", |vm| text(&vm.spec.cpus)),
     Column::number("Memory", |vm| size(vm.spec.memory)),

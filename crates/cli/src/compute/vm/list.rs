@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use novacron_model::compute::vm::VmState;
+use novacron_model::compute::vm::{ObservedState, VmState};
 use novacron_model::{Object, Vm};
 
 use super::NOUN;
@@ -20,7 +20,7 @@ pub struct VmListArgs {
     nodes: Vec<String>,
     /// Show only the VMs in this state, such as running, stopped or failed; may be repeated
     #[arg(long = "state", value_name = "STATE", value_delimiter = ',', value_parser = parse_state)]
-    states: Vec<VmState>,
+    states: Vec<String>,
     #[command(flatten)]
     list: ProjectListArgs,
 }
@@ -29,12 +29,16 @@ impl VmListArgs {
     fn matches(&self, vm: &Object<Vm>) -> bool {
         let is_on_node = self.nodes.iter().any(|node| node_of(vm) == Some(node.as_str()));
         (self.nodes.is_empty() || is_on_node)
-            && (self.states.is_empty() || self.states.contains(&vm.status.state))
+            && (self.states.is_empty() || self.states.contains(&vm.status.shown_state()))
     }
 }
 
-fn parse_state(text: &str) -> serde_json::Result<VmState> {
-    serde_json::from_value(text.to_ascii_lowercase().into())
+fn parse_state(text: &str) -> serde_json::Result<String> {
+    let state = text.to_ascii_lowercase();
+    if state != ObservedState::Frozen.to_string() {
+        serde_json::from_value::<VmState>(state.as_str().into())?;
+    }
+    Ok(state)
 }
 
 /// Prints the VMs. A table shows the endpoints that answer here in place of `status.addresses`.

@@ -15,7 +15,9 @@ use crate::table::{Column, text};
 const HIT_COLUMNS: &[Column<SearchHit>] = &[
     Column::new("Project", |hit| text(&hit.vm.project)),
     Column::new("Name", |hit| text(&hit.vm.name)),
-    Column::new("State", |hit| text(&hit.state)),
+    Column::new("State", |hit| {
+        hit.observed_state.map_or_else(|| text(&hit.state), |observed| text(&observed))
+    }),
     Column::new("Node", |hit| text(&hit.node)),
     Column::new("Match", |hit| format!("{} {}", text(&hit.field), hit.value)),
 ];

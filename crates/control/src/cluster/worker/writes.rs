@@ -9,7 +9,7 @@
 //! | deleting `vm#left/NODE` and `#evictions/NODE` | itself |
 //! | `vm#runtime`, `volume#data`, `image#content`, `snapshot#data`, `#cleaned` | objects on it |
 //! | `volume#replica_set`; `volume#replica_reports/NODE` | volumes on it; its own copies |
-//! | `vm#firmware`, `snapshot#firmware`, `volume#keys`, `#encryption` | objects on it |
+//! | `vm#freeze`, `#firmware`, `snapshot#firmware`, `volume#keys`, `#encryption` | objects on it |
 //! | `vm#departure`, `#arrival`; the prepared switch transaction | VMs migrating from or to it |
 //! | `task#log` | tasks that wait for objects on it |
 //!

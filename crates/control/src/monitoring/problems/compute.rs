@@ -4,7 +4,7 @@ use novacron_model::autoscaling::group::ScalingGroupState;
 use novacron_model::compute::bulk_import::status::ImportState;
 use novacron_model::compute::hypervisor::HypervisorState;
 use novacron_model::compute::qemu_defect::{self, QemuDefect};
-use novacron_model::compute::vm::{Run, VmState};
+use novacron_model::compute::vm::{ObservedState, Run, VmState};
 use novacron_model::monitoring::problem::ProblemReason::{
     AtRisk, Blocked, Degraded, Failed, Unreachable,
 };
@@ -46,6 +46,19 @@ fn exposure(vm: &Object<Vm>) -> Option<Symptom> {
 
 fn state(vm: &Object<Vm>, now: Time) -> Option<Symptom> {
     let reason = vm.status.reason.as_deref();
+    if let Some(observed) = vm.status.observed_state {
+        let symptom = match observed {
+            ObservedState::Frozen => Symptom::critical(Blocked, "is frozen"),
+            ObservedState::Stopped => Symptom::critical(Failed, "is not running"),
+            // Until its node is lost, or has been silent for long, that node's problem covers it.
+            ObservedState::Unknown if vm.status.placement.as_ref()?.reason.is_none() => {
+                return None;
+            }
+            ObservedState::Unknown => Symptom::critical(Unreachable, "is in an unknown state"),
+        };
+        return Some(symptom.because(reason));
+    }
+
     let symptom = match vm.status.state {
         VmState::Failed => {
             Symptom::critical(Failed, "has failed").alerted_by(&VM_FAILED, &[("vm", vm.name())])
@@ -71,7 +84,7 @@ fn state(vm: &Object<Vm>, now: Time) -> Option<Symptom> {
 }
 
 fn running_vm(vm: &Object<Vm>) -> Option<Symptom> {
-    // A VM keeps its last state while its node or hypervisor is silent, and only gains a reason.
+    // A VM keeps its state while its hypervisor is silent or its node is impaired.
     if let Some(reason) = &vm.status.reason {
         return Some(Symptom::warning(Degraded, format!("needs attention: {reason}")));
     }
