@@ -46,6 +46,7 @@ pub const ALL: &[BuiltIn] = &[
     impairments::NODE_IMPAIRED,
     interruptions::RULE,
     guests::VM_FAILED,
+    guests::VM_DOWN,
     guests::FILESYSTEM_FILLING,
     checks::QUORUM_AT_RISK,
     bmc::checks::UNREACHABLE,
@@ -103,6 +104,7 @@ const OPTIONAL: &[(&str, FeatureTest)] = &[
     (guests::VM_FAILED.name, guests::is_supported),
     (guests::FILESYSTEM_FILLING.name, guests::is_supported),
     (impairments::NODE_IMPAIRED.name, impairments::is_supported),
+    (guests::VM_DOWN.name, impairments::is_supported),
     (interruptions::RULE.name, interruptions::is_supported),
     (host_health::NETWORK_DOWN.name, interruptions::is_supported),
 ];

@@ -3,17 +3,20 @@
 use novacron_model::cluster::node::NodeState;
 use novacron_model::monitoring::alert::Severity;
 use novacron_model::storage::pool::PoolUsage;
-use novacron_model::{Node, Object, Pool, Seconds, Time};
+use novacron_model::{Node, Object, Pool, Seconds, Time, Vm};
 use novacron_store::{Snapshot, object};
 
 use super::Finding;
 use super::built_in::{BuiltIn, Check};
+use crate::cluster::{ha_suspension, settings};
+use crate::compute::vm;
+use crate::index;
 
 const POOL_PERCENT_MAX: u128 = 85;
 
 pub(super) const NODE_DOWN: BuiltIn = BuiltIn {
     name: "node-down",
-    description: "A node that is not in maintenance has lost its lease.",
+    description: "A node has lost its lease. One in maintenance counts only if it still has guests.",
     severity: Severity::Critical,
     pending: Seconds(0),
     check: Check::State(lost_nodes),
@@ -43,10 +46,28 @@ pub(super) const CERTIFICATE_EXPIRY: BuiltIn = BuiltIn {
     check: Check::Source,
 };
 
-fn lost_nodes(state: &Snapshot, _now: Time) -> Vec<Finding> {
+/// Whether a node that is down is in maintenance, and takes no guest with it.
+pub(super) fn is_down_as_planned(state: &Snapshot, node: &Object<Node>) -> bool {
+    let has_guest_here = |vm: &Object<Vm>| {
+        vm::is_live(vm) && vm::node(vm).is_some_and(|name| name.as_str() == node.name())
+    };
+    node.status.maintenance.is_some()
+        && !object::indexed::<Vm>(state, index::NODE, node.name()).iter().any(has_guest_here)
+}
+
+fn lost_nodes(state: &Snapshot, now: Time) -> Vec<Finding> {
+    // No node is marked as lost while HA is suspended.
+    let timeout = settings::read(state).ha_timeout_seconds;
+    let would_be_lost = |node: &Object<Node>| {
+        let since = node.status.health.as_ref().map_or(now, |health| health.since);
+        node.status.state == NodeState::Suspect
+            && ha_suspension::is_suspended(state)
+            && !node.status.is_restarting()
+            && now >= since.plus(timeout)
+    };
     let is_down = |node: &&Object<Node>| {
-        matches!(node.status.state, NodeState::Lost | NodeState::Fenced)
-            && node.status.maintenance.is_none()
+        let is_lost = matches!(node.status.state, NodeState::Lost | NodeState::Fenced);
+        (is_lost || would_be_lost(node)) && !is_down_as_planned(state, node)
     };
     let finding = |node: &Object<Node>| {
         Finding::new(format!("node \"{}\" is down", node.name())).label("node", node.name())

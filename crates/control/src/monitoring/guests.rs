@@ -1,12 +1,13 @@
-//! The built-in rules for failed VMs and for the file systems of guests.
+//! The built-in rules for VMs that are down, and for the file systems of guests.
 
-use novacron_model::compute::vm::VmState;
+use novacron_model::compute::vm::{Placement, VmState};
 use novacron_model::monitoring::alert::Severity;
-use novacron_model::{Seconds, Time, Vm};
+use novacron_model::{Object, Seconds, Time, Vm};
 use novacron_store::{Snapshot, object, version};
 
 use super::Finding;
 use super::built_in::{BuiltIn, Check};
+use crate::compute::vm::observed;
 
 pub(super) const VM_FAILED: BuiltIn = BuiltIn {
     name: "vm-failed",
@@ -14,6 +15,14 @@ pub(super) const VM_FAILED: BuiltIn = BuiltIn {
     severity: Severity::Critical,
     pending: Seconds(60),
     check: Check::State(failed_vms),
+};
+
+pub(super) const VM_DOWN: BuiltIn = BuiltIn {
+    name: "vm-down",
+    description: "A VM should run, but does not, is not known to, or is cut off by its node.",
+    severity: Severity::Critical,
+    pending: Seconds(60),
+    check: Check::State(down_vms),
 };
 
 pub(super) const FILESYSTEM_FILLING: BuiltIn = BuiltIn {
@@ -45,4 +54,40 @@ fn failed_vms(state: &Snapshot, _now: Time) -> Vec<Finding> {
         findings.push(finding.label("vm", vm.name()).in_project(project.as_str()));
     }
     findings
+}
+
+fn down_vms(state: &Snapshot, _now: Time) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for mut vm in object::iter::<Vm>(state, None).filter(observed::should_run) {
+        observed::observe(state, &mut vm);
+        let Some(project) = vm.meta.project.as_ref().filter(|_| is_down(&vm)) else { continue };
+
+        let reason = vm.status.reason.as_deref().unwrap_or("its node has given no reason");
+        let summary = format!("VM \"{}\" is {}: {reason}", vm.name(), vm.status.shown_state());
+        findings.push(Finding::new(summary).label("vm", vm.name()).in_project(project.as_str()));
+    }
+    findings
+}
+
+/// Whether a VM that should run is out of service. One that has failed has [`VM_FAILED`].
+pub(super) fn is_down(vm: &Object<Vm>) -> bool {
+    let status = &vm.status;
+    let placement = status.placement.as_ref();
+    let planner_reason = placement.and_then(|placement| placement.reason.as_deref());
+    let has_run = placement.is_some_and(|placement| placement.failover.is_some())
+        || status.runtime.as_ref().is_some_and(|runtime| runtime.epoch > 0);
+
+    match status.state {
+        _ if status.observed_state.is_some() => true,
+        VmState::Failed | VmState::Deleting => false,
+        VmState::Running => planner_reason.is_some(),
+        // A new VM may wait long for its image and its disks.
+        VmState::Pending => planner_reason.is_some_and(|text| text.starts_with(Placement::NO_FIT)),
+        VmState::Creating => has_run || planner_reason.is_some(),
+        VmState::Starting
+        | VmState::Paused
+        | VmState::Stopping
+        | VmState::Stopped
+        | VmState::Unknown => true,
+    }
 }

@@ -49,10 +49,10 @@ pub fn list(
     now: Time,
 ) -> Vec<HealthProblem> {
     let mut scan = ProblemScan::new(state, access);
-    if access.can_list(KindId::Member, None)
-        && let Some(problem) = egress::cluster(state)
-    {
-        scan.add(problem);
+    if access.can_list(KindId::Member, None) {
+        for problem in egress::cluster(state).into_iter().chain(cluster::suspension(state)) {
+            scan.add(problem);
+        }
     }
     for kind in KindId::all() {
         check_kind(&mut scan, kind, frozen, now);
@@ -112,7 +112,8 @@ fn check_kind(scan: &mut ProblemScan<'_>, kind: KindId, frozen: &BTreeSet<Uuid>,
 
         KindId::Node => {
             scan.check(|node| {
-                let symptoms = cluster::node(node).into_iter().chain(egress::node(state, node));
+                let symptoms =
+                    cluster::node(state, node).into_iter().chain(egress::node(state, node));
                 symptoms.chain(cluster::impairments(state, node))
             });
         }

@@ -5,22 +5,48 @@ use novacron_model::cluster::condition::{ConditionType, NodeCondition};
 use novacron_model::cluster::node::NodeState;
 use novacron_model::cluster::validation::ValidationState;
 use novacron_model::compute::vm::platform::LIVE_BACKUP;
+use novacron_model::monitoring::alert::Severity;
+use novacron_model::monitoring::problem::HealthProblem;
 use novacron_model::monitoring::problem::ProblemReason::{AtRisk, Degraded, Failed, Unreachable};
 use novacron_model::{Bmc, Node, Object, Provider, Quota, Validation};
 use novacron_store::{Snapshot, object};
 
 use super::symptom::Symptom;
 use crate::cluster::bmc::checks::UNREACHABLE;
-use crate::monitoring::checks::NODE_DOWN;
-use crate::monitoring::impairments::{self, NODE_IMPAIRED};
+use crate::cluster::ha_suspension;
+use crate::monitoring::checks::{NODE_DOWN, is_down_as_planned};
+use crate::monitoring::impairments::NODE_IMPAIRED;
 
-pub(super) fn node(node: &Object<Node>) -> Option<Symptom> {
+/// Nothing fails over meanwhile, and a suspension is easily forgotten.
+pub(super) fn suspension(state: &Snapshot) -> Option<HealthProblem> {
+    if !ha_suspension::is_suspended(state) {
+        return None;
+    }
+
+    let suspensions = ha_suspension::status(state).map(|status| status.suspensions);
+    let longest = suspensions.into_iter().flatten().max_by_key(|it| it.remaining_seconds);
+    let details = longest.map(|it| format!(" by {} until {}", it.requested_by, it.expires_at));
+    let message = format!(
+        "HA is suspended{}, so no VM fails over (CLI: `novacron cluster ha resume`)",
+        details.unwrap_or_default()
+    );
+    Some(HealthProblem {
+        severity: Severity::Warning,
+        reason: AtRisk,
+        message,
+        project: None,
+        object: None,
+        alert_rule: None,
+    })
+}
+
+pub(super) fn node(state: &Snapshot, node: &Object<Node>) -> Option<Symptom> {
     let symptom = match node.status.state {
         NodeState::Unknown => {
             Symptom::warning(Unreachable, "has not reported or is not a cluster member")
         }
         NodeState::Suspect => Symptom::warning(Unreachable, "is not responding"),
-        NodeState::Lost | NodeState::Fenced if node.status.maintenance.is_some() => {
+        NodeState::Lost | NodeState::Fenced if is_down_as_planned(state, node) => {
             Symptom::warning(Unreachable, "is down for maintenance")
         }
         NodeState::Lost => {
@@ -33,9 +59,8 @@ pub(super) fn node(node: &Object<Node>) -> Option<Symptom> {
 }
 
 /// A lost pool is a problem of that pool.
-pub(super) fn impairments(state: &Snapshot, node: &Object<Node>) -> Vec<Symptom> {
-    let mut faults = impairments::faults(state, node);
-    faults.retain(|fault| fault.kind != ConditionType::Pool);
+pub(super) fn impairments(node: &Object<Node>) -> Vec<Symptom> {
+    let faults = node.status.failed_conditions().filter(|fault| fault.kind != ConditionType::Pool);
 
     let symptom = |fault: &NodeCondition| {
         let kind = fault.kind.to_string();
@@ -43,7 +68,7 @@ pub(super) fn impairments(state: &Snapshot, node: &Object<Node>) -> Vec<Symptom>
         let labels = [("node", node.name()), ("condition", &kind), ("name", name)];
         Symptom::critical(Degraded, fault.failure_with_reason()).alerted_by(&NODE_IMPAIRED, &labels)
     };
-    faults.into_iter().map(symptom).collect()
+    faults.map(symptom).collect()
 }
 
 fn responding_node(node: &Object<Node>) -> Option<Symptom> {

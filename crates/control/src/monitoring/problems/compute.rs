@@ -13,13 +13,18 @@ use novacron_model::{BulkImport, Group, Hypervisor, Object, ScalingGroup, Second
 use super::symptom::Symptom;
 use crate::autoscaling::alerts::STUCK;
 use crate::compute::hypervisor::alerts::UNREACHABLE;
-use crate::monitoring::guests::VM_FAILED;
+use crate::compute::vm::observed;
+use crate::monitoring::guests::{VM_DOWN, VM_FAILED};
 
 /// A new VM is expected to be pending for this long.
 const SCHEDULING_TIME: Seconds = Seconds(10);
 
 pub(super) fn vm(vm: &Object<Vm>, now: Time) -> Vec<Symptom> {
-    state(vm, now).into_iter().chain(exposure(vm)).collect()
+    let with_alert = |symptom: Symptom| match symptom.alert {
+        Some(_) => symptom,
+        None => symptom.alerted_by(&VM_DOWN, &[("vm", vm.name())]),
+    };
+    state(vm, now).map(with_alert).into_iter().chain(exposure(vm)).collect()
 }
 
 /// One symptom for all the defects of QEMU whose workaround the guest lacks.
@@ -72,6 +77,12 @@ fn state(vm: &Object<Vm>, now: Time) -> Option<Symptom> {
             Symptom::warning(Blocked, "is not scheduled")
         }
         VmState::Running => return running_vm(vm),
+        // The planner gives a placed VM a reason only if its node has a fault.
+        VmState::Creating | VmState::Starting | VmState::Stopped
+            if observed::should_run(vm) && vm.status.placement.as_ref()?.reason.is_some() =>
+        {
+            Symptom::critical(Blocked, "is not running")
+        }
         VmState::Pending
         | VmState::Creating
         | VmState::Starting
