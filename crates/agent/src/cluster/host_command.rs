@@ -12,7 +12,8 @@ use novacron_model::compute::driver::Driver;
 use novacron_model::compute::vm::requirements;
 use novacron_model::{Error, Node as NodeKind, Result, Seconds, Vm, key};
 use novacron_store::{Key, Selection, Snapshot, object};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
+use uuid::Uuid;
 
 use super::stop_guests;
 use crate::node::Node;
@@ -27,6 +28,13 @@ const UPDATE_GRACE: Duration = Duration::from_mins(2);
 const POWER_OFF_VALIDITY: Seconds = Seconds(300);
 /// After this time in contact, a node has read what was stored while it was cut off.
 const CATCH_UP_TIME: Duration = Duration::from_secs(30);
+
+/// The announcement of a power-off. The command follows only if this node has confirmed it.
+#[derive(Clone, Copy)]
+struct Announcement {
+    task: Uuid,
+    seen_at: Instant,
+}
 
 impl AgentHandle {
     /// The last `tail` bytes of the latest update command's output; empty if none has run.
@@ -46,11 +54,18 @@ pub(crate) async fn run(node: Arc<Node>) {
 
 async fn serve_requests(node: &Node, commands: &HostCommands) {
     let node_key = Key::from(key::object::<NodeKind>(None, node.name()));
+    let mut announcement = None;
     loop {
         let request = read_request(&node.store.snapshot(), &node_key);
+        if let Some(request) = request.as_ref().filter(|request| request.is_announcement) {
+            announcement = Some(Announcement { task: request.task, seen_at: Instant::now() });
+        }
+
         let work = async {
             let Some(request) = &request else { return std::future::pending().await };
-            while let Err(error) = run_command(node, commands, &node_key, request).await {
+            while let Err(error) =
+                run_command(node, commands, &node_key, request, announcement).await
+            {
                 tracing::debug!(%error, "cannot report on the host's command");
                 sleep(RETRY_DELAY).await;
             }
@@ -95,6 +110,7 @@ async fn run_command(
     commands: &HostCommands,
     node_key: &Key,
     request: &HostCommandRequest,
+    announcement: Option<Announcement>,
 ) -> Result<()> {
     let is_same_boot = request.boot_id == node.config.host.boot_id;
     let stored: Option<HostCommandResult> =
@@ -117,11 +133,15 @@ async fn run_command(
         error: None,
     };
 
+    if request.is_announcement {
+        return store_result(node, node_key, request, &result).await;
+    }
+
     // The request may have been withdrawn while this node was cut off. Storing the unfinished
     // result before the first run fails in that case. A power-off may have no quorum left for that
     // commit, so it checks locally that the request is recent and the guests must stay stopped.
     if request.action == HostAction::PowerOff {
-        let may_power_off = prepare_power_off(node, commands, request).await;
+        let may_power_off = prepare_power_off(node, commands, request, announcement).await;
         if !may_power_off {
             return Ok(());
         }
@@ -155,9 +175,10 @@ async fn prepare_power_off(
     node: &Node,
     commands: &HostCommands,
     request: &HostCommandRequest,
+    announcement: Option<Announcement>,
 ) -> bool {
     let task = request.task;
-    if !is_recent(node, request) {
+    if !is_recent(node, request, announcement) {
         tracing::warn!(%task, "ignoring an old request to power off: the node was cut off then");
         return false;
     }
@@ -176,8 +197,16 @@ async fn prepare_power_off(
 }
 
 /// Whether a request that has just arrived is new. Either node's wall clock may be wrong, so they
-/// decide only if this node has been out of contact.
-fn is_recent(node: &Node, request: &HostCommandRequest) -> bool {
+/// decide only if there was no announcement, and this node has been out of contact.
+fn is_recent(
+    node: &Node,
+    request: &HostCommandRequest,
+    announcement: Option<Announcement>,
+) -> bool {
+    if let Some(announcement) = announcement.filter(|it| it.task == request.task) {
+        return announcement.seen_at.elapsed().as_secs() < POWER_OFF_VALIDITY.0;
+    }
+
     node.leases.time_in_contact() >= CATCH_UP_TIME
         || node.now() <= request.created_at.plus(POWER_OFF_VALIDITY)
 }

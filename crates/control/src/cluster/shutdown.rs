@@ -14,11 +14,13 @@ use novacron_model::compute::vm::StopOptions;
 use novacron_model::request::StopRequest;
 use novacron_model::task::{Action, TaskState};
 use novacron_model::{Error, Node, Object, Result, Seconds, Task, Time, Vm, key};
+use novacron_store::version::NODE_CONDITIONS;
 use novacron_store::{Key, Snapshot, Txn, object};
 use uuid::Uuid;
 
 use super::host_operation::{self, HostOperation};
 use super::maintenance;
+use super::member::version;
 use super::node::put_hold_section;
 use crate::admission::{Admitted, Request};
 use crate::compute::vm;
@@ -33,6 +35,8 @@ const ORDER_TIMEOUT_MAX: Seconds = Seconds(3600);
 const STOP_MARGIN: Seconds = Seconds(60);
 /// After this much more, a shutdown that had no leader is dropped: the power is evidently back.
 const EXPIRY: Seconds = Seconds(600);
+/// How long the hosts have to confirm the announcement of their power-off.
+const CONFIRMATION_TIMEOUT: Seconds = Seconds(15);
 const WARNINGS_MAX: usize = 64;
 
 /// Starts a shutdown of the whole cluster, or returns the task of the one that is running, whose
@@ -173,8 +177,16 @@ pub(super) fn plan(state: &Snapshot, operation: HostOperation, now: Time) -> Res
     // Changed holds are committed first, so that every guest is told to stop before its host is.
     let are_holds_current = txn.is_empty();
     if are_holds_current && (guests.is_empty() || now >= deadline) {
-        let error =
-            power_off(&mut txn, state, operation.task.meta.uid, &guests, &mut shutdown, now)?;
+        let task = operation.task.meta.uid;
+        if announce_power_off(&mut txn, state, task, &nodes, now)? {
+            "waiting for the hosts to confirm".clone_into(&mut shutdown.summary);
+            if !txn.is_empty() {
+                operation.put(&mut txn, state, SECTION, &shutdown)?;
+            }
+            return Ok(txn);
+        }
+
+        let error = power_off(&mut txn, state, task, &guests, &mut shutdown, now)?;
         let hint = "`novacron node start-guests NODE` starts the guests of a node again";
         return finish(txn, state, operation, shutdown, error.map(|error| error.hint(hint)), now);
     }
@@ -202,7 +214,11 @@ fn finish(
     // The history keeps the task as it is now.
     operation.task.status.shutdown = Some(shutdown);
     let ended = if error.is_some() { TaskState::Failed } else { TaskState::Succeeded };
-    txn.merge(operation.finish(state, ended, error, now)?);
+    let mut end = operation.finish(state, ended, error, now)?;
+
+    // That withdraws the announcements, but not those that `txn` replaces with the command itself.
+    end.deletes.retain(|deleted| txn.puts.iter().all(|put| put.key != *deleted));
+    txn.merge(end);
     txn.deletes.push(Key::new(host_operation::KEY));
     Ok(txn)
 }
@@ -246,6 +262,57 @@ fn guests_of(state: &Snapshot, node: &Object<Node>) -> Vec<Object<Vm>> {
     vms
 }
 
+/// Asks the hosts to confirm that they are ready to power off, and returns whether to wait for that.
+///
+/// No host can report its power-off, because the quorum ends with the first ones. A confirmation
+/// shows that the host gets the command, and tells the host that the command is recent.
+fn announce_power_off(
+    txn: &mut Txn,
+    state: &Snapshot,
+    task: Uuid,
+    nodes: &[Object<Node>],
+    now: Time,
+) -> Result<bool> {
+    if !version::is_active(state, NODE_CONDITIONS) {
+        return Ok(false);
+    }
+
+    let mut must_wait = false;
+    for node in nodes.iter().filter(|node| host_operation::is_responding(node)) {
+        let Some(hold) = node.status.active_hold() else { continue };
+        if let Some(announced) = node.status.host_command.as_ref().filter(|it| it.task == task) {
+            let period = announced.created_at..announced.created_at.plus(CONFIRMATION_TIMEOUT);
+            must_wait |= !has_confirmed(node, task) && period.contains(&now);
+        } else if host_operation::missing_command(node, HostAction::PowerOff).is_none() {
+            let command = power_off_command(task, hold, now);
+            host_operation::put_command(
+                txn,
+                state,
+                node,
+                &HostCommandRequest { is_announcement: true, ..command },
+            )?;
+            must_wait = true;
+        }
+    }
+    Ok(must_wait)
+}
+
+fn has_confirmed(node: &Object<Node>, task: Uuid) -> bool {
+    node.status.host_command_result.as_ref().is_some_and(|result| result.task == task)
+}
+
+/// The boot ID keeps the host from running the command again after its next boot.
+fn power_off_command(task: Uuid, hold: &Hold, now: Time) -> HostCommandRequest {
+    let boot_id = hold.boot_id.clone();
+    HostCommandRequest {
+        task,
+        action: HostAction::PowerOff,
+        boot_id,
+        created_at: now,
+        is_announcement: false,
+    }
+}
+
 /// Adds the power-off commands of all hosts to `txn` at once, because nothing can be committed
 /// after the first voters are gone. Sets the summary and the warnings of `shutdown`.
 ///
@@ -278,15 +345,11 @@ fn power_off(
             staying_on.push(problem);
             continue;
         }
-
-        // The boot ID keeps the host from running the command again after its next boot.
-        let command = HostCommandRequest {
-            task,
-            action: HostAction::PowerOff,
-            boot_id: hold.boot_id.clone(),
-            created_at: now,
-        };
-        host_operation::put_command(txn, state, node, &command)?;
+        if version::is_active(state, NODE_CONDITIONS) && !has_confirmed(node, task) {
+            staying_on.push(format!("node \"{name}\" has not confirmed the request"));
+            continue;
+        }
+        host_operation::put_command(txn, state, node, &power_off_command(task, hold, now))?;
     }
 
     let requested = hosts.len() - staying_on.len() - silent.len();

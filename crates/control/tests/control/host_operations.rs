@@ -25,6 +25,8 @@ struct Site {
     needs_reboot: &'static [&'static str],
     /// The hosts whose commands fail.
     broken: &'static [&'static str],
+    /// The hosts that ignore commands.
+    deaf: &'static [&'static str],
 }
 
 impl Site {
@@ -45,7 +47,8 @@ impl Site {
             ..MemberView::default()
         };
         let view = ClusterView::of(None, 1, NODES.map(member).into());
-        let mut site = Self { world, view, journal: Vec::new(), needs_reboot: &[], broken: &[] };
+        let mut site =
+            Self { world, view, journal: Vec::new(), needs_reboot: &[], broken: &[], deaf: &[] };
         for node in NODES {
             site.boot(node);
         }
@@ -80,7 +83,8 @@ impl Site {
             txn.unwrap().iter().for_each(|txn| world.commit(txn).unwrap());
             world.run();
             world.advance_clock(1);
-            for node in NODES {
+            let deaf = self.deaf;
+            for node in NODES.into_iter().filter(|node| !deaf.contains(node)) {
                 self.obey(node);
             }
         }
@@ -273,6 +277,24 @@ fn a_guest_that_does_not_stop_cannot_keep_the_hosts_on() {
     assert_eq!(site.journal, ["PowerOff a", "PowerOff b+web", "PowerOff c"]);
     let warnings = site.world.task(task).status.shutdown.unwrap().warnings;
     assert_eq!(warnings, ["VM \"web\" did not shut down"]);
+}
+
+#[test]
+fn a_shutdown_names_the_host_that_does_not_confirm_its_power_off() {
+    let mut site = Site::new(4);
+    site.world.activate_version(7);
+    site.deaf = &["c"];
+    let task = site.shut_down();
+    site.world.advance_clock(300);
+    site.run(30);
+
+    let has_command = |node| {
+        let command = site.world.get::<Node>(node).status.host_command;
+        command.is_some_and(|command| !command.is_announcement)
+    };
+    assert_eq!(NODES.map(has_command), [true, true, false]);
+    let outcome = site.world.outcome(task);
+    assert!(outcome.contains("node \"c\" has not confirmed the request"), "{outcome}");
 }
 
 #[test]

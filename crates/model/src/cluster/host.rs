@@ -57,6 +57,9 @@ pub struct HostCommandRequest {
     pub boot_id: String,
     /// When it was requested.
     pub created_at: Time,
+    /// The node is only to confirm that it is ready to power off. The request follows without this.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_announcement: bool,
 }
 
 /// What has become of a [`HostCommandRequest`].

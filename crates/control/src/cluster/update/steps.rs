@@ -439,6 +439,7 @@ impl Updater<'_> {
             action,
             boot_id: report.boot_id.clone(),
             created_at: self.now,
+            is_announcement: false,
         };
         host_operation::put_command(&mut self.txn, self.state, node, &command)?;
 

@@ -29,11 +29,12 @@ fn hosts_that_booted_with_a_wrong_date_return_with_the_whole_audit_log() {
 
 #[test]
 fn a_host_with_a_fast_clock_powers_off_with_the_cluster() {
-    let site = Site::start();
+    let mut site = Site::start();
     site.set_clock("d", "+1h");
 
-    // A node that has only just reached a leader relies on its clock.
-    site.watch_for(&site.running_guests(), 30);
+    // The node cannot tell from a long contact with the leader that the request is recent.
+    site.hosts.lab().kill("d").unwrap();
+    site.settle();
     site.hosts.api("a").run(&words("cluster shutdown --yes --guest-timeout 1s"));
     eventually("the power-off", || site.hosts.file("d", "off").exists());
 }
