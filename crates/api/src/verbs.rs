@@ -339,7 +339,12 @@ impl VerbCommand {
                     maintenance::drain(request, node, &body)
                 })))
             }
-            (Node::KIND, "restore") => Ok(Self::Node(Box::new(maintenance::restore))),
+            (Node::KIND, "restore") => {
+                let body = body::strict(body)?;
+                Ok(Self::Node(Box::new(move |request, node| {
+                    maintenance::restore_with(request, node, body)
+                })))
+            }
             (Node::KIND, "forget-disks") => Ok(Self::Node(Box::new(node::forget_disks))),
             (Node::KIND, "fence") => Ok(Self::Node(Box::new(fence::fence))),
             (Node::KIND, "start-guests") => Ok(Self::Node(Box::new(node::start_guests))),

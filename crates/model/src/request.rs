@@ -190,6 +190,14 @@ pub struct DrainRequest {
     pub force: bool,
 }
 
+/// Options for the end of a node's maintenance.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RestoreNodeRequest {
+    /// Leave the drained VMs where they are. Guests that the drain has shut down start again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skip_migrations: bool,
+}
+
 /// The goal of a balancing run.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BalanceRequest {

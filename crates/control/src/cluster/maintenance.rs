@@ -13,12 +13,14 @@
 
 use novacron_model::cluster::node::{Hold, Maintenance};
 use novacron_model::compute::vm::StopOptions;
-use novacron_model::request::DrainRequest;
+use novacron_model::request::{DrainRequest, RestoreNodeRequest};
 use novacron_model::task::Action;
 use novacron_model::{Error, Node, Object, Result, Task, Time, key};
+use novacron_store::version::NODE_CONDITIONS;
 use novacron_store::{Key, Precondition, Snapshot, Txn, object};
 use uuid::Uuid;
 
+use super::member::version;
 use crate::admission::{Admitted, Request, require_unchanged_record};
 use crate::index::{self, OPEN, row};
 use crate::plan::Plan;
@@ -75,15 +77,31 @@ pub fn drain(
 
     let since = current_drain.map_or(request.now, |drain| drain.since);
     let stop = body.stop.then(|| StopOptions { force: body.force, ..StopOptions::default() });
-    let desired = Maintenance { task, since, at_once, stop, returning: false };
+    let desired =
+        Maintenance { task, since, at_once, stop, returning: false, skip_migrations: false };
     put_maintenance(request, txn, node, &desired, "node.drain", "is being drained")
 }
 
 /// Makes the node schedulable again and moves the drained VMs back.
 pub fn restore(request: &mut Request<'_>, node: &Object<Node>) -> Result<Admitted> {
+    restore_with(request, node, RestoreNodeRequest::default())
+}
+
+/// Like [`restore`], with options.
+pub fn restore_with(
+    request: &mut Request<'_>,
+    node: &Object<Node>,
+    body: RestoreNodeRequest,
+) -> Result<Admitted> {
+    let RestoreNodeRequest { skip_migrations } = body;
+    if skip_migrations {
+        version::require(request.state, NODE_CONDITIONS, "ending maintenance without migrations")?;
+    }
+
     let before = node.status.maintenance.as_ref();
     if let Some(before) = before
         && before.returning
+        && before.skip_migrations == skip_migrations
         && is_task_open(request, before.task)
     {
         return Ok(Admitted::task(Txn::new(), before.task));
@@ -92,8 +110,19 @@ pub fn restore(request: &mut Request<'_>, node: &Object<Node>) -> Result<Admitte
     let mut txn = Txn::new();
     let task = task::start(request, &mut txn, Action::Restore, node, task::NO_ORDER)?;
     let at_once = before.map_or(DEFAULT_CONCURRENCY, |before| before.at_once);
-    let desired = Maintenance { task, since: request.now, at_once, stop: None, returning: true };
-    let description = "leaves maintenance; its VMs move back";
+    let desired = Maintenance {
+        task,
+        since: request.now,
+        at_once,
+        stop: None,
+        returning: true,
+        skip_migrations,
+    };
+    let description = if skip_migrations {
+        "leaves maintenance"
+    } else {
+        "leaves maintenance; its VMs move back"
+    };
     put_maintenance(request, txn, node, &desired, "node.restore", description)
 }
 

@@ -20,7 +20,7 @@ use crate::meta::{Kind, Meta, Scope};
 use crate::name::Name;
 use crate::network::host_nic::HostNic;
 use crate::network::host_ports::HostPortPolicy;
-use crate::request::{DrainRequest, StopRequest};
+use crate::request::{DrainRequest, RestoreNodeRequest, StopRequest};
 use crate::units::{Bytes, MilliCpu, Seconds, Time};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -88,7 +88,7 @@ const VERBS: &[Verb] = &[
     Verb::new(
         "restore",
         "Ends maintenance and migrates the drained VMs back.",
-        None,
+        Some(Body::optional::<RestoreNodeRequest>()),
         VerbResponse::Task,
     ),
     Verb::new(
@@ -330,6 +330,9 @@ pub struct Maintenance {
     /// Maintenance has ended: the node accepts VMs, and the drained VMs migrate back.
     #[serde(default)]
     pub returning: bool,
+    /// While `returning`: the drained VMs stay where they are.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skip_migrations: bool,
 }
 
 impl NodeStatus {

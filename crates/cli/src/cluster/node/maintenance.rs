@@ -3,7 +3,7 @@
 use clap::Args;
 use novacron_model::cluster::node::Maintenance;
 use novacron_model::compute::placement::PlacementDryRun;
-use novacron_model::request::DrainRequest;
+use novacron_model::request::{DrainRequest, RestoreNodeRequest};
 
 use super::NOUN;
 use crate::args::WaitArgs;
@@ -37,6 +37,9 @@ pub struct RestoreArgs {
     /// Name of the node
     #[arg(value_name = "NODE")]
     name: String,
+    /// Leave the drained VMs where they are
+    #[arg(long)]
+    skip_migrations: bool,
     #[command(flatten)]
     wait: WaitArgs,
 }
@@ -59,8 +62,14 @@ pub async fn drain(session: &Session, args: &DrainArgs) -> Result<()> {
 
 pub async fn restore(session: &Session, args: &RestoreArgs) -> Result<()> {
     let path = NOUN.path(&session.project, &args.name) + "/restore";
-    let response = session.client.call(ApiRequest::post_empty(path)).await?;
-    let sentence = format!("{} is in service and its VMs are back", NOUN.display_name(&args.name));
+    let body = RestoreNodeRequest { skip_migrations: args.skip_migrations };
+    let response = session.client.call(ApiRequest::post(path, &body)).await?;
+
+    // The task also succeeds if a VM could not move back.
+    let mut sentence = format!("{} is in service", NOUN.display_name(&args.name));
+    if !args.skip_migrations {
+        sentence.push_str("; `novacron events` names any VM that could not move back");
+    }
     task::wait_and_report(session, response, &args.wait, &sentence, None).await
 }
 

@@ -53,8 +53,14 @@ fn with_node_unschedulable(state: &Snapshot, node: &Object<Node>, now: Time) -> 
         return Ok(state.clone());
     }
 
-    let desired =
-        Maintenance { task: Uuid::nil(), since: now, at_once: 1, stop: None, returning: false };
+    let desired = Maintenance {
+        task: Uuid::nil(),
+        since: now,
+        at_once: 1,
+        stop: None,
+        returning: false,
+        skip_migrations: false,
+    };
     let node_key = key::object::<Node>(None, node.name());
     let mut txn = Txn::new();
     object::put_section(&mut txn, state, &node_key, MAINTENANCE, &desired, Vec::new())?;

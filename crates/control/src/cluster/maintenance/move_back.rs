@@ -41,7 +41,12 @@ pub(super) fn plan(
     for vm in &vms {
         // `away` is the drain's record of the VM, and `away.home` is this node.
         let Some(away) = &vm.status.away else { continue };
-        let txn = match next_step(state, vm, away, now) {
+        let step = if desired.skip_migrations {
+            NextStep::Stay(None)
+        } else {
+            next_step(state, vm, away, now)
+        };
+        let txn = match step {
             NextStep::Wait => continue,
             NextStep::RetryAt(until) => {
                 wake = Some(wake.map_or(until, |wake| wake.min(until)));
