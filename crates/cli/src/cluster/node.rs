@@ -9,6 +9,7 @@ mod nics;
 mod power;
 
 use clap::{Args, Subcommand};
+use novacron_model::cluster::condition::NodeCondition;
 use novacron_model::cluster::host::HostSystem;
 use novacron_model::cluster::node::{HypervisorReport, NodeSpec};
 use novacron_model::{Bytes, Node, Object};
@@ -20,12 +21,16 @@ use crate::monitoring::metrics;
 use crate::partial::{Partial, field};
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
-use crate::table::{Column, lines, size, text};
+use crate::table::{Column, NONE, lines, seconds, size, text};
 use crate::verbs::{ListArgs, LogArgs, edit, list, logs, set};
 
 pub const NOUN: ResourceKind<Node> = ResourceKind::new(&[
     Column::NAME,
     Column::new("State", |node| text(&node.status.state)),
+    Column::unless("Failed", NONE, |node| {
+        let failed: Vec<String> = node.status.failed_conditions().map(condition_name).collect();
+        if failed.is_empty() { NONE.to_owned() } else { failed.join(", ") }
+    }),
     Column::number("VMs", |node| text(&node.status.allocated.vms)),
     Column::list_only("CPUs allocated", |node| capacity::summary(capacity::cpus(node))),
     Column::list_only("Memory allocated", |node| capacity::summary(capacity::memory(node))),
@@ -35,6 +40,7 @@ pub const NOUN: ResourceKind<Node> = ResourceKind::new(&[
         Some(remote) => format!("{} ({})", remote.hypervisor, remote.driver),
         None => text(&node.status.report.as_ref().map(|report| &report.version)),
     }),
+    Column::detail("Conditions", |node| lines(node.status.conditions.iter().map(condition_line))),
     Column::detail("Hypervisor", hypervisors),
     Column::detail("Kernel", |node| text(&system(node).map(|system| &system.kernel))),
     Column::new("Reboot", |node| {
@@ -76,6 +82,20 @@ pub const NOUN: ResourceKind<Node> = ResourceKind::new(&[
     Column::LABELS,
     Column::UID,
 ]);
+
+/// `pool nfs`
+fn condition_name(condition: &NodeCondition) -> String {
+    match &condition.name {
+        Some(name) => format!("{} {name}", condition.kind),
+        None => condition.kind.to_string(),
+    }
+}
+
+fn condition_line(condition: &NodeCondition) -> String {
+    let NodeCondition { status, changed_at, reason, .. } = condition;
+    let reason = reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+    format!("{}: {status} since {}{reason}", condition_name(condition), seconds(*changed_at))
+}
 
 #[derive(Debug, Clone, Subcommand)]
 pub enum NodeCommand {
