@@ -19,6 +19,7 @@ mod egress;
 mod encryption;
 pub(crate) mod link_probe;
 mod replication;
+mod rule_reports;
 mod status;
 pub(crate) mod uplink;
 
@@ -188,6 +189,10 @@ async fn report_all(
     }
     if let Err(error) = egress::report(node, failures.host.as_ref()).await {
         tracing::warn!(%error, "egress not reported");
+        all_reported = false;
+    }
+    if let Err(error) = rule_reports::report(node, applied, failures).await {
+        tracing::debug!(%error, "security groups not reported");
         all_reported = false;
     }
 

@@ -200,6 +200,8 @@ pub const QEMU_DEFECTS: u32 = 7;
 /// Added the conditions of nodes, the evacuation of impaired ones, further attempts of a failover,
 /// the reports on frozen guests, and the announcement of a power-off.
 pub const NODE_CONDITIONS: u32 = 7;
+/// Added the nodes' reports on the rules of security groups.
+pub const RULE_REPORTS: u32 = 7;
 
 /// Key of the record that holds the active version.
 pub const ACTIVE: &str = "version/active";

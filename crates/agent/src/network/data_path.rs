@@ -1,6 +1,6 @@
 //! Keeps the node's data path current, and holds back a guest until its rules are in effect.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use novacron_model::network::PORT_VM_INDEX;
 use novacron_model::network::addressing::port_uid;
 use novacron_model::network::egress::EgressReport;
 use novacron_model::storage::disk_source::DiskSource;
-use novacron_model::{Error, Object, Port, Result, Vm};
+use novacron_model::{Error, Name, Object, Port, Result, Vm};
 use novacron_network::driver::Failures;
 use novacron_store::{Revision, Selection, Snapshot, object};
 use tokio::sync::Mutex;
@@ -38,7 +38,13 @@ struct Applied {
     vxlan_peers: BTreeSet<Ipv4Addr>,
     handshake_peers: BTreeSet<Ipv4Addr>,
     has_bridged_networks: bool,
+    local_groups: BTreeMap<Uuid, BTreeSet<Name>>,
     egress: EgressState,
+}
+
+/// The security groups of this node's ports, by the UID of their network.
+pub(super) async fn local_groups(node: &Node) -> BTreeMap<Uuid, BTreeSet<Name>> {
+    node.data_path.0.lock().await.local_groups.clone()
 }
 
 /// Whether the data path has a link in a bridge of the host.
@@ -104,6 +110,13 @@ pub(super) async fn apply(node: &Node, repair: bool) -> Failures {
     applied.vxlan_peers.clone_from(&wanted.peers);
     applied.has_bridged_networks =
         wanted.networks.iter().any(|network| network.overlay().is_none());
+
+    applied.local_groups.clear();
+    for network in &wanted.networks {
+        for group in network.local_ports().flat_map(|port| &port.spec.security_groups) {
+            applied.local_groups.entry(network.uid).or_default().insert(group.clone());
+        }
+    }
 
     // The driver retries the wanted networks. One that has failed and is no longer wanted keeps its
     // failure until the next repair. Otherwise a node would look healthy as soon as it lost the

@@ -1,8 +1,11 @@
 //! `novacron security-group …`
 
+use std::time::Duration;
+
 use clap::{Args, Subcommand};
 use novacron_model::network::security_group::{RuleList, SecurityGroupSpec, SecurityRule};
-use novacron_model::{Object, SecurityGroup};
+use novacron_model::{Error, Object, SecurityGroup};
+use tokio::time::{Instant, sleep};
 
 use super::patch_spec;
 use crate::args::typed;
@@ -13,6 +16,9 @@ use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, lines, text};
 use crate::verbs::{Help, Resource, StandardCommand};
+
+const APPLY_TIMEOUT: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Resource for SecurityGroup {
     const HELP: Help = Help {
@@ -27,6 +33,9 @@ impl Resource for SecurityGroup {
         Column::number("Ports", |group| text(&group.status.ports)),
         Column::list_only("Rules", summary),
         Column::detail("Rules", |group| lines(group.spec.rules.iter().map(ToString::to_string))),
+        Column::detail("Not applied on", |group| {
+            lines(group.status.pending_nodes.iter().map(ToString::to_string))
+        }),
         Column::AGE,
         Column::LABELS,
         Column::OWNER,
@@ -88,7 +97,7 @@ pub enum SecurityGroupCommand {
 
 pub async fn run(session: &Session, command: SecurityGroupCommand) -> Result<()> {
     let (args, allow) = match command {
-        SecurityGroupCommand::Standard(command) => return command.run(session).await,
+        SecurityGroupCommand::Standard(command) => return run_standard(session, *command).await,
         SecurityGroupCommand::Allow(args) => (args, true),
         SecurityGroupCommand::Revoke(args) => (args, false),
     };
@@ -116,7 +125,40 @@ pub async fn run(session: &Session, command: SecurityGroupCommand) -> Result<()>
 
     let spec = Partial::<SecurityGroupSpec>::new().with(field!(rules), rules);
     let changed = patch_spec(session, &NOUN, &group, spec).await?;
+    wait_until_applied(session, &args.name).await?;
     session.report(&format!("{} changed", NOUN.display_name(&args.name)), &changed)
+}
+
+async fn run_standard(session: &Session, command: StandardCommand<SecurityGroup>) -> Result<()> {
+    let changed = match &command {
+        StandardCommand::Set { name, .. } | StandardCommand::Edit { name } => Some(name.clone()),
+        _ => None,
+    };
+    command.run(session).await?;
+
+    match changed {
+        Some(name) => wait_until_applied(session, &name).await,
+        None => Ok(()),
+    }
+}
+
+/// Fails if a responding node with a NIC in the group does not apply its rules in time.
+async fn wait_until_applied(session: &Session, name: &str) -> Result<()> {
+    let deadline = Instant::now() + APPLY_TIMEOUT;
+    loop {
+        let group: Object<SecurityGroup> = decode(&session.read(&NOUN, name).await?)?;
+        let Some(pending) = group.status.pending_nodes.first() else { return Ok(()) };
+
+        let failure = group.status.failure(group.meta.generation);
+        if failure.is_some() || Instant::now() > deadline {
+            let cause = failure
+                .unwrap_or_else(|| format!("node \"{pending}\" has not applied its rules yet"));
+            let message = format!("{} was changed, but {cause}", NOUN.display_name(name));
+            let hint = "the node keeps trying, and its NICs have the earlier rules until then";
+            return Err(Error::unavailable(message).hint(hint).into());
+        }
+        sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// The first rules, and the number of further ones.

@@ -1,6 +1,8 @@
 //! Hooks of networks, ports, security groups, floating IPs and address pools.
 
+use novacron_model::Name;
 use novacron_model::network::routing::{GATEWAY, MTU, SEGMENT, UNDERLAY};
+use novacron_model::network::security_group::{self, SecurityGroupNode};
 use novacron_model::network::{ATTACHED_INDEX, NODES, NetworkKind, router_row};
 use novacron_model::tenancy::quota::{Amounts, QuotaResource};
 use novacron_model::{AddressPool, FloatingIp, Kind, Network, Port, SecurityGroup, key};
@@ -56,7 +58,11 @@ impl Controlled for SecurityGroup {
         related: None,
         quota: QuotaUsage::Computed(security_group_usage),
         tasks: None,
-        worker: Some(WorkerRules::REFERENCED),
+        worker: Some(WorkerRules {
+            sections: Sections::PerNode { list: security_group::NODES, shared: None },
+            writes: &[(security_group::NODES, Write::OwnReport(node_of_rule_report))],
+            ..WorkerRules::REFERENCED
+        }),
     };
 }
 
@@ -81,6 +87,10 @@ impl Controlled for AddressPool {
         tasks: None,
         worker: None,
     };
+}
+
+fn node_of_rule_report(json: &str) -> Option<Name> {
+    serde_json::from_str::<SecurityGroupNode>(json).ok().map(|report| report.node)
 }
 
 /// A VM may wait for a node on which the network's uplink is up.

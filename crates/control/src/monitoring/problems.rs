@@ -94,6 +94,7 @@ fn check_kind(scan: &mut ProblemScan<'_>, kind: KindId, frozen: &BTreeSet<Uuid>,
         KindId::Snapshot => scan.check(storage::snapshot),
 
         KindId::Network => scan.check(network::network),
+        KindId::SecurityGroup => scan.check(network::security_group),
         KindId::Uplink => scan.check(network::uplink),
         KindId::FloatingIp => scan.check(network::floating_ip),
         KindId::LoadBalancer => scan.check(network::load_balancer),
@@ -114,7 +115,7 @@ fn check_kind(scan: &mut ProblemScan<'_>, kind: KindId, frozen: &BTreeSet<Uuid>,
             scan.check(|node| {
                 let symptoms =
                     cluster::node(state, node).into_iter().chain(egress::node(state, node));
-                symptoms.chain(cluster::impairments(state, node))
+                symptoms.chain(cluster::impairments(node))
             });
         }
         KindId::Member => scan.check(egress::member),
@@ -148,7 +149,6 @@ fn check_kind(scan: &mut ProblemScan<'_>, kind: KindId, frozen: &BTreeSet<Uuid>,
         KindId::Profile => scan.check_readable::<model::Profile>(),
         KindId::Project => scan.check_readable::<model::Project>(),
         KindId::Role => scan.check_readable::<model::Role>(),
-        KindId::SecurityGroup => scan.check_readable::<model::SecurityGroup>(),
         KindId::Silence => scan.check_readable::<model::Silence>(),
         KindId::Token => scan.check_readable::<model::Token>(),
         KindId::User => scan.check_readable::<model::User>(),

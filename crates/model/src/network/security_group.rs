@@ -13,10 +13,12 @@ use crate::kind::{
     AgentWork, Allows, Area, Descriptor, KindId, OnDelete, ProjectDeletion, Rbac, Redaction,
     Reference, Visibility, WriteCheck,
 };
-use crate::meta::{Kind, Scope};
+use crate::meta::{Kind, Meta, Scope};
 use crate::name::Name;
 pub use text::RuleList;
 
+/// The group's list of [`SecurityGroupNode`]s, with a section for each node.
+pub const NODES: &str = "nodes";
 const RULES_MAX: usize = 256;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,6 +44,13 @@ impl Kind for SecurityGroup {
     };
     type Spec = SecurityGroupSpec;
     type Status = SecurityGroupStatus;
+}
+
+impl SecurityGroup {
+    /// Only changes are reported, because a NIC gets its tap after its first rules are in effect.
+    pub fn has_changed(meta: &Meta) -> bool {
+        meta.generation > 1
+    }
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -70,6 +79,37 @@ pub struct SecurityGroupStatus {
     /// The number of ports in the group. Derived when read.
     #[serde(default)]
     pub ports: u32,
+    /// The responding nodes with a NIC in the group that have not applied its last change. Derived
+    /// when read.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub pending_nodes: Vec<Name>,
+    /// One section for each node that has tried to apply a change. Writer: that node's agent.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub nodes: Vec<SecurityGroupNode>,
+}
+
+impl SecurityGroupStatus {
+    /// Why a node has failed to apply this generation of the rules, if one has.
+    pub fn failure(&self, generation: u64) -> Option<String> {
+        let mut reports = self.nodes.iter().filter(|report| {
+            report.generation == generation && self.pending_nodes.contains(&report.node)
+        });
+        reports.find_map(|SecurityGroupNode { node, error, .. }| {
+            Some(format!("node \"{node}\" cannot apply its rules: {}", error.as_ref()?))
+        })
+    }
+}
+
+/// What has become of a change of the rules on one node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SecurityGroupNode {
+    /// The node's name.
+    pub node: Name,
+    /// The generation of the rules.
+    pub generation: u64,
+    /// Why they are not in effect on all of the node's NICs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
 }
 
 /// Allows new connections; their replies are always allowed.

@@ -133,11 +133,12 @@ pub(super) fn vms_on(state: &Snapshot, node: &str) -> Vec<Object<Vm>> {
     object::indexed::<Vm>(state, index::NODE, node)
 }
 
-/// Deletes the node's status sections on networks, uplinks, pools, image copies and BMCs.
+/// Deletes the node's status sections on other objects.
 fn delete_node_reports(txn: &mut Txn, state: &Snapshot, node: &str) {
     let report_lists = [
         (network::NODES, key::prefix::<Network>(None)),
         (network::uplink::NODES, key::prefix::<novacron_model::Uplink>(None)),
+        (network::security_group::NODES, key::prefix::<novacron_model::SecurityGroup>(None)),
         (pool::NODES, key::prefix::<Pool>(None)),
         (image::COPIES, key::prefix::<Image>(None)),
         (bmc::checks::CHECKS, key::prefix::<Bmc>(None)),

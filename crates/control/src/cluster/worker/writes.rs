@@ -5,6 +5,7 @@
 //! | `node#report`, `#conditions`, `#absence`, `#hold`; deleting `node#fence` and `member#awaited` | itself |
 //! | `node#host_command_result`, `member#data_address`, `#wireguard`, `uplink#nodes/NODE` | itself |
 //! | `pool#nodes/NODE`, `#founder`, `network#nodes/NODE`, `image#copies/NODE` | itself |
+//! | `security-group#nodes/NODE` | itself |
 //! | its own part of `san-lock/POOL` | itself |
 //! | deleting `vm#left/NODE` and `#evictions/NODE` | itself |
 //! | `vm#runtime`, `volume#data`, `image#content`, `snapshot#data`, `#cleaned` | objects on it |

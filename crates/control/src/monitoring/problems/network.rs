@@ -4,7 +4,7 @@ use novacron_model::monitoring::problem::ProblemReason::{Blocked, Degraded, Fail
 use novacron_model::network::NetworkState;
 use novacron_model::network::balancer::LoadBalancerState;
 use novacron_model::network::uplink::UplinkState;
-use novacron_model::{FloatingIp, LoadBalancer, Network, Object, Uplink};
+use novacron_model::{FloatingIp, LoadBalancer, Network, Object, SecurityGroup, Uplink};
 
 use super::symptom::Symptom;
 use crate::network::balancer::alerts::{DEGRADED, UNAVAILABLE};
@@ -16,6 +16,11 @@ pub(super) fn network(network: &Object<Network>) -> Option<Symptom> {
         NetworkState::Pending | NetworkState::Ready => return None,
     };
     Some(symptom.because(network.status.reason.as_deref()))
+}
+
+pub(super) fn security_group(group: &Object<SecurityGroup>) -> Option<Symptom> {
+    let failure = group.status.failure(group.meta.generation)?;
+    Some(Symptom::critical(Failed, format!("is not in effect: {failure}")))
 }
 
 pub(super) fn uplink(uplink: &Object<Uplink>) -> Option<Symptom> {
