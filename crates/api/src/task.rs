@@ -1,7 +1,8 @@
 //! The live progress of tasks, which is never stored.
 
-use novacron_control::cluster::{host_operation, maintenance};
+use novacron_control::cluster::{host_operation, hosting, maintenance};
 use novacron_control::storage::pending_image;
+use novacron_model::Name;
 use novacron_model::task::{Live, TaskSpec, step};
 
 use crate::state::Api;
@@ -10,6 +11,10 @@ use crate::{entropy, forward};
 /// The progress of a running task.
 pub fn progress(api: &Api, task: &TaskSpec) -> Option<Live> {
     let node = forward::progress_node(&api.store.snapshot(), &task.target);
+    if let Some(wait) = node.as_ref().and_then(|node| wait_for_node(api, node)) {
+        return Some(wait);
+    }
+
     let progress_of = |uid| match &node {
         Some(node) => api.agents.live_on(node, uid),
         None => api.agents.live(uid),
@@ -35,4 +40,10 @@ fn progress_from_state(api: &Api, task: &TaskSpec) -> Option<Live> {
     maintenance::live(&state, task, entropy::now())
         .or_else(|| host_operation::live(&state, task))
         .or_else(pending)
+}
+
+/// Replaces the last progress of a node that cannot continue.
+fn wait_for_node(api: &Api, node: &Name) -> Option<Live> {
+    let step = hosting::why_work_waits(&api.store.snapshot(), node)?;
+    Some(Live::at(&step, 0, 0))
 }

@@ -16,7 +16,7 @@ pub mod fence;
 pub mod ha_suspension;
 pub mod health;
 pub mod host_operation;
-pub(crate) mod hosting;
+pub mod hosting;
 pub mod join_token;
 pub mod maintenance;
 pub mod member;

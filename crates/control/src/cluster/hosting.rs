@@ -14,7 +14,7 @@ use novacron_model::cluster::condition::{
 use novacron_model::cluster::node::NodeState;
 use novacron_model::compute::driver::Driver;
 use novacron_model::network::{NetworkKind, NetworkSpec};
-use novacron_model::{Node, Object};
+use novacron_model::{Name, Node, Object};
 use novacron_store::{Snapshot, object};
 
 use crate::storage::storage_placement::{is_awaited, is_witness};
@@ -66,6 +66,34 @@ pub(crate) fn unavailability(state: &Snapshot, node: &Object<Node>) -> Option<Ob
     } else {
         None
     }
+}
+
+/// Says that the work which a node already has cannot continue, and names the way out.
+pub fn why_work_waits(state: &Snapshot, name: &Name) -> Option<String> {
+    let waiting = format!("waiting for node \"{name}\"");
+    let node = match object::get::<Node>(state, None, name.as_str()) {
+        Ok(node) => node.filter(|node| node.status.report.is_some())?,
+        Err(_) => return Some(format!("{waiting}, which cannot be read by this version")),
+    };
+
+    let lacks_state = node.status.failed_conditions().any(|it| it.kind == ConditionType::State);
+    let cause = match node.status.state {
+        NodeState::Suspect if node.status.is_restarting() => {
+            "whose daemon is restarting".to_owned()
+        }
+        NodeState::Suspect => "which is not responding".to_owned(),
+        NodeState::Lost | NodeState::Unknown => format!(
+            "which is lost; start it, or confirm that it is off (CLI: `novacron node fence {name}`)"
+        ),
+        NodeState::Fenced => format!(
+            "which is fenced; start it, or remove it (CLI: `novacron cluster remove {name} --force`)"
+        ),
+        NodeState::Ready | NodeState::Maintenance if lacks_state => {
+            "which does not receive the cluster's state; check its firewall and its disk".to_owned()
+        }
+        NodeState::Ready | NodeState::Maintenance => return None,
+    };
+    Some(format!("{waiting}, {cause}"))
 }
 
 /// The conditions that a VM, a gateway or a load balancer depends on.
