@@ -37,3 +37,19 @@ test('the timeout is changed, and HA is suspended and resumed', async () => {
   await submit('Resume')
   assert.deepEqual((await status()).suspensions, [])
 })
+
+test('evacuation is turned off and on', async () => {
+  const isOn = async () =>
+    (await server.api(page, 'GET', '/v1/cluster/settings')).evacuate_impaired_nodes
+  await page.goto(`${server.base}/high-availability`)
+
+  for (const [verb, expected] of [
+    ['Turn off', false],
+    ['Turn on', true],
+  ]) {
+    await page.getByRole('button', { name: `${verb} …` }).click()
+    await page.getByRole('dialog').getByRole('button', { name: verb, exact: true }).click()
+    await page.getByRole('dialog').waitFor({ state: 'detached' })
+    assert.equal(await isOn(), expected)
+  }
+})

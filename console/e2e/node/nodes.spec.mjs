@@ -32,6 +32,15 @@ test('every tab of a node has its URL', async () => {
   await page.waitForURL('**/nodes/n1')
 })
 
+test('a node shows its conditions', async () => {
+  await page.goto(`${server.base}/nodes/n1`)
+  const conditions = page.getByRole('table', { name: 'Conditions' })
+  for (const name of [/driver qemu/i, /pool default/i]) {
+    await conditions.getByRole('row', { name }).getByText('OK').waitFor()
+  }
+  await saveScreenshot(page, 'node-conditions')
+})
+
 test('a node’s log has only its own lines, and can be searched and downloaded', async () => {
   await page.goto(`${server.base}/nodes/n1/logs`)
   await log().filter({ hasText: 'INFO ready url=' }).waitFor()

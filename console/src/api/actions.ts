@@ -225,7 +225,8 @@ async function nodeAction(node: Node, verb: string, body: object): Promise<void>
 export const drainNode = (node: Node, how: DrainRequest) => nodeTask(node, 'drain', how)
 
 /** Ends maintenance: allows placements again and migrates the drained VMs back. */
-export const restoreNode = (node: Node) => nodeTask(node, 'restore', {})
+export const restoreNode = (node: Node, skipMigrations: boolean) =>
+  nodeTask(node, 'restore', { skip_migrations: skipMigrations })
 
 export const changeVote = (member: string, verb: 'promote' | 'demote') =>
   request<unknown>('POST', `/v1/members/${member}/${verb}`, { body: {} })

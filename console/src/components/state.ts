@@ -1,5 +1,5 @@
 // The colour and icon of each state, which `StateMark` renders.
-import type { Vm } from '../api/types'
+import type { Node, Vm } from '../api/types'
 
 export type Tone = 'ok' | 'busy' | 'warn' | 'bad' | 'idle'
 export type Shape =
@@ -16,6 +16,9 @@ const STYLES: Record<string, StateStyle> = {
   stopped: { tone: 'idle', shape: 'square' },
   paused: { tone: 'warn', shape: 'pause' },
   pending: { tone: 'warn', shape: 'clock' },
+  frozen: { tone: 'bad', shape: 'pause' },
+  impaired: { tone: 'bad', shape: 'alert' },
+  ok: { tone: 'ok', shape: 'check' },
   unknown: { tone: 'warn', shape: 'clock' },
   connecting: { tone: 'busy', shape: 'spin' },
   unreachable: { tone: 'bad', shape: 'alert' },
@@ -97,9 +100,22 @@ export function stateStyle(state: string): StateStyle {
   return STYLES[state] ?? { tone: 'idle', shape: 'square' }
 }
 
+/** The state to show. `status.state` is only the last one that the VM's node has reported. */
+export function vmState(vm: Vm): string {
+  return vm.status.observed_state ?? vm.status.state
+}
+
+/** The state to show. A node that responds is not shown as ready while a condition has failed. */
+export function nodeState(node: Node): string {
+  const { state, conditions = [] } = node.status
+  const hasFailed = conditions.some((condition) => condition.status === 'failed')
+  return state === 'ready' && hasFailed ? 'impaired' : state
+}
+
 /** The sort order of states: those that need attention come first. */
 const URGENCY = [
   'failed',
+  'frozen',
   'unknown',
   'pending',
   'paused',

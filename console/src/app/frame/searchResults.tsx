@@ -5,6 +5,7 @@ import { displayPlural } from '../../api/kinds'
 import type { Requirements } from '../../api/permissions'
 import { hasFailed, useList, useSystemRole } from '../../api/queries'
 import type { OptionsStatus } from '../../components/form/choices'
+import { nodeState, vmState } from '../../components/state'
 import { backUpState } from '../../pages/settings/backUpState'
 import { setTheme } from '../theme'
 import { CreateProject } from './CreateProject'
@@ -159,7 +160,7 @@ function objects(project: string, lists: SearchedLists): SearchResult[] {
     state?: string,
   ): SearchResult => ({ id: object.meta.uid, what, name: object.meta.name, to, state })
   return [
-    ...vms.map((vm) => hit('VM', vm, `${base}/vms/${vm.meta.name}`, vm.status.state)),
+    ...vms.map((vm) => hit('VM', vm, `${base}/vms/${vm.meta.name}`, vmState(vm))),
     ...volumes.map((item) =>
       hit('volume', item, `${base}/volumes?q=${item.meta.name}`, item.status.state),
     ),
@@ -171,7 +172,7 @@ function objects(project: string, lists: SearchedLists): SearchResult[] {
     ...snapshots.map((item) =>
       hit('snapshot', item, `${base}/vms/${item.spec.vm}/snapshots`, item.status.state),
     ),
-    ...nodes.map((item) => hit('node', item, `/nodes/${item.meta.name}`, item.status.state)),
+    ...nodes.map((item) => hit('node', item, `/nodes/${item.meta.name}`, nodeState(item))),
     ...pools.map((item) => hit('pool', item, `/pools/${item.meta.name}`, item.status.state)),
     ...projects.map((item) => hit('project', item, `/p/${item.meta.name}`)),
   ]

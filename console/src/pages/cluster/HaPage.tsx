@@ -1,5 +1,6 @@
 // The cluster's high availability settings.
 import { Page } from '../../components/Page'
+import { Evacuation } from './Evacuation'
 import { HighAvailability } from './HighAvailability'
 
 export function HaPage() {
@@ -9,7 +10,10 @@ export function HaPage() {
         When a node fails, its HA VMs restart on other nodes. Turn HA on for a VM on its Hardware
         tab.
       </p>
-      <HighAvailability />
+      <div className="space-y-4">
+        <HighAvailability />
+        <Evacuation />
+      </div>
     </Page>
   )
 }

@@ -5,6 +5,7 @@ import { projectOf } from '../../api/refs'
 import type { Vm } from '../../api/types'
 import { useProject } from '../../app/project'
 import type { Query } from '../../components/Page'
+import { nodeState, vmState } from '../../components/state'
 import { branches, type Branch, type Grouping } from './tree'
 
 interface TreeNode {
@@ -45,7 +46,7 @@ export function useTreeItems(expanded: string[]): TreeItem[] {
     if (!name) return { id, label: 'No node', children }
 
     const node = lists.node.data?.items.find(({ meta }) => meta.name === name)
-    return { id, label: name, to: `/nodes/${name}`, state: node?.status.state, children }
+    return { id, label: name, to: `/nodes/${name}`, state: node && nodeState(node), children }
   }
   const rootNode = (root: Grouping): TreeNode => ({
     id: root,
@@ -64,7 +65,7 @@ function vmNode(parent: string, vm: Vm): TreeNode {
     id: `${parent}/${uid}`,
     label: name,
     to: `/p/${projectOf(vm)}/vms/${name}`,
-    state: vm.status.state,
+    state: vmState(vm),
   }
 }
 

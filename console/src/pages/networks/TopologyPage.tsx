@@ -6,6 +6,7 @@ import type { FloatingIp, Network, Port, Vm } from '../../api/types'
 import { useProject } from '../../app/project'
 import { lanLink } from '../../components/lanLink'
 import { Loaded, Page, Panel } from '../../components/Page'
+import { vmState } from '../../components/state'
 import { StateMark } from '../../components/StateMark'
 import { ConnectionCheck } from './ConnectionCheck'
 
@@ -185,7 +186,7 @@ function Guest({
         >
           {name}
         </Link>
-        <StateMark state={vm.status.state} />
+        <StateMark state={vmState(vm)} />
       </p>
       {port && (
         <p className="truncate text-dim">

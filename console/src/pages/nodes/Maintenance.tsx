@@ -1,7 +1,9 @@
 // The maintenance banner of a node, with the VMs still on it.
 import type { Node } from '../../api/types'
+import { Button } from '../../components/Button'
 import { dateTime } from '../../components/format'
 import { sentence } from '../../components/sentences'
+import { endMaintenance } from './actions'
 import { DryRunVms, usePlacementDryRun } from './PlacementDryRun'
 
 export function Maintenance({ node }: { node: Node }) {
@@ -10,11 +12,18 @@ export function Maintenance({ node }: { node: Node }) {
   return (
     <div role="status" className="mb-3 rounded-md bg-warn-soft px-3 py-2">
       {maintenance.returning ? (
-        <p>Maintenance has ended. VMs are migrating back.</p>
+        <p>Maintenance has ended.{!maintenance.skip_migrations && ' VMs are migrating back.'}</p>
       ) : (
         <>
           <p>In maintenance since {dateTime(maintenance.since)}. No new VMs are placed here.</p>
           <RemainingVms node={node} />
+          <Button
+            className="mt-2"
+            requires="node:restore"
+            onClick={() => void endMaintenance(node, true)}
+          >
+            Return to service without its VMs
+          </Button>
         </>
       )}
     </div>

@@ -9,12 +9,14 @@ import { bytes, count, dateTime, words } from '../../components/format'
 import { MetricCharts } from '../../components/metrics/MetricCharts'
 import { AllocationMeters } from '../../components/node/Allocation'
 import { DetailList, Loaded, Page, Panel, Skeleton } from '../../components/Page'
+import { nodeState } from '../../components/state'
 import { StateMark } from '../../components/StateMark'
 import { Tabs } from '../../components/Tabs'
 import { NodeDevices } from '../devices/NodeDevices'
 import { Maintenance } from './Maintenance'
 import { Held, NodeActions } from './NodeActions'
 import { NodeCells } from './NodeCells'
+import { NodeConditions } from './NodeConditions'
 import { NodeLogs } from './NodeLogs'
 import { NodeNics } from './NodeNics'
 import { NodeSettings } from './NodeSettings'
@@ -49,7 +51,7 @@ export function NodePage() {
       title={name}
       ownTabs
       fill={FULL_HEIGHT_TABS.includes(tab)}
-      extra={query.data && <StateMark state={query.data.status.state} />}
+      extra={query.data && <StateMark state={nodeState(query.data)} />}
       actions={query.data && !query.data.status.remote && <Actions node={query.data} />}
     >
       <Loaded query={query}>
@@ -153,6 +155,7 @@ function Overview({ node }: { node: Node }) {
           }
         />
       </Panel>
+      <NodeConditions node={node} />
       {report && report.remarks.length > 0 && (
         <Panel title="Notices" className="lg:col-span-2">
           <ul className="list-disc space-y-1 pl-5">

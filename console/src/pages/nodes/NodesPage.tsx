@@ -11,6 +11,7 @@ import { CpuSparkline } from '../../components/metrics/Sparkline'
 import { AllocationCell } from '../../components/node/Allocation'
 import { acceleratorOf } from '../../components/node/capacity'
 import { Empty } from '../../components/Page'
+import { nodeState } from '../../components/state'
 import { StateMark } from '../../components/StateMark'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
@@ -27,8 +28,8 @@ const COLUMNS: Column<Node>[] = [
     title: 'State',
     width: '7.5rem',
     narrow: true,
-    sort: (node) => node.status.state,
-    cell: (node) => <StateMark state={node.status.state} />,
+    sort: (node) => nodeState(node),
+    cell: (node) => <StateMark state={nodeState(node)} />,
   },
   {
     id: 'name',
@@ -141,14 +142,14 @@ export function NodesPage() {
       columns={COLUMNS}
       href={(node) => `/nodes/${node.meta.name}`}
       texts={(node) => [
-        node.status.state,
+        nodeState(node),
         acceleratorOf(node),
         node.status.report?.hostname ?? '',
         holdOf(node) ? HELD : '',
         rebootReason(node) ? NEEDS_REBOOT : '',
       ]}
       signature={(node) =>
-        [node.status.state, node.status.allocated.vms, holdOf(node)?.number].join('|')
+        [nodeState(node), node.status.allocated.vms, holdOf(node)?.number].join('|')
       }
       empty={
         <Empty

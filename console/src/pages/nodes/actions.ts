@@ -13,9 +13,9 @@ export async function releaseGuests(node: Node): Promise<void> {
   }
 }
 
-export async function endMaintenance(node: Node): Promise<void> {
+export async function endMaintenance(node: Node, skipMigrations = false): Promise<void> {
   try {
-    await restoreNode(node)
+    await restoreNode(node, skipMigrations)
   } catch (error) {
     notifyError(`Cannot end maintenance on ${node.meta.name}`, error)
   }

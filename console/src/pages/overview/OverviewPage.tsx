@@ -15,6 +15,7 @@ import { AllocationMeters } from '../../components/node/Allocation'
 import { acceleratorOf } from '../../components/node/capacity'
 import { Empty, Loaded, Meter, Page, Panel } from '../../components/Page'
 import { ProblemBox } from '../../components/Problem'
+import { nodeState, vmState } from '../../components/state'
 import { StateMark } from '../../components/StateMark'
 import { actionBeforeTarget } from '../../components/task/progress'
 import { taskMark, TaskProgress, TaskTarget, took } from '../../components/task/TaskSummary'
@@ -151,7 +152,7 @@ function VmCounts({ vms, project }: { vms: Vm[]; project: string }) {
         command={<CommandLine text="novacron launch micro hello" />}
       />
     )
-  const states = Map.groupBy(vms, (vm) => vm.status.state)
+  const states = Map.groupBy(vms, vmState)
   return (
     <ul className="grid grid-cols-2 gap-2">
       {[...states]
@@ -215,7 +216,7 @@ function NodeLines({ nodes }: { nodes: Node[] }) {
       {nodes.slice(0, 8).map((node) => (
         <li key={node.meta.uid} className="flex gap-3">
           <span className="w-20 shrink-0">
-            <StateMark state={node.status.state} />
+            <StateMark state={nodeState(node)} />
           </span>
           <Link
             to="/nodes/$name"

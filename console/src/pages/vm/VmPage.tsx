@@ -10,6 +10,7 @@ import { NodeLink } from '../../components/node/NodeLink'
 import { Loaded, Page, Skeleton } from '../../components/Page'
 import { Permitted } from '../../components/Permitted'
 import { sentence } from '../../components/sentences'
+import { vmState } from '../../components/state'
 import { StateMark } from '../../components/StateMark'
 import { Tabs } from '../../components/Tabs'
 import { endpoints } from '../../components/vm/connect'
@@ -164,11 +165,11 @@ function Tab({ tab, vm }: { tab: string; vm: Vm }) {
 }
 
 function Head({ vm }: { vm: Vm }) {
-  const flash = useFlash(vm.status.state)
+  const flash = useFlash(vmState(vm))
   return (
     <>
       <span className={`rounded px-1 ${flash}`} aria-live="polite">
-        <StateMark state={vm.status.state} />
+        <StateMark state={vmState(vm)} />
       </span>
       {driverOf(vm) !== 'qemu' && <span className="chip">{driverOf(vm)}</span>}
       {vm.status.placement?.node && (

@@ -7,7 +7,7 @@ import type { Vm } from '../../api/types'
 import { runIfPermitted } from '../../app/runIfPermitted'
 import { Button } from '../../components/Button'
 import type { Query } from '../../components/Page'
-import { verbsFor } from '../../components/state'
+import { verbsFor, vmState } from '../../components/state'
 import { readSort, type Column } from '../../components/table/columns'
 import { ObjectList } from '../../components/table/ListPage'
 import { useListState, type ListState } from '../../components/table/listState'
@@ -31,7 +31,7 @@ interface Props {
   detailColumns?: Column<Vm>[]
 }
 
-const hasState = (vm: Vm, { state }: ListState) => !state || vm.status.state === state
+const hasState = (vm: Vm, { state }: ListState) => !state || vmState(vm) === state
 
 /** Its parent is a flex column of limited height, such as a `Page` with `fill`. */
 export function VmTable({

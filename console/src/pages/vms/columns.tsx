@@ -6,7 +6,7 @@ import { ageColumn, Ago, Dash, Labels } from '../../components/cells'
 import { CopyText } from '../../components/Copy'
 import { bytes } from '../../components/format'
 import { VmCpu, VmMemory } from '../../components/metrics/VmCells'
-import { urgency } from '../../components/state'
+import { urgency, vmState } from '../../components/state'
 import { StateMark } from '../../components/StateMark'
 import type { Column } from '../../components/table/columns'
 import {
@@ -41,7 +41,7 @@ export function firstAddress(vm: Vm): string {
 
 export function vmTexts(vm: Vm): string[] {
   return [
-    vm.status.state,
+    vmState(vm),
     vm.status.placement?.node ?? '',
     imageOf(vm) ?? '',
     driverOf(vm),
@@ -55,9 +55,7 @@ export function vmTexts(vm: Vm): string[] {
 
 /** The row flashes when this text changes. */
 export function vmSignature(vm: Vm): string {
-  return [vm.status.state, vm.status.reason, vm.status.placement?.node, ...vmAddresses(vm)].join(
-    '|',
-  )
+  return [vmState(vm), vm.status.reason, vm.status.placement?.node, ...vmAddresses(vm)].join('|')
 }
 
 function NameCell({ vm }: { vm: Vm }) {
@@ -129,10 +127,10 @@ export const vmColumns = (details: VmDetails, spansProjects: boolean): Column<Vm
     title: 'State',
     width: '7rem',
     narrow: true,
-    sort: (vm) => urgency(vm.status.state),
+    sort: (vm) => urgency(vmState(vm)),
     cell: (vm) => (
       <StateMark
-        state={vm.status.state}
+        state={vmState(vm)}
         word={vm.status.suspended && vm.status.state === 'stopped' ? 'suspended' : undefined}
         title={vm.status.reason}
       />

@@ -2,6 +2,7 @@
 import { projectOf } from '../../api/refs'
 import type { Vm } from '../../api/types'
 import { downloadText } from '../../components/download'
+import { vmState } from '../../components/state'
 import { toCsv, type CsvValue } from '../../components/table/csv'
 import { imageOf } from '../../components/vm/driver'
 import { firstAddress } from './columns'
@@ -13,7 +14,7 @@ const BYTE_ORDER_MARK = '\uFEFF'
 const FIELDS: Record<string, (vm: Vm, details: VmDetails) => CsvValue> = {
   name: (vm) => vm.meta.name,
   project: projectOf,
-  state: (vm) => vm.status.state,
+  state: (vm) => vmState(vm),
   node: (vm) => vm.status.placement?.node,
   cpus: (vm) => vm.spec.cpus,
   memory_bytes: (vm) => vm.spec.memory,
