@@ -8830,6 +8830,8 @@ export interface components {
             egress_links?: string[];
             /** @description The traffic of managed networks and replicated pools passes between nodes through WireGuard. */
             encrypt_overlay?: boolean;
+            /** @description HA guests migrate off a node that has lost a link, and restart elsewhere if it has lost their pool. It is on in a new cluster, and off in one that was created before cluster version 7. */
+            evacuate_impaired_nodes?: boolean;
             /** @description How long a node may be silent before its HA guests are frozen and their VMs fail over. It is 15 in a new cluster, and 5 in one that was created before cluster version 6. */
             ha_timeout_seconds?: components["schemas"]["Seconds"];
             /** @description Every stopped VM keeps its CPUs and memory reserved on its node. It is off in a new cluster, and on in one that was created before cluster version 5. */
@@ -8843,6 +8845,8 @@ export interface components {
             egress_links?: string[] | null;
             /** @description Whether the traffic of managed networks and replicated pools is encrypted between nodes. */
             encrypt_overlay?: boolean | null;
+            /** @description Whether HA guests leave a node that has lost a link or their pool. */
+            evacuate_impaired_nodes?: boolean | null;
             /** @description How long a node may be silent before its VMs fail over: 5 to 300 seconds. */
             ha_timeout_seconds?: components["schemas"]["SecondsInput"] | null;
             /** @description Whether every stopped VM keeps its CPUs and memory reserved on its node. */
@@ -8969,6 +8973,10 @@ export interface components {
          * @enum {string}
          */
         Code: "invalid" | "unauthenticated" | "denied" | "not_found" | "conflict" | "precondition_failed" | "too_many" | "exhausted" | "too_large" | "unsupported" | "timeout" | "storage_full" | "unavailable" | "internal";
+        /** @enum {string} */
+        ConditionStatus: "ok" | "failed" | "unknown";
+        /** @enum {string} */
+        ConditionType: "state" | "driver" | "pool" | "uplink" | "bridge" | "default_route" | "cluster_link" | "overlay";
         /**
          * @description The consistency of the disks after a restore.
          * @enum {string}
@@ -9910,6 +9918,11 @@ export interface components {
             /** @description The store's revision that this page shows. */
             revision: number;
         };
+        /** @description A node that has yet to kill the VM's earlier guest. The VM does not start until it has. */
+        Eviction: {
+            /** @description The node's name. */
+            node: components["schemas"]["Name"];
+        };
         /** @description Body of `exec`. */
         ExecRequest: {
             /** @description Program and arguments; no shell. */
@@ -9970,6 +9983,16 @@ export interface components {
             fingerprint: string;
             /** @description The key in plain text. Keep it outside the cluster, because the backups cannot be read without it. */
             key: string;
+        };
+        /** @description The nodes that a failover has tried. */
+        FailoverAttempts: {
+            /** @description The earlier nodes on which the guest has failed to start. */
+            failed_nodes?: components["schemas"]["Name"][];
+            /**
+             * Format: int64
+             * @description The VM's generation at the failover. A later one starts no further attempt.
+             */
+            generation: number;
         };
         /** @description The CPUs and memory that a VM with `ha: restart` holds on the node of its volumes' other copy. */
         FailoverReservation: {
@@ -10331,6 +10354,21 @@ export interface components {
             done?: boolean;
             /** @description The node's name. */
             node: components["schemas"]["Name"];
+        };
+        /** @description A guest that stays frozen although its node has a lease again. */
+        Freeze: {
+            /**
+             * Format: int64
+             * @description The epoch that the process was started for.
+             */
+            epoch: number;
+            /**
+             * Format: int32
+             * @description The ID of the guest's process. The record means nothing for another one.
+             */
+            pid: number;
+            /** @description Why it cannot be thawed. */
+            reason: string;
         };
         Grant: {
             /** @description The object's identity, labels and annotations. */
@@ -10749,6 +10787,8 @@ export interface components {
             boot_id: string;
             /** @description When it was requested. */
             created_at: components["schemas"]["Time"];
+            /** @description The node is only to confirm that it is ready to power off. The request follows without this. */
+            is_announcement?: boolean;
             /**
              * Format: uuid
              * @description The task that the request belongs to.
@@ -12132,6 +12172,8 @@ export interface components {
             returning?: boolean;
             /** @description When the drain, or the return of the VMs, was requested. */
             since: components["schemas"]["Time"];
+            /** @description While `returning`: the drained VMs stay where they are. */
+            skip_migrations?: boolean;
             /** @description How to stop guests that cannot migrate; if absent, they keep running. */
             stop?: components["schemas"]["StopOrder"] | null;
             /**
@@ -13002,6 +13044,21 @@ export interface components {
             /** @description The observed state. */
             readonly status: components["schemas"]["NodeStatus"];
         };
+        /** @description The observed state of one thing that guests on a node depend on. */
+        NodeCondition: {
+            /** @description When `status` last changed. */
+            changed_at: components["schemas"]["Time"];
+            /** @description The status has lasted long enough to move VMs away from the node, or to it. */
+            is_stable?: boolean;
+            /** @description The name of the driver, pool, uplink, bridge or link, if there is one. */
+            name?: string | null;
+            /** @description Why it has failed or is unknown. */
+            reason?: string | null;
+            /** @description Whether it works. */
+            status: components["schemas"]["ConditionStatus"];
+            /** @description What was observed. */
+            type: components["schemas"]["ConditionType"];
+        };
         /** @description The scheduler's evaluation of one node. */
         NodeFit: {
             /** @description The node's name. */
@@ -13126,6 +13183,8 @@ export interface components {
             allocated?: components["schemas"]["Allocation"];
             /** @description Allocation per NUMA cell, if the node has several cells or VMs with pinned CPUs. Derived when read. */
             cells?: components["schemas"]["CellUse"][];
+            /** @description What is observed to work on the node, and what does not. All are `unknown` while the node is lost. Empty before cluster version 7. */
+            conditions?: components["schemas"]["NodeCondition"][];
             /** @description When the node was last told to forget its missing and unreadable disks. */
             disks_forgotten_at?: components["schemas"]["Time"] | null;
             /** @description An operator or the BMC has confirmed that the host is powered off. */
@@ -13156,10 +13215,12 @@ export interface components {
             is_updated?: boolean;
             /** @description The node's name. */
             node: components["schemas"]["Name"];
-            /** @description What was wrong with the node's pools and uplinks before its update. */
+            /** @description What was wrong with the node before its update. */
             preexisting_faults?: string[];
             /** @description How far the node has got. */
             step: components["schemas"]["UpdateStep"];
+            /** @description The drivers and links that were observed to work before its update, and must be again. */
+            working_before?: string[];
         };
         NodeUpdatePlan: {
             /** @description The running VMs that cannot migrate. With `stop` they are down during the reboot. */
@@ -13200,6 +13261,11 @@ export interface components {
              */
             value: number;
         };
+        /**
+         * @description What is known of a guest whose last reported state no longer holds.
+         * @enum {string}
+         */
+        ObservedState: "frozen" | "unknown" | "stopped";
         /** @description A VM's node selector. */
         On: {
             /** @description Labels that the node must have. */
@@ -13400,6 +13466,8 @@ export interface components {
              * @description Incremented whenever `node` changes. A holder of an older epoch may no longer act on the VM.
              */
             epoch?: number;
+            /** @description Set if the VM came to this node by a failover. Absent before cluster version 7. */
+            failover?: components["schemas"]["FailoverAttempts"] | null;
             /** @description The memory is reserved from the node's huge pages. */
             huge_pages?: boolean;
             /** @description The memory that is reserved for this VM on the node, in bytes. */
@@ -13655,6 +13723,11 @@ export interface components {
             state?: components["schemas"]["PoolState"];
             /** @description Derived: the total over all nodes; shared storage is counted once. */
             usage?: components["schemas"]["PoolUsage"] | null;
+            /**
+             * Format: int64
+             * @description Asks each node to write to the pool, because one has lost it. It is the store's revision at the request.
+             */
+            write_test?: number | null;
         };
         /**
          * @description The speed class of a pool, fastest first.
@@ -13670,6 +13743,11 @@ export interface components {
             geometry?: components["schemas"]["ThinPoolGeometry"] | null;
             /** @description The mount that holds the pool on a node; absent in the total over all nodes. */
             mount?: components["schemas"]["PoolMount"] | null;
+            /**
+             * Format: int64
+             * @description The last `write_test` of the pool after which the node has written to it. Absent in the total over all nodes.
+             */
+            passed_write_test?: number | null;
             /** @description The directory, thin pool, Ceph pool or LUN in use. In the total over several nodes, empty unless all use the same one. */
             path: string;
             /** @description A node's paths to the LUN of a SAN pool; absent in the total over all nodes. */
@@ -15276,6 +15354,11 @@ export interface components {
         RestartPolicy: "on_failure" | "always" | "never";
         /** @enum {string} */
         RestoreMode: "copy" | "in_place" | "instant" | "read_only";
+        /** @description Options for the end of a node's maintenance. */
+        RestoreNodeRequest: {
+            /** @description Leave the drained VMs where they are. Guests that the drain has shut down start again. */
+            skip_migrations?: boolean;
+        };
         /** @enum {string} */
         RestorePhase: "writing" | "done" | "abandoned";
         /** @description The progress of a restore that continues after its volume is ready. */
@@ -15382,6 +15465,8 @@ export interface components {
             agent?: components["schemas"]["GuestAgent"] | null;
             /** @description Set while the guest is installing its agent. */
             agent_installation?: components["schemas"]["GuestAgentInstallation"] | null;
+            /** @description The last start may have failed only because an earlier guest still had its disks locked. Absent before cluster version 7. */
+            awaits_lock?: boolean;
             /** @description Media and port forward changes that were started and are not known to have completed. */
             begun?: components["schemas"]["BegunChange"][];
             /** @description Completed requests; compare with `orders`. */
@@ -16178,6 +16263,8 @@ export interface components {
             field: components["schemas"]["SearchField"];
             /** @description The VM's node; absent if it has none. */
             node?: components["schemas"]["Name"] | null;
+            /** @description Present if `state` is not known to hold now; see the VM's `observed_state`. */
+            observed_state?: components["schemas"]["ObservedState"] | null;
             /** @description The VM's current state. */
             state: components["schemas"]["VmState"];
             /** @description The value that holds the word; of notes, the start of that line. */
@@ -16262,6 +16349,18 @@ export interface components {
             /** @description The desired state. */
             spec: components["schemas"]["SecurityGroupSpec"];
         };
+        /** @description What has become of a change of the rules on one node. */
+        SecurityGroupNode: {
+            /** @description Why they are not in effect on all of the node's NICs. */
+            error?: string | null;
+            /**
+             * Format: int64
+             * @description The generation of the rules.
+             */
+            generation: number;
+            /** @description The node's name. */
+            node: components["schemas"]["Name"];
+        };
         SecurityGroupPage: {
             /** @description The entries of this page. */
             items: components["schemas"]["SecurityGroup"][];
@@ -16296,6 +16395,10 @@ export interface components {
             rules?: components["schemas"]["SecurityRule"][] | null;
         };
         SecurityGroupStatus: {
+            /** @description One section for each node that has tried to apply a change. */
+            nodes?: components["schemas"]["SecurityGroupNode"][];
+            /** @description The responding nodes with a NIC in the group that have not applied its last change. Derived when read. */
+            pending_nodes?: components["schemas"]["Name"][];
             /**
              * Format: int32
              * @description The number of ports in the group. Derived when read.
@@ -18670,8 +18773,12 @@ export interface components {
             away?: components["schemas"]["Away"] | null;
             /** @description The source's side of a migration. */
             departure?: components["schemas"]["MigrationSide"] | null;
+            /** @description Nodes that have lost the VM's pool, and have yet to kill its guest. */
+            evictions?: components["schemas"]["Eviction"][];
             /** @description What it holds on the node of its replicated volumes' other copies. */
             failover_reservation?: components["schemas"]["FailoverReservation"] | null;
+            /** @description Why its guest is not thawed. */
+            freeze?: components["schemas"]["Freeze"] | null;
             /** @description The addresses at which the VM's node reaches its NICs on managed networks. Derived when read. */
             host_addresses?: string[];
             /** @description Set while an import plan controls the VM. */
@@ -18682,6 +18789,8 @@ export interface components {
             mac_addresses?: string[];
             /** @description The migration in progress. */
             migration?: components["schemas"]["Migration"] | null;
+            /** @description Derived when read: present if `state` is only the last one that the VM's node has reported, and is not known to hold now. Clients should show it in place of `state`. */
+            observed_state?: components["schemas"]["ObservedState"] | null;
             /** @description Counts the requests for each verb. */
             orders?: components["schemas"]["Orders"];
             /** @description Derived: spec changes that take effect at the next start. */
@@ -23193,7 +23302,11 @@ export interface operations {
             };
             cookie?: never;
         };
-        requestBody?: never;
+        requestBody?: {
+            content: {
+                "application/json": components["schemas"]["RestoreNodeRequest"];
+            };
+        };
         responses: {
             /** @description The task that runs the operation. */
             202: {
@@ -23209,6 +23322,8 @@ export interface operations {
             403: components["responses"]["Denied"];
             404: components["responses"]["NotFound"];
             409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
             422: components["responses"]["Unprocessable"];
             429: components["responses"]["TooMany"];
             501: components["responses"]["Unsupported"];
