@@ -54,6 +54,7 @@ pub(super) struct State {
     latency_max: Duration,
     refusal: Option<String>,
     is_broken: bool,
+    are_disks_stalled: bool,
     cpu: Cpu,
     guests: BTreeMap<Uuid, Guest>,
     histories: BTreeMap<Uuid, Vec<u8>>,
@@ -299,6 +300,11 @@ impl SimWorld {
         self.lock().is_broken = is_broken;
     }
 
+    /// Guests report no disk I/O until `false` is given.
+    pub fn stall_disks(&self, are_stalled: bool) {
+        self.lock().are_disks_stalled = are_stalled;
+    }
+
     pub(super) fn self_test(&self) -> Result<()> {
         self.lock().check_driver()
     }
@@ -520,7 +526,8 @@ impl SimWorld {
     pub(super) fn guest_totals(&self, handle: &Handle) -> Option<Counters> {
         let state = self.lock();
         let guest = state.guests.get(&handle.uid).filter(|guest| guest.handle == *handle);
-        guest.map(Guest::totals)
+        let totals = guest?.totals();
+        Some(Counters { disk: totals.disk.filter(|_| !state.are_disks_stalled), ..totals })
     }
 
     pub fn find(&self, uid: Uuid) -> Option<Handle> {
@@ -658,6 +665,7 @@ impl State {
             latency_max: Duration::ZERO,
             refusal: None,
             is_broken: false,
+            are_disks_stalled: false,
             cpu: Cpu::new(DRIVER, FEATURES),
             guests: BTreeMap::new(),
             histories: BTreeMap::new(),

@@ -11,6 +11,9 @@ use tokio::time::Instant;
 
 use crate::{Rng, SimTransport};
 
+/// The payload of a standard Ethernet frame.
+const FRAME_BYTES: usize = 1500;
+
 /// Decides whether a member accepts requests from the member with this number.
 type AccessCheck = fn(&RaftStore, u64) -> bool;
 
@@ -26,6 +29,10 @@ struct NetworkState {
     cut: BTreeSet<(u64, u64)>,
     /// Requests from the first reach the second, but the responses are lost.
     mute: BTreeSet<(u64, u64)>,
+    /// Members that no request reaches, although their own requests are answered.
+    firewalled: BTreeSet<u64>,
+    /// Members whose links lose every request that is larger than one frame.
+    small_frames: BTreeSet<u64>,
     /// One in this many requests and responses is lost; zero disables loss.
     loss: u64,
     /// The maximum latency of requests and responses, in milliseconds.
@@ -49,6 +56,8 @@ impl SimNetwork {
             incarnations: BTreeMap::new(),
             cut: BTreeSet::new(),
             mute: BTreeSet::new(),
+            firewalled: BTreeSet::new(),
+            small_frames: BTreeSet::new(),
             loss: 0,
             delay: 0,
             paused: BTreeMap::new(),
@@ -135,6 +144,16 @@ impl SimNetwork {
         self.lock().mute.insert((from, to));
     }
 
+    /// Drops all requests to a member, as its stateful firewall would.
+    pub fn block_inbound(&self, number: u64) {
+        self.lock().firewalled.insert(number);
+    }
+
+    /// Drops the large requests from and to a member, as a switch port without jumbo frames would.
+    pub fn drop_large_requests(&self, number: u64) {
+        self.lock().small_frames.insert(number);
+    }
+
     pub fn lose_one_in(&self, loss: u64) {
         self.lock().loss = loss;
     }
@@ -166,6 +185,8 @@ impl SimNetwork {
         let mut state = self.lock();
         state.cut.clear();
         state.mute.clear();
+        state.firewalled.clear();
+        state.small_frames.clear();
         (state.loss, state.delay) = (0, 0);
     }
 
@@ -198,7 +219,12 @@ impl SimNetwork {
 
     pub(crate) fn request_is_lost(&self, from: u64, to: u64) -> bool {
         let mut state = self.lock();
-        state.cut.contains(&(from, to)) || state.lost()
+        state.cut.contains(&(from, to)) || state.firewalled.contains(&to) || state.lost()
+    }
+
+    pub(crate) fn request_is_too_large(&self, from: u64, to: u64, bytes: usize) -> bool {
+        let small_frames = &self.lock().small_frames;
+        bytes > FRAME_BYTES && (small_frames.contains(&from) || small_frames.contains(&to))
     }
 
     pub(crate) fn is_silent(&self) -> bool {

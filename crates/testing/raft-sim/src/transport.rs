@@ -102,6 +102,7 @@ impl Peers for SimTransport {
     ) -> BoxFuture<'a, Result<Bytes, CallError>> {
         let (from, access_check, grant_all) =
             (self.from, self.network.access_check(), self.network.grants_all_votes());
+        let is_too_large = self.network.request_is_too_large(from, to.number, request.len());
         let response = move |member: Arc<RaftStore>| async move {
             if !access_check(&member, from) {
                 return Err(io::Error::other("members only"));
@@ -110,6 +111,11 @@ impl Peers for SimTransport {
             Ok(if grant_all { granted(&request, response) } else { response })
         };
         async move {
+            if is_too_large {
+                sleep(within).await;
+                return Err(timed_out());
+            }
+
             let response = self.call_member(to.number, within, response).await?;
             response.map(Bytes::from).map_err(|error| CallError::NoResponse(error.to_string()))
         }

@@ -19,7 +19,7 @@ use novacron_driver_sim::{SimDisk, SimWorld};
 use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::encryption::VolumeKey;
 use novacron_model::storage::image::{ImageContent, ImageFormat, ImageKind, Uploaded};
-use novacron_model::storage::pool::{PoolUsage, SanPath};
+use novacron_model::storage::pool::{PoolMount, PoolUsage, SanPath};
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::task::{Live, step as steps};
 use novacron_model::{Bytes, Code, Error, Name, Result};
@@ -323,10 +323,16 @@ impl Pool for SimPool {
         }
         let used: u64 = self.all.lock().volumes.values().map(|size| size.0 / 10).sum();
         let free = Bytes(TOTAL.0.saturating_sub(used));
+        let mount = self.node.is_some().then(|| PoolMount {
+            filesystem: "nfs4".to_owned(),
+            ha_problem: None,
+            record_size_bytes: None,
+        });
         Ok(PoolUsage {
             path: self.path.display().to_string(),
             total: TOTAL,
             free,
+            mount,
             ..PoolUsage::default()
         })
     }

@@ -50,6 +50,11 @@ pub fn kill_in_background(agent: Option<AgentHandle>) {
     }
 }
 
+/// No progress may depend on the periodic relist, which would hide a missed wake-up.
+pub fn timing_without_relist() -> Timing {
+    Timing { relist: Duration::from_hours(24 * 365), ..Timing::default() }
+}
+
 impl Fixture {
     pub async fn new() -> Self {
         Self::with(|_| ()).await
@@ -57,7 +62,7 @@ impl Fixture {
 
     pub async fn with(prepare: impl FnOnce(&mut RecordingDriver)) -> Self {
         let clock: Arc<dyn Clock> = Arc::new(VirtualClock { started_at: Instant::now() });
-        let timing = Timing { observe: Duration::from_secs(5), ..Timing::default() };
+        let timing = Timing { observe: Duration::from_secs(5), ..timing_without_relist() };
         let keys = DataKey::new([7; 32]).into();
         let options = Options { clock: clock.clone(), keys, timing, ..Options::default() };
         let machine = SimNode::new(Name::new("n1").unwrap(), options);

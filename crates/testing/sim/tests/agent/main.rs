@@ -20,6 +20,7 @@ mod leaders;
 mod lifecycle;
 mod metrics;
 mod migrations;
+mod partial_faults;
 mod partial_view;
 mod project_moves;
 mod recording_driver;

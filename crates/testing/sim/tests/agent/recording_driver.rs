@@ -134,6 +134,10 @@ impl Hypervisor for RecordingDriver {
         self.driver.capabilities()
     }
 
+    async fn self_test(&self) -> Result<Capabilities> {
+        self.driver.self_test().await
+    }
+
     async fn ensure(&self, machine: &Machine) -> Result<Handle> {
         sleep(LATENCY).await;
         self.gate.pass().await;

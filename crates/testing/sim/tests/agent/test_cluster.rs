@@ -11,6 +11,7 @@ mod clock;
 mod connections;
 mod daemon;
 mod guest_monitor;
+mod impairments;
 mod injected_bugs;
 mod overview;
 
@@ -33,12 +34,13 @@ use serde_json::json;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
-use crate::fixture::VirtualClock;
+use crate::fixture::{VirtualClock, timing_without_relist};
 use connections::LeaseServices;
 use daemon::Daemon;
 
 pub use clock::SkewedClock;
 pub use guest_monitor::GuestMonitor;
+pub use impairments::PartialFault;
 pub use injected_bugs::InjectedBug;
 pub use overview::ClusterStore;
 
@@ -118,7 +120,7 @@ impl TestCluster {
             raft,
             replication_cuts: Arc::default(),
             lease_services: LeaseServices::default(),
-            options: Options::default(),
+            options: Options { timing: timing_without_relist(), ..Options::default() },
             rng: Rng::new(!seed),
         };
         cluster.form().await;
@@ -223,9 +225,10 @@ impl TestCluster {
         self.store.commit(txn).await.is_ok()
     }
 
-    /// Repairs links and disks and starts every member's daemon. Clocks are unchanged.
+    /// Repairs links, disks and hosts, and starts every member's daemon. Clocks are unchanged.
     pub async fn heal(&mut self) {
         self.heal_network();
+        self.repair_hosts();
         for member_id in self.store.members() {
             self.start(member_id).await;
             self.set_disk(member_id, Faults::default());

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use crate::failover::{is_up, state};
 use crate::test_cluster::TestCluster;
 
-/// Longer than the maximum restart back-off, shorter than the agents' resync interval.
+/// Longer than the maximum restart back-off.
 const TIMEOUT: Duration = Duration::from_mins(2);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Consecutive checks that must pass; together they last longer than a lease.

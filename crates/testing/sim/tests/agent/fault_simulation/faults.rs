@@ -11,7 +11,7 @@ use novacron_raft_sim::{Faults, Rng};
 
 use super::oracle::Oracle;
 use crate::fencing::fence;
-use crate::test_cluster::{TestCluster, name};
+use crate::test_cluster::{PartialFault, TestCluster, name};
 
 /// The maximum clock step, in milliseconds.
 const HOUR: u64 = 3_600_000;
@@ -50,9 +50,10 @@ enum Fault {
     SetHaTimeout,
     SuspendHa,
     ResumeHa,
+    Partial(PartialFault),
 }
 
-const FAULTS: [Fault; 26] = [
+const FAULTS: [Fault; 30] = [
     Fault::Kill,
     Fault::Stop,
     Fault::PowerCut,
@@ -79,6 +80,10 @@ const FAULTS: [Fault; 26] = [
     Fault::SetHaTimeout,
     Fault::SuspendHa,
     Fault::ResumeHa,
+    Fault::Partial(PartialFault::Firewall),
+    Fault::Partial(PartialFault::DroppedJumboFrames),
+    Fault::Partial(PartialFault::BrokenDriver),
+    Fault::Partial(PartialFault::LostPool),
 ];
 
 /// Injects one random fault, more often on the leader than on other members.
@@ -111,6 +116,7 @@ pub async fn inject(cluster: &mut TestCluster, oracle: &Oracle, rng: &mut Rng) {
         ),
         Fault::FailingVolumeDisk => cluster.drbd().break_disk(&name(member_id), true),
         Fault::CutReplication => cluster.cut_replication(member_id),
+        Fault::Partial(fault) => cluster.impair(member_id, fault),
         Fault::ClockJump => {
             cluster.machines[&member_id]
                 .clock

@@ -1,0 +1,76 @@
+//! Faults that leave a host running and renewing its lease, and the problems that an operator sees.
+
+use std::collections::BTreeSet;
+
+use novacron_control::monitoring::problems::{self, ReadAccess};
+use novacron_model::KindId;
+use novacron_store::{Key, Put, Store, Txn};
+
+use super::TestCluster;
+
+#[derive(Debug, Clone, Copy)]
+pub enum PartialFault {
+    /// The host opens connections, and accepts none.
+    Firewall,
+    /// Only small messages reach or leave the host.
+    DroppedJumboFrames,
+    /// No guest can start.
+    BrokenDriver,
+    /// The shared pool fails on this host alone.
+    LostPool,
+}
+
+struct Administrator;
+
+impl ReadAccess for Administrator {
+    fn can_list(&self, _kind: KindId, _project: Option<&str>) -> bool {
+        true
+    }
+
+    fn can_see_object(&self, _kind: KindId, _name: &str, _record: &str) -> bool {
+        true
+    }
+
+    fn can_see_details(&self, _kind: KindId) -> bool {
+        true
+    }
+}
+
+impl TestCluster {
+    /// The fault lasts until [`TestCluster::heal`].
+    pub fn impair(&self, member_id: u64, fault: PartialFault) {
+        let node = &self.machines[&member_id].node;
+        match fault {
+            PartialFault::Firewall => self.network.block_inbound(member_id),
+            PartialFault::DroppedJumboFrames => self.network.drop_large_requests(member_id),
+            PartialFault::BrokenDriver => node.world.break_driver(true),
+            PartialFault::LostPool => {
+                node.pools.unmount(true);
+                node.world.stall_disks(true);
+            }
+        }
+    }
+
+    pub(super) fn repair_hosts(&self) {
+        for machine in self.machines.values() {
+            machine.node.world.break_driver(false);
+            machine.node.world.stall_disks(false);
+            machine.node.pools.unmount(false);
+        }
+    }
+
+    /// Begins a commit that does not fit into one frame.
+    pub fn write_large_record(&self) {
+        let mut txn = Txn::new();
+        txn.puts.push(Put::json(Key::new("test/large"), &"x".repeat(4096)).unwrap());
+        let store = self.store.clone();
+        tokio::spawn(async move { store.commit(txn).await });
+    }
+
+    /// The messages of the problem list.
+    pub fn problems(&self) -> Vec<String> {
+        let (state, now) = (self.store.snapshot(), self.user.clock.now());
+        let problems = problems::list(&state, &Administrator, &BTreeSet::new(), now);
+        problems.into_iter().map(|problem| problem.message).collect()
+    }
+}
