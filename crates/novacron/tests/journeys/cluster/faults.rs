@@ -5,5 +5,6 @@ mod clocks;
 mod endurance;
 mod fault;
 mod outages;
+mod partial;
 mod site;
 mod upgrade;

@@ -1,4 +1,4 @@
-//! One cluster goes through 40 random faults. `NOVACRON_SEED=17` selects them; the default is the
+//! One cluster goes through 42 random faults. `NOVACRON_SEED=17` selects them; the default is the
 //! number of the day.
 
 use std::time::{Instant, SystemTime};
@@ -7,11 +7,12 @@ use novacron_raft_sim::Rng;
 
 use super::fault::Fault;
 use super::site::{HOSTS, Site};
-use crate::release::compatibility::V0_3;
+use crate::hosts::fixture::NODES;
+use crate::release::compatibility::{Release, V0_3, V0_4};
 use crate::release::previous::binary_of;
 
-const FAULTS: u64 = 40;
-const KINDS: u64 = 10;
+const FAULTS: u64 = 42;
+const KINDS: u64 = 14;
 
 fn endure(site: &mut Site, seed: u64) {
     println!("seed {seed}");
@@ -21,12 +22,14 @@ fn endure(site: &mut Site, seed: u64) {
     // Every kind occurs equally often, in a random order.
     let mut kinds: Vec<u64> = (0..FAULTS).map(|number| number % KINDS).collect();
     kinds.sort_by_cached_key(|_| rng.below(u64::MAX));
-    let mut outages = [120, 1 + rng.below(5), 6 + rng.below(15), 21 + rng.below(30)].into_iter();
+    let mut outages = [120, 1 + rng.below(5), 6 + rng.below(45)].into_iter();
 
     for (number, kind) in kinds.into_iter().enumerate() {
         let leader = site.leader();
         let host = if rng.below(3) == 0 { leader } else { rng.pick(&HOSTS) };
         let others: Vec<_> = HOSTS.into_iter().filter(|other| *other != host).collect();
+        // Nobody connects to an idle worker.
+        let voter = if NODES.contains(&host) { host } else { leader };
         let fault = match kind {
             0 => Fault::PowerCut(host),
             1 => Fault::DaemonCrash(host),
@@ -37,6 +40,10 @@ fn endure(site: &mut Site, seed: u64) {
             6 => Fault::FullDisk(host),
             7 => Fault::HungTools(host),
             8 => Fault::HungMount(host),
+            9 => Fault::Firewall(voter),
+            10 => Fault::DroppedJumboFrames(voter),
+            11 => Fault::BrokenQemu(host),
+            12 => Fault::FrontCableOut(host),
             _ => Fault::ClockStep(host, rng.pick(&["-60d", "-1h", "+1h", "+3d", "+730d"])),
         };
 
@@ -47,7 +54,7 @@ fn endure(site: &mut Site, seed: u64) {
 }
 
 #[test]
-fn no_healthy_guest_stops_in_forty_faults() {
+fn no_healthy_guest_stops_and_no_trouble_is_silent() {
     let today = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs() / 86_400;
     let seed = std::env::var("NOVACRON_SEED").map_or(today, |text| text.parse().unwrap());
     endure(&mut Site::start(), seed);
@@ -56,11 +63,22 @@ fn no_healthy_guest_stops_in_forty_faults() {
 /// That release kills a guest when its lease expires.
 #[test]
 fn the_checks_fail_on_release_0_3() {
-    let mut site = Site::start_with(&binary_of(V0_3));
+    fails_on(V0_3);
+}
+
+/// That release takes a node that renews its lease for healthy.
+#[test]
+fn the_checks_fail_on_release_0_4() {
+    fails_on(V0_4);
+}
+
+fn fails_on(release: Release) {
+    let mut site = Site::start_with(&binary_of(release));
     let run = std::panic::AssertUnwindSafe(|| endure(&mut site, 1));
 
     let failure = std::panic::catch_unwind(run).unwrap_err();
     let message = failure.downcast_ref::<String>().unwrap();
-    let expected = ["a healthy guest was stopped", "the outage has restarted a guest"];
+    let expected =
+        ["a healthy guest was stopped", "the outage has restarted a guest", "trouble is silent"];
     assert!(expected.iter().any(|text| message.contains(text)), "{message}");
 }

@@ -4,6 +4,7 @@ use std::fs;
 use std::process::Command;
 use std::time::Instant;
 
+use super::partial;
 use super::site::{Guest, HOSTS, Site};
 use crate::network::fixture::words;
 use crate::support::daemon::run_on_host;
@@ -27,13 +28,23 @@ pub enum Fault {
     /// The shared pool does not respond on this host.
     HungMount(&'static str),
     ClockStep(&'static str, &'static str),
+    /// A voter opens connections to the other members, and accepts none.
+    Firewall(&'static str),
+    /// A voter receives only small packets.
+    DroppedJumboFrames(&'static str),
+    BrokenQemu(&'static str),
+    /// The link of the default route is down, and that of the cluster is not.
+    FrontCableOut(&'static str),
 }
 
 impl Fault {
     /// The hosts whose guests may be frozen.
     fn affected_hosts(self) -> Vec<&'static str> {
         match self {
-            Self::SwitchOutage(..=5) | Self::HungTools(_) | Self::ClockStep(..) => Vec::new(),
+            Self::SwitchOutage(..=5)
+            | Self::HungTools(_)
+            | Self::ClockStep(..)
+            | Self::Firewall(_) => Vec::new(),
             Self::SwitchOutage(_) => HOSTS.into(),
             Self::OneWayLink(deaf, other) => vec![deaf, other],
             Self::PowerCut(host)
@@ -41,6 +52,9 @@ impl Fault {
             | Self::CableOut(host)
             | Self::StalledDisk(host)
             | Self::FullDisk(host)
+            | Self::DroppedJumboFrames(host)
+            | Self::BrokenQemu(host)
+            | Self::FrontCableOut(host)
             | Self::HungMount(host) => vec![host],
         }
     }
@@ -50,9 +64,11 @@ impl Fault {
         let before = site.running_guests();
         let mut protected = before.clone();
         protected.retain(|guest| !self.affected_hosts().contains(&guest.host));
+        let old_problems = partial::problems(site).unwrap();
 
         self.inject_and_repair(site, &protected);
         site.wait_for_recovery(&protected);
+        partial::wait_for_no_new_problems(site, &old_problems, &protected);
 
         if let Self::SwitchOutage(_) = self {
             assert_eq!(site.running_guests(), before, "the outage has restarted a guest");
@@ -65,6 +81,7 @@ impl Fault {
             Self::PowerCut(host) => {
                 site.hosts.cut_power(host);
                 wait_for_failover(site, host, protected);
+                partial::wait_until_named(site, host, protected);
                 site.hosts.power_on(host);
             }
             Self::DaemonCrash(host) => {
@@ -98,7 +115,15 @@ impl Fault {
                 fs::remove_file(filler).unwrap();
             }
             Self::HungTools(host) => hang_tools(site, host, protected),
-            Self::HungMount(host) => hang_mount(site, host, protected),
+            Self::HungMount(host) => partial::hang_mount(site, host, protected),
+            Self::Firewall(host) => {
+                partial::filter_packets(site, host, "tcp dport 7601", protected)
+            }
+            Self::DroppedJumboFrames(host) => {
+                partial::filter_packets(site, host, "meta length gt 1000", protected);
+            }
+            Self::BrokenQemu(host) => partial::break_qemu(site, host, protected),
+            Self::FrontCableOut(host) => partial::pull_front_cable(site, host, protected),
             Self::ClockStep(host, offset) => {
                 site.set_clock(host, offset);
                 site.watch_for(protected, FAULT_SECONDS / 2);
@@ -174,19 +199,4 @@ fn hang_tools(site: &Site, host: &str, protected: &[Guest]) {
     for name in &names {
         api.run(&["delete", name, "--force", "--yes"]);
     }
-}
-
-/// Covers the pool with a FUSE mount that has no server.
-fn hang_mount(site: &mut Site, host: &str, protected: &[Guest]) {
-    let script = "exec 9<>/dev/fuse
-        mount -i -t fuse -o fd=9,rootmode=40000,user_id=0,group_id=0,allow_other hung $0
-        sleep $1
-        umount --lazy --no-canonicalize $0";
-    let daemon = site.hosts.lab().pid(host).unwrap().to_string();
-    let mut mount = Command::new("nsenter");
-    mount.args(["--target", &daemon, "--mount", "sh", "-ec", script]).arg(site.pool());
-    let mut mounted = mount.arg(FAULT_SECONDS.to_string()).spawn().unwrap();
-
-    site.watch_for(protected, FAULT_SECONDS);
-    assert!(mounted.wait().unwrap().success());
 }

@@ -29,6 +29,18 @@ while [ -e "${0%/*}/hang" ]; do sleep 0.5; done
 exec TOOL "$@"
 "#;
 
+/// Runs QEMU, but not while the file `broken` is in its directory.
+const QEMU_WRAPPER: &str = r#"#!/bin/sh
+[ ! -e "${0%/*}/broken" ] || { echo "failed to initialize kvm: Permission denied" >&2; exit 1; }
+exec TOOL "$@"
+"#;
+
+/// A second link, with the default route. `front-port` is the other end of its cable.
+const FRONT_LINK: &str = "ip link add front up type veth peer name front-port
+    ip link set front-port up
+    ip address add 10.90.0.2/24 dev front
+    ip route add default via 10.90.0.1";
+
 /// A QEMU process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Guest {
@@ -66,6 +78,7 @@ impl Site {
         site.hosts.add_worker("e");
         site.add_pool();
         for host in HOSTS {
+            site.hosts.lab().shell(host, FRONT_LINK).unwrap();
             site.launch(host);
         }
         site.settle();
@@ -80,13 +93,14 @@ impl Site {
         self.disks.insert(host, data);
     }
 
-    /// Gives the host a clock that can be set, and tools that can hang.
+    /// Gives the host a clock that can be set, tools that can hang, and a QEMU that can break.
     fn add_environment(&self, host: &str) {
         let tools = self.hosts.file(host, "bin");
         fs::create_dir(&tools).unwrap();
-        for tool in ["nft", "ip", "qemu-img"] {
+        let hanging = ["nft", "ip", "qemu-img"].map(|tool| (tool, TOOL_WRAPPER));
+        for (tool, wrapper) in hanging.into_iter().chain([("qemu-system-x86_64", QEMU_WRAPPER)]) {
             let real = run_on_host("sh", &["-c", "command -v $0", tool]);
-            write_program(&tools.join(tool), &TOOL_WRAPPER.replace("TOOL", real.trim()));
+            write_program(&tools.join(tool), &wrapper.replace("TOOL", real.trim()));
         }
 
         self.set_clock(host, "+0");
