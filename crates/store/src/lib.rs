@@ -41,6 +41,7 @@ use futures::future::BoxFuture;
 pub use hub::Hub;
 pub use key::Key;
 pub use mem::MemStore;
+pub use object::ReadExt;
 pub use remote::{RemoteStore, ReplicaClient};
 pub use snapshot::{Record, Snapshot};
 pub use state::{State, StreamEntry};

@@ -96,6 +96,59 @@ pub fn get_spec<K: Kind>(state: &Snapshot, object_key: &str) -> Result<Option<Ob
     assemble(state.get(object_key).as_slice())
 }
 
+/// An object's uid. It decodes nothing else, so it also identifies an object of a newer version.
+pub fn uid(state: &Snapshot, object_key: &str) -> Result<Option<Uuid>> {
+    #[derive(Deserialize)]
+    struct UidOnly {
+        meta: MetaUid,
+    }
+
+    #[derive(Deserialize)]
+    struct MetaUid {
+        uid: Uuid,
+    }
+
+    Ok(state.read::<UidOnly>(object_key)?.map(|record| record.meta.uid))
+}
+
+/// The keys of all objects of a kind in a project (or everywhere), decodable or not.
+pub fn keys<K: Kind>(state: &Snapshot, project: Option<Uuid>) -> Vec<Key> {
+    let prefix = key::prefix::<K>(project);
+    let specs = state.scan(&prefix, &prefix).filter(|record| record.key.section().is_none());
+    specs.map(|record| record.key.clone()).collect()
+}
+
+/// The first of these keys that belongs to an object of kind `K` with the uid `wanted`. Fails only
+/// if there is none, and the uid of one of the objects cannot be decoded.
+pub fn key_with_uid<K: Kind>(
+    state: &Snapshot,
+    object_keys: impl IntoIterator<Item = Key>,
+    wanted: Uuid,
+) -> Result<Option<Key>> {
+    let prefix = format!("{}/", K::KIND);
+    let mut not_found = Ok(None);
+    for object_key in object_keys.into_iter().filter(|key| key.as_str().starts_with(&prefix)) {
+        match uid(state, object_key.as_str()) {
+            Ok(found) if found == Some(wanted) => return Ok(Some(object_key)),
+            Ok(_) => {}
+            Err(error) => not_found = Err(error),
+        }
+    }
+    not_found
+}
+
+/// Reads one object by its uid. Objects with other uids need not be decodable.
+pub fn by_uid<K: Kind>(
+    state: &Snapshot,
+    project: Option<Uuid>,
+    wanted: Uuid,
+) -> Result<Option<Object<K>>> {
+    match key_with_uid::<K>(state, keys::<K>(state, project), wanted)? {
+        Some(object_key) => by_key(state, object_key.as_str()),
+        None => Ok(None),
+    }
+}
+
 /// One status section, without the rest of its object.
 pub fn section<T: DeserializeOwned>(
     state: &Snapshot,
@@ -114,7 +167,14 @@ pub fn list<K: Kind>(state: &Snapshot, project: Option<Uuid>) -> Vec<Object<K>> 
 /// Like [`list`], but decodes one object at a time. A decoded VM takes several kilobytes.
 pub fn iter<K: Kind>(state: &Snapshot, project: Option<Uuid>) -> impl Iterator<Item = Object<K>> {
     let objects = records_by_object(state, &key::prefix::<K>(project));
-    objects.into_iter().filter_map(|records| skip_broken(assemble(&records)))
+    objects.into_iter().filter_map(|records| assemble(&records).skip_undecodable())
+}
+
+/// Like [`list`], but fails if one of the objects cannot be decoded. A decision that follows from
+/// what the list lacks needs this, such as the deletion of data to which nothing refers.
+pub fn try_list<K: Kind>(state: &Snapshot, project: Option<Uuid>) -> Result<Vec<Object<K>>> {
+    let objects = records_by_object(state, &key::prefix::<K>(project));
+    objects.iter().filter_map(|records| assemble(records).transpose()).collect()
 }
 
 fn records_by_object<'a>(state: &'a Snapshot, prefix: &str) -> Vec<Vec<&'a Record>> {
@@ -128,19 +188,51 @@ fn records_by_object<'a>(state: &'a Snapshot, prefix: &str) -> Vec<Vec<&'a Recor
     objects
 }
 
-/// Objects of a kind that carry an index row, in key order.
+/// Objects of a kind that carry an index row, in key order. Records that cannot be decoded are
+/// skipped with a warning.
 pub fn indexed<K: Kind>(state: &Snapshot, name: &str, value: &str) -> Vec<Object<K>> {
-    let prefix = format!("{}/", K::KIND);
-    let object_keys = state.indexed(name, value, "");
-    let of_kind = object_keys.iter().filter(|object_key| object_key.as_str().starts_with(&prefix));
-    of_kind.filter_map(|object_key| skip_broken(by_key(state, object_key.as_str()))).collect()
+    read_indexed(state, name, value).filter_map(ReadExt::skip_undecodable).collect()
 }
 
-fn skip_broken<K: Kind>(assembled: Result<Option<Object<K>>>) -> Option<Object<K>> {
-    assembled.unwrap_or_else(|error| {
-        tracing::warn!(%error, "record skipped");
-        None
-    })
+/// Like [`indexed`], but fails if one of the objects cannot be decoded. See [`try_list`].
+pub fn try_indexed<K: Kind>(state: &Snapshot, name: &str, value: &str) -> Result<Vec<Object<K>>> {
+    read_indexed(state, name, value).filter_map(Result::transpose).collect()
+}
+
+fn read_indexed<K: Kind>(
+    state: &Snapshot,
+    name: &str,
+    value: &str,
+) -> impl Iterator<Item = Result<Option<Object<K>>>> {
+    let prefix = format!("{}/", K::KIND);
+    let object_keys = state.indexed(name, value, "").into_iter();
+    let of_kind = object_keys.filter(move |object_key| object_key.as_str().starts_with(&prefix));
+    of_kind.map(|object_key| by_key(state, object_key.as_str()))
+}
+
+/// The two ways to go on without a record that cannot be decoded. Every other decision that depends
+/// on the record must fail with its error.
+pub trait ReadExt<T> {
+    /// Leaves the record out, with a warning. Use it only where `None` grants, deletes and stops
+    /// nothing: for one of several candidates, a wake-up, or a permission that is then refused.
+    fn skip_undecodable(self) -> Option<T>;
+
+    /// Leaves the record out of a message, a preview or a metric. No decision may depend on the
+    /// result. It logs nothing, because the problem list names such objects.
+    fn for_display(self) -> Option<T>;
+}
+
+impl<T> ReadExt<T> for Result<Option<T>> {
+    fn skip_undecodable(self) -> Option<T> {
+        self.unwrap_or_else(|error| {
+            tracing::warn!(%error, "record skipped");
+            None
+        })
+    }
+
+    fn for_display(self) -> Option<T> {
+        self.ok().flatten()
+    }
 }
 
 /// Index rows of an object's labels.
