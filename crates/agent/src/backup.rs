@@ -39,7 +39,7 @@ use novacron_driver::backup::Backups;
 use novacron_model::storage::volume::Location;
 use novacron_model::task::Live;
 use novacron_model::{Backup, Bytes, Code, Error, Kind, KindId, Object, Result, key};
-use novacron_store::{Key, Snapshot, Txn, object};
+use novacron_store::{Key, ReadExt, Snapshot, Txn, object};
 use tokio::time::sleep;
 use uuid::Uuid;
 
@@ -76,7 +76,7 @@ pub(crate) async fn run(node: Arc<Node>, mut slot: ActorSlot) {
 /// Does the work that the object needs, if it is assigned to this node.
 async fn reconcile(node: &Node, key: &Key) -> Result<()> {
     let state = node.store.snapshot();
-    if !is_assigned(node, &state, key) {
+    if !is_assigned(node, &state, key)? {
         return Ok(());
     }
 
@@ -95,16 +95,17 @@ async fn reconcile(node: &Node, key: &Key) -> Result<()> {
     }
 }
 
-fn is_assigned(node: &Node, state: &Snapshot, key: &Key) -> bool {
-    let location = object::section::<Location>(state, key.as_str(), LOCATION);
-    location.ok().flatten().is_some_and(|location| location.node == node.config.node)
+fn is_assigned(node: &Node, state: &Snapshot, key: &Key) -> Result<bool> {
+    let location = object::section::<Location>(state, key.as_str(), LOCATION)?;
+    Ok(location.is_some_and(|location| location.node == node.config.node))
 }
 
-/// The object, if it still exists, is assigned here and is not being deleted.
+/// The object, if it still exists, is assigned here and is not being deleted. One that cannot
+/// be decoded interrupts its work, and the next reconciliation fails with the error.
 fn current<K: Kind>(node: &Node, state: &Snapshot, key: &Key, uid: Uuid) -> Option<Object<K>> {
-    let found = object::by_key::<K>(state, key.as_str()).ok()??;
+    let found = object::by_key::<K>(state, key.as_str()).skip_undecodable()?;
     let is_gone = found.meta.uid != uid || found.meta.deleting.is_some();
-    if is_gone || !is_assigned(node, state, key) {
+    if is_gone || is_assigned(node, state, key) != Ok(true) {
         return None;
     }
     Some(found)
@@ -170,7 +171,7 @@ fn transfer(bandwidth: Option<Bytes>) -> Transfer {
 
 /// Commits a report, unless the object has been assigned to another node since `state`.
 async fn commit(node: &Node, state: &Snapshot, key: &Key, mut txn: Txn) -> Result<()> {
-    if !is_assigned(node, state, key) {
+    if !is_assigned(node, state, key)? {
         return Ok(());
     }
     txn.preconditions.push(report::unchanged(state, &key::section(key.as_str(), LOCATION)));

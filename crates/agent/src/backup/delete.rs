@@ -33,7 +33,7 @@ pub(super) async fn run(node: &Node, key: &Key, backup: &Object<Backup>) -> Resu
         create::release_capture(node, backup).await?;
     }
 
-    let is_wanted = |state: &Snapshot| is_assigned(node, state, key);
+    let is_wanted = |state: &Snapshot| is_assigned(node, state, key) == Ok(true);
     let delete = delete_from_repository(node, key, backup);
     let Some(result) = run_while(node, is_wanted, delete).await else { return Ok(()) };
 

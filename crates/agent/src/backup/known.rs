@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use novacron_model::backup::BackupState;
-use novacron_model::{Backup, Name, Result, Volume};
+use novacron_model::{Backup, Name, Object, Result, Volume};
 use novacron_store::{Key, object};
 
 use crate::node::{Node, project_of};
@@ -28,9 +28,31 @@ pub(super) fn in_namespace(
 ) -> Result<BTreeMap<String, Known>> {
     let state = node.store.snapshot();
     let project = Some(project_of(job)?);
-    let mut known = BTreeMap::new();
+    Ok(collect(&object::list(&state, project), &object::list(&state, project), repository, key))
+}
 
-    for backup in object::list::<Backup>(&state, project) {
+/// Like [`in_namespace`], but fails if a backup or a volume of the project cannot be decoded.
+pub(super) fn all_in_namespace(
+    node: &Node,
+    job: &Key,
+    repository: &Name,
+    key: &Name,
+) -> Result<BTreeMap<String, Known>> {
+    let state = node.store.snapshot();
+    let project = Some(project_of(job)?);
+    let backups = object::try_list(&state, project)?;
+    let volumes = object::try_list(&state, project)?;
+    Ok(collect(&backups, &volumes, repository, key))
+}
+
+fn collect(
+    backups: &[Object<Backup>],
+    volumes: &[Object<Volume>],
+    repository: &Name,
+    key: &Name,
+) -> BTreeMap<String, Known> {
+    let mut known = BTreeMap::new();
+    for backup in backups {
         if let Some(id) = backup.status.stored_id()
             && backup.spec.repository == *repository
             && backup.spec.key == *key
@@ -43,7 +65,7 @@ pub(super) fn in_namespace(
         }
     }
 
-    for volume in object::list::<Volume>(&state, project) {
+    for volume in volumes {
         if let Some(archive) = volume.status.needed_archive()
             && archive.repository == *repository
             && archive.key == *key
@@ -54,5 +76,5 @@ pub(super) fn in_namespace(
             known.insert(archive.id.to_string(), Known { description, is_damaged });
         }
     }
-    Ok(known)
+    known
 }

@@ -46,7 +46,7 @@ impl JobRun<'_> {
     /// knows, because an incomplete listing would make chunks in use look unused.
     async fn prune_once(&self, key: &Name, namespace: &Namespace) -> Result<PruneReport> {
         let spec = &self.job.spec;
-        let read_known = || known::in_namespace(self.node, self.key, &spec.repository, key);
+        let read_known = || known::all_in_namespace(self.node, self.key, &spec.repository, key);
         let mut options = PruneOptions { allow_empty: spec.allow_empty, ..PruneOptions::default() };
         if let Some(grace) = spec.grace {
             options.grace = Duration::from_secs(grace.0);

@@ -164,7 +164,7 @@ impl Restore<'_> {
     /// A volume that has abandoned this restore, if any.
     fn abandoned_volume(&self) -> Result<Option<Object<Volume>>> {
         let project = Some(project_of(self.key)?);
-        let volumes = object::list::<Volume>(&self.node.store.snapshot(), project);
+        let volumes = object::try_list::<Volume>(&self.node.store.snapshot(), project)?;
         Ok(volumes.into_iter().find(|volume| {
             let progress = volume.status.restore_progress(self.source.request);
             progress.is_some_and(|progress| progress.phase == RestorePhase::Abandoned)

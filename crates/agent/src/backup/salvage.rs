@@ -15,14 +15,14 @@ use crate::node::Node;
 use crate::report;
 
 /// Whether the volume has the report of this restore.
-pub(super) fn is_reported(node: &Node, key: &Key, source: &VolumeRestore) -> bool {
-    stored_report(node, key, source).is_some()
+pub(super) fn is_reported(node: &Node, key: &Key, source: &VolumeRestore) -> Result<bool> {
+    Ok(stored_report(node, key, source)?.is_some())
 }
 
 /// What the volume lists as lost in this restore.
-fn stored_report(node: &Node, key: &Key, source: &VolumeRestore) -> Option<LostData> {
-    let lost = object::section::<LostData>(&node.store.snapshot(), key.as_str(), LOST).ok()?;
-    lost.filter(|lost| lost.request == source.request)
+fn stored_report(node: &Node, key: &Key, source: &VolumeRestore) -> Result<Option<LostData>> {
+    let lost = object::section::<LostData>(&node.store.snapshot(), key.as_str(), LOST)?;
+    Ok(lost.filter(|lost| lost.request == source.request))
 }
 
 /// Adds the UEFI variables and the TPM state to what the restore has lost.
@@ -32,7 +32,7 @@ pub(super) async fn report_lost_firmware(
     volume: &Object<Volume>,
     source: &VolumeRestore,
 ) -> Result<()> {
-    let known = stored_report(node, key, source);
+    let known = stored_report(node, key, source)?;
     let mut lost = known.unwrap_or_else(|| LostData::new(source.request, &[]));
     if lost.firmware_state {
         return Ok(());
@@ -68,7 +68,7 @@ pub(super) async fn find_lost(
 
     // An earlier attempt may have reported already. Its flag for lost firmware state is kept,
     // because this search covers only the disk.
-    let known = stored_report(node, key, source);
+    let known = stored_report(node, key, source)?;
     let firmware_state = known.as_ref().is_some_and(|lost| lost.firmware_state);
     let lost = LostData { firmware_state, ..LostData::new(source.request, &ranges) };
     if known.as_ref() == Some(&lost) {

@@ -15,7 +15,7 @@ use novacron_model::monitoring::event::Level;
 use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::{Error, Object, Result, Vm, Volume, key};
-use novacron_store::{Key, Snapshot, object};
+use novacron_store::{Key, ReadExt, Snapshot, object};
 use tokio::time::sleep;
 use tracing::{info, warn};
 
@@ -113,7 +113,7 @@ impl Served<'_> {
         let source = self.source;
         let vm = self.volume.status.attachment.as_ref().map(|attachment| attachment.vm_uid);
 
-        if source.skip_damaged && !salvage::is_reported(self.node, self.key, source) {
+        if source.skip_damaged && !salvage::is_reported(self.node, self.key, source)? {
             // The damage has not been searched for yet, so a running server is from an earlier
             // attempt, and would fail at the damage instead of returning zeros. Removing its files
             // hides it from `find_server`, so that a new one is started.
@@ -239,7 +239,7 @@ impl Served<'_> {
     fn is_vm_at_rest(&self, state: &Snapshot) -> bool {
         let Some(attachment) = &self.volume.status.attachment else { return true };
         let vm = object::get::<Vm>(state, project_of(self.key).ok(), attachment.vm.as_str());
-        let state = vm.ok().flatten().map(|vm| vm.status.state);
+        let state = vm.skip_undecodable().map(|vm| vm.status.state);
         matches!(state, Some(VmState::Stopped | VmState::Failed))
     }
 

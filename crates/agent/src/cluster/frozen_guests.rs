@@ -19,7 +19,7 @@ use novacron_model::cluster::ha::{FROZEN, THAWED};
 use novacron_model::compute::vm::failover::FREEZE;
 use novacron_model::compute::vm::{Freeze, Run};
 use novacron_model::storage::replication::SET;
-use novacron_model::{Error, Kind, Level, Name, Object, Result, Vm, Volume, key};
+use novacron_model::{Error, Level, Name, Object, Result, Vm, Volume, key};
 use novacron_store::{Key, Snapshot, Txn, object, version};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
@@ -232,11 +232,16 @@ impl FrozenGuest {
         // If the process has exited, there is nothing to thaw or kill.
         let Some(guest) = node.driver(&vm).find(vm.meta.uid).await? else { return Ok(true) };
         let volumes = open_volumes(&state, &vm_key, &vm);
-        match verdict(&node.config.node, &vm, &volumes, &guest) {
+        match verdict(&node.config.node, &vm, volumes.as_deref().unwrap_or_default(), &guest) {
             Verdict::Kill(reason) => return self.kill(reason).await,
             Verdict::Wait => return Ok(false),
             Verdict::Thaw => {}
         }
+        // The placement alone can call for a kill, but a thaw depends on every volume.
+        let volumes = match volumes {
+            Ok(volumes) => volumes,
+            Err(error) => return self.stay_frozen(&state, &vm_key, &vm, &error.message).await,
+        };
 
         // A thaw could make the VM run on two nodes, so it needs a lease and the checks below. A
         // kill cannot, so the kills above do not wait for them.
@@ -392,24 +397,17 @@ impl FrozenGuest {
 /// The VM with this uid among those that are assigned to the node.
 fn find_vm(node: &Node, state: &Snapshot, uid: Uuid) -> Result<Option<(Key, Object<Vm>)>> {
     // Its actor knows its key, unless it has been renamed or has left.
-    let prefix = format!("{}/", Vm::KIND);
     let known = node.actors.guest_key(uid);
     let assigned = state.indexed(key::NODE_INDEX, node.name(), "");
     let candidates = known.into_iter().chain(assigned);
 
-    for vm_key in candidates.filter(|key| key.as_str().starts_with(&prefix)) {
-        if let Some(vm) = object::by_key::<Vm>(state, vm_key.as_str())?
-            && vm.meta.uid == uid
-        {
-            return Ok(Some((vm_key, vm)));
-        }
-    }
-    Ok(None)
+    let Some(vm_key) = object::key_with_uid::<Vm>(state, candidates, uid)? else { return Ok(None) };
+    Ok(object::by_key::<Vm>(state, vm_key.as_str())?.map(|vm| (vm_key, vm)))
 }
 
 /// The volumes that the guest has open. A worker does not see those of a VM that has left it.
-fn open_volumes(state: &Snapshot, vm_key: &Key, vm: &Object<Vm>) -> Vec<Object<Volume>> {
+fn open_volumes(state: &Snapshot, vm_key: &Key, vm: &Object<Vm>) -> Result<Vec<Object<Volume>>> {
     let hardware = vm.status.runtime.as_ref().and_then(|runtime| runtime.hardware.as_ref());
     let disks = hardware.map_or(&vm.spec.disks, |hardware| &hardware.disks);
-    disks.iter().filter_map(|disk| machine::volume_of(state, vm_key, disk).ok()).collect()
+    disks.iter().filter_map(|disk| machine::find_volume(state, vm_key, disk).transpose()).collect()
 }

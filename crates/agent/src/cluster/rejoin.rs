@@ -6,9 +6,10 @@
 //! gets no new VMs and starts none of its own, because the cluster may still reassign them.
 
 use novacron_driver::Handle;
+use novacron_model::compute::vm::Placement;
 use novacron_model::monitoring::event::Level;
 use novacron_model::{Error, Member, Node as NodeKind, Object, Result, Vm, key};
-use novacron_store::{Precondition, Snapshot, Txn, object};
+use novacron_store::{Precondition, ReadExt, Snapshot, Txn, object};
 
 use crate::node::{Node, object_key_of};
 use crate::{log_span, report};
@@ -79,6 +80,10 @@ pub(crate) async fn rejoin_cluster(node: &Node, state: &Snapshot) -> Result<()> 
         }
     }
 
+    if object::try_list::<Vm>(state, None).is_err() {
+        kill_moved_guests_of_undecodable_vms(node, state).await?;
+    }
+
     // This lets the other nodes start those VMs, so their guests here must be gone first.
     let key = key::object::<Member>(None, node.name());
     let txn = Txn::new().delete(key::section(&key, "awaited"));
@@ -89,18 +94,45 @@ pub(crate) async fn rejoin_cluster(node: &Node, state: &Snapshot) -> Result<()> 
 
 /// Whether this node is marked as fenced and the cluster has since seen it alive.
 pub(crate) fn is_fenced(node: &Node, state: &Snapshot) -> bool {
-    let own = object::get::<NodeKind>(state, None, node.name()).ok().flatten();
+    let own = object::get::<NodeKind>(state, None, node.name()).skip_undecodable();
     own.is_some_and(|own| own.status.fence.is_some() && !own.status.is_lost())
+}
+
+/// Kills each guest whose VM cannot be decoded, unless its placement names this node.
+async fn kill_moved_guests_of_undecodable_vms(node: &Node, state: &Snapshot) -> Result<()> {
+    for guest in node.drivers.guests().await? {
+        let placement = placement_of(node, state, &guest).skip_undecodable();
+        if placement.is_some_and(|placement| placement.node.as_ref() == Some(&node.config.node)) {
+            continue;
+        }
+        if let Err(error) = object::by_uid::<Vm>(state, None, guest.uid) {
+            let span = log_span::for_guest(node, guest.uid);
+            tracing::warn!(parent: &span, %error, "killing a guest whose VM may have moved");
+            node.drivers.of_handle(&guest).destroy(&guest).await?;
+        }
+    }
+    Ok(())
+}
+
+/// The placement of a guest's VM, if that is assigned to this node. The rest of the VM need not be
+/// decodable.
+fn placement_of(node: &Node, state: &Snapshot, guest: &Handle) -> Result<Option<Placement>> {
+    let assigned = state.indexed(key::NODE_INDEX, node.name(), "");
+    match object::key_with_uid::<Vm>(state, assigned, guest.uid)? {
+        Some(vm_key) => object::section(state, vm_key.as_str(), "placement"),
+        None => Ok(None),
+    }
 }
 
 /// Kills the guests that this node does not own in `state`, then deletes its fence: the record that
 /// lets the cluster start this node's VMs elsewhere, and keeps this node from starting any.
 async fn clear_fence(node: &Node, state: &Snapshot) -> Result<()> {
-    let vms = object::indexed::<Vm>(state, key::NODE_INDEX, node.name());
+    // Without a readable placement a guest is killed, because its VM may run on another node.
     let is_own = |guest: &Handle| {
-        let Some(vm) = vms.iter().find(|vm| vm.meta.uid == guest.uid) else { return false };
-        let Some(placement) = &vm.status.placement else { return false };
-        placement.node.as_ref() == Some(&node.config.node) && placement.owns_epoch(guest.epoch)
+        let placement = placement_of(node, state, guest).skip_undecodable();
+        placement.is_some_and(|placement| {
+            placement.node.as_ref() == Some(&node.config.node) && placement.owns_epoch(guest.epoch)
+        })
     };
 
     for guest in node.drivers.guests().await?.iter().filter(|guest| !is_own(guest)) {

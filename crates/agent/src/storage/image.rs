@@ -272,10 +272,12 @@ async fn wait_for_deletion(node: &Node, slot: &ActorSlot, uid: Uuid) {
     }
 }
 
+/// An image that cannot be decoded still exists.
 pub(crate) fn is_deleted(node: &Node, key: &Key, uid: Uuid) -> bool {
     let image = object::by_key::<Image>(&node.store.snapshot(), key.as_str());
-    let image = image.ok().flatten();
-    image.is_none_or(|image| image.meta.deleting.is_some() || image.meta.uid != uid)
+    image.is_ok_and(|image| {
+        image.is_none_or(|image| image.meta.deleting.is_some() || image.meta.uid != uid)
+    })
 }
 
 fn failed_content(error: &Error) -> ImageContent {

@@ -74,12 +74,13 @@ pub(crate) async fn clone_volume(
     copied
 }
 
-/// Returns once the copy is being deleted.
+/// Returns once the copy is being deleted. A record that cannot be decoded cancels nothing.
 async fn wait_for_deletion(node: &Node, slot: &ActorSlot, uid: Uuid) {
     loop {
         let volume = object::by_key::<Volume>(&node.store.snapshot(), slot.object_key().as_str());
-        let volume = volume.ok().flatten().filter(|volume| volume.meta.uid == uid);
-        if volume.is_none_or(|volume| volume.meta.deleting.is_some()) {
+        let is_deleted =
+            |volume: Object<Volume>| volume.meta.uid != uid || volume.meta.deleting.is_some();
+        if volume.is_ok_and(|volume| volume.is_none_or(is_deleted)) {
             return;
         }
         slot.wait_for_wakeup().await;
@@ -167,11 +168,11 @@ fn is_owned(
 }
 
 /// The name of a volume that this volume's current content is being copied into.
-pub(crate) fn in_progress(state: &Snapshot, volume: &Object<Volume>) -> Option<String> {
+pub(crate) fn in_progress(state: &Snapshot, volume: &Object<Volume>) -> Result<Option<String>> {
     let uid = volume.meta.uid.to_string();
-    let copies = object::indexed::<Volume>(state, COPIES_INDEX, &uid);
+    let copies = object::try_indexed::<Volume>(state, COPIES_INDEX, &uid)?;
     let copies_current_content = |copy: &&Object<Volume>| {
         copy.status.copying.as_ref().is_some_and(|copying| copying.snapshot_uid.is_none())
     };
-    copies.iter().find(copies_current_content).map(|copy| copy.meta.name.clone())
+    Ok(copies.iter().find(copies_current_content).map(|copy| copy.meta.name.clone()))
 }

@@ -19,7 +19,15 @@ pub(crate) async fn read(node: &Node, key: &Key, volume: &Object<Volume>) -> Res
     // A volume still holds the snapshots of the VMs that it has left. Nothing can use them.
     if !info.snapshots.is_empty() {
         let vm = volume.status.attachment.as_ref().map(|attachment| &attachment.vm);
-        let mut usable = object::list::<Snapshot>(&state, Some(project_of(key)?));
+        let project = Some(project_of(key)?);
+        let mut usable = Vec::new();
+        for snapshot_key in object::keys::<Snapshot>(&state, project) {
+            // Only a snapshot that the volume holds must be decodable.
+            let uid = object::uid(&state, snapshot_key.as_str())?;
+            if uid.is_some_and(|uid| info.snapshots.contains(&uid)) {
+                usable.extend(object::by_key::<Snapshot>(&state, snapshot_key.as_str())?);
+            }
+        }
         usable.retain(|snapshot| {
             snapshot.status.state == SnapshotState::Ready && Some(&snapshot.spec.vm) == vm
         });

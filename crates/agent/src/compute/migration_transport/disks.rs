@@ -281,7 +281,9 @@ async fn wait_for_rollback(node: &Node, request: &StreamRequest) {
     loop {
         sleep(POLL_INTERVAL).await;
         let vm = object::by_key::<Vm>(&node.store.snapshot(), request.vm.as_str());
-        let migration = vm.ok().flatten().and_then(|vm| vm.status.migration);
+        // A VM that cannot be decoded shows no rollback.
+        let Ok(vm) = vm else { continue };
+        let migration = vm.and_then(|vm| vm.status.migration);
         let migration = migration.filter(|migration| migration.task == request.task);
         if migration.is_none_or(|migration| !migration.step.is_in_progress()) {
             return;

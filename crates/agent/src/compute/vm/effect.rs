@@ -137,7 +137,7 @@ fn affected_volumes(context: EffectContext<'_>, effect: &Effect) -> Result<Vec<U
         | Effect::SaveState { .. }
         | Effect::LoadState => volume_uids(context, &context.vm.spec.disks),
         Effect::Snapshot(_) => volume_uids(context, &snapshot::disks(context)),
-        Effect::Hotplug(change) => Ok(hotplug::volume(context, change).into_iter().collect()),
+        Effect::Hotplug(change) => Ok(hotplug::volume(context, change)?.into_iter().collect()),
         Effect::CleanUpSource => {
             let files = context.vm.status.left.iter().flat_map(|left| &left.files);
             Ok(files.map(|file| file.volume).collect())

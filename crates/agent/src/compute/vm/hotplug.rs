@@ -9,13 +9,13 @@ use super::effect::{EffectContext, live_handle};
 use super::{bridges, claim, machine};
 
 /// The uid of the volume that the change affects, if it still exists.
-pub(super) fn volume(context: EffectContext<'_>, change: &LiveChange) -> Option<Uuid> {
+pub(super) fn volume(context: EffectContext<'_>, change: &LiveChange) -> Result<Option<Uuid>> {
     match change {
         LiveChange::Attach(disk) | LiveChange::Detach(disk) => {
-            let volume = machine::volume_of(context.state, context.key, disk).ok()?;
-            Some(volume.meta.uid)
+            let volume = machine::find_volume(context.state, context.key, disk)?;
+            Ok(volume.map(|volume| volume.meta.uid))
         }
-        _ => None,
+        _ => Ok(None),
     }
 }
 

@@ -14,7 +14,7 @@ use novacron_model::compute::vm::{DiskBus, NicModel};
 use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::image::ImageKind;
 use novacron_model::{Error, Image, Name, Network, Object, Result, Vm, Volume, network};
-use novacron_store::{Key, Snapshot, object};
+use novacron_store::{Key, ReadExt, Snapshot, object};
 
 use super::view::{Disks, Unready};
 use super::{guest_network, storage_migration};
@@ -57,7 +57,15 @@ pub(crate) fn unready_copies(
 ) -> Vec<Unready> {
     let is_live = vm.status.migration.as_ref().is_some_and(|migration| !migration.still);
     let unready = |disk: &Disk| {
-        let volume = volume_of(state, key, disk).ok()?;
+        let volume = match find_volume(state, key, disk) {
+            Ok(volume) => volume?,
+            Err(error) => {
+                return Some(Unready {
+                    disk: disk.name.clone(),
+                    state: Disks::Failed(error.message),
+                });
+            }
+        };
         let (_, replica_set) = volume.status.replication()?;
         let reason = replica::readiness::blocker(node, &volume)?;
 
@@ -75,7 +83,8 @@ pub(crate) fn awaits_copy(state: &Snapshot, key: &Key, vm: &Object<Vm>) -> bool 
     let migration = vm.status.migration.as_ref();
     let preparing = migration.filter(|migration| migration.step == MigrationStep::Prepare);
     let Some(migration) = preparing else { return false };
-    let volumes = vm.spec.disks.iter().filter_map(|disk| volume_of(state, key, disk).ok());
+    let volumes =
+        vm.spec.disks.iter().filter_map(|disk| find_volume(state, key, disk).for_display());
     volumes.filter_map(|volume| volume.status.replica_set).any(|set| !set.contains(&migration.to))
 }
 
@@ -123,7 +132,7 @@ fn readiness(
     let Some(data) = &status.data else {
         // The volume has not been created yet. A missing base image only improves the message, so a
         // failure to look for one is ignored.
-        let missing = replicate::missing_base(node, state, key, &volume.spec).ok().flatten();
+        let missing = replicate::missing_base(node, state, key, &volume.spec).skip_undecodable();
         let waiting = || format!("waiting for volume \"{name}\"");
         return Disks::Waiting(missing.map_or_else(waiting, |missing| missing.reason));
     };
@@ -144,10 +153,13 @@ fn readiness(
     if let Err(error) = check_settled(volume) {
         return Disks::Waiting(error.message);
     }
-    if let Some(copy) = volume_clone::in_progress(state, volume) {
-        return Disks::Waiting(format!("volume \"{name}\" is being copied into \"{copy}\""));
+    match volume_clone::in_progress(state, volume) {
+        Ok(None) => Disks::Ready,
+        Ok(Some(copy)) => {
+            Disks::Waiting(format!("volume \"{name}\" is being copied into \"{copy}\""))
+        }
+        Err(error) => Disks::Waiting(error.message),
     }
-    Disks::Ready
 }
 
 pub(crate) fn volume_of(state: &Snapshot, key: &Key, disk: &Disk) -> Result<Object<Volume>> {
@@ -155,6 +167,16 @@ pub(crate) fn volume_of(state: &Snapshot, key: &Key, disk: &Disk) -> Result<Obje
     let volume =
         volume.ok_or_else(|| Error::internal(format!("disk \"{}\" has no volume", disk.name)))?;
     object::expect::<Volume>(state, Some(project_of(key)?), volume.as_str())
+}
+
+/// Like [`volume_of`], but a missing volume is no error.
+pub(crate) fn find_volume(
+    state: &Snapshot,
+    key: &Key,
+    disk: &Disk,
+) -> Result<Option<Object<Volume>>> {
+    let Some(name) = &disk.volume else { return Ok(None) };
+    object::get(state, Some(project_of(key)?), name.as_str())
 }
 
 /// The volumes of a VM's disks, in their order.
@@ -458,7 +480,7 @@ async fn cidata(
         let is_managed = |index: usize| {
             let name = specs[index].network.as_ref().map_or(network::DEFAULT, Name::as_str);
             // No read error is lost: `nics` has read the same network before this closure runs.
-            let found = object::get::<Network>(state, project, name).ok().flatten();
+            let found = object::get::<Network>(state, project, name).skip_undecodable();
             found.is_some_and(|network| network.spec.subnet.is_some())
         };
         cloud_init.network_config =

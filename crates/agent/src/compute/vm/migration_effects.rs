@@ -47,7 +47,7 @@ pub(super) async fn start_incoming(context: EffectContext<'_>) -> Result<Handle>
 
     // The guest's state loads only into the same virtual hardware as it has on the source.
     let cpu = vm.status.runtime.as_ref().and_then(machine::cpu);
-    let platform = super::platform::for_incoming(node, state, vm);
+    let platform = super::platform::for_incoming(node, state, vm)?;
     let machine = Machine { cpu, platform, incoming: true, ..machine };
     let hardware = vm.status.runtime.as_ref().and_then(|runtime| runtime.hardware.as_ref());
     let mut machine = machine::with_slots(machine, hardware);

@@ -3,7 +3,7 @@
 use novacron_driver::Phase;
 use novacron_model::compute::vm::platform::ETHERNET_MTU;
 use novacron_model::compute::vm::{Platform, Runtime};
-use novacron_model::{Node as NodeKind, Object, Vm};
+use novacron_model::{Node as NodeKind, Object, Result, Vm};
 use novacron_store::version::{LARGE_GUESTS, NETWORK_SETTINGS, QEMU_DEFECTS};
 use novacron_store::{Snapshot, object};
 
@@ -28,17 +28,21 @@ pub(super) fn recorded(runtime: &Runtime) -> Option<Platform> {
 }
 
 /// The platform of a guest that migrates to this node.
-pub(super) fn for_incoming(node: &Node, state: &Snapshot, vm: &Object<Vm>) -> Option<Platform> {
-    let from = &vm.status.migration.as_ref()?.from;
-    let source = object::get::<NodeKind>(state, None, from.as_str()).ok().flatten();
+pub(super) fn for_incoming(
+    node: &Node,
+    state: &Snapshot,
+    vm: &Object<Vm>,
+) -> Result<Option<Platform>> {
+    let Some(migration) = &vm.status.migration else { return Ok(None) };
+    let source = object::get::<NodeKind>(state, None, migration.from.as_str())?;
     let drivers = source.and_then(|source| source.status.report).map(|report| report.hypervisors);
 
     let local = node.config.hypervisor.capabilities().driver;
     let recorded = vm.status.runtime.as_ref().and_then(recorded);
-    match drivers.iter().flatten().find(|driver| driver.driver == local) {
+    Ok(match drivers.iter().flatten().find(|driver| driver.driver == local) {
         Some(driver) => driver.guest_platform(recorded.as_ref()),
         None => recorded,
-    }
+    })
 }
 
 /// Records the platform that the process reports, because the version that started the guest may

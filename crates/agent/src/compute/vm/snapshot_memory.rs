@@ -57,8 +57,7 @@ impl MemoryVolume {
 
 fn find_volume(context: EffectContext<'_>, uid: Uuid) -> Result<Object<Volume>> {
     let state = context.node.store.snapshot();
-    let volumes = object::list::<Volume>(&state, Some(project_of(context.key)?));
-    let found = volumes.into_iter().find(|volume| volume.meta.uid == uid);
+    let found = object::by_uid::<Volume>(&state, Some(project_of(context.key)?), uid)?;
     found.ok_or_else(|| Error::conflict("the volume for the saved memory was deleted"))
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use novacron_model::compute::vm::{LeftoverFile, MigratingDisk, Migration};
 use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::volume::{DiskFormat, VolumeSpec};
-use novacron_model::{Bytes, Error, Name, Object, Result, Vm, Volume, key};
+use novacron_model::{Bytes, Error, KindId, Name, Object, Result, Vm, Volume, key};
 use novacron_storage::ReceiveMode;
 use novacron_store::{Key, Snapshot, object};
 use uuid::Uuid;
@@ -147,7 +147,7 @@ pub(super) async fn remove(node: &Node, files: &[LeftoverFile]) -> Result<()> {
     // They may have returned with another VM since the removal was decided.
     let state = node.store.snapshot();
     for file in files {
-        if !is_wanted(node, &state, file) {
+        if !is_wanted(node, &state, file)? {
             let pool = node.pool(&state, file.pool.as_str()).await?;
             pool.volumes().delete_volume(file.volume).await?;
             tracing::info!(
@@ -161,16 +161,25 @@ pub(super) async fn remove(node: &Node, files: &[LeftoverFile]) -> Result<()> {
 }
 
 /// Whether a file belongs to a volume that is stored on this node or is migrating to it.
-fn is_wanted(node: &Node, state: &Snapshot, file: &LeftoverFile) -> bool {
-    let is_stored_here =
-        |volume: &Object<Volume>| volume.meta.uid == file.volume && volume.spec.pool == file.pool;
-    let is_incoming = |vm: &Object<Vm>| {
-        let migration =
-            vm.status.migration.as_ref().filter(|migration| migration.to == node.config.node);
-        migration.is_some_and(|migration| migration.target_files().contains(file))
-    };
-    object::indexed::<Volume>(state, key::NODE_INDEX, node.name()).iter().any(is_stored_here)
-        || object::indexed::<Vm>(state, key::NODE_INDEX, node.name()).iter().any(is_incoming)
+fn is_wanted(node: &Node, state: &Snapshot, file: &LeftoverFile) -> Result<bool> {
+    let assigned = state.indexed(key::NODE_INDEX, node.name(), "");
+    if let Some(volume_key) = object::key_with_uid::<Volume>(state, assigned.clone(), file.volume)?
+        && let Some(volume) = object::get_spec::<Volume>(state, volume_key.as_str())?
+        && volume.spec.pool == file.pool
+    {
+        return Ok(true);
+    }
+
+    // Only the migrations are decoded, so that the node's other VMs cannot fail the removal.
+    for object_key in assigned.iter().filter(|key| KindId::of_key(key.as_str()) == Some(KindId::Vm))
+    {
+        let migration = object::section::<Migration>(state, object_key.as_str(), "migration")?;
+        let incoming = migration.filter(|migration| migration.to == node.config.node);
+        if incoming.is_some_and(|migration| migration.target_files().contains(file)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// The pool on this node that stores a volume of the VM, or will store it after the migration.

@@ -105,9 +105,14 @@ async fn make_contact(node: &Node, name: &str, verifying: &UplinkNode, has_peers
 
     loop {
         let state = node.store.snapshot();
-        // The next pass removes the links of a deleted uplink.
-        let Ok(Some(uplink)) = object::get::<Uplink>(&state, None, name) else { return };
-        if super::store_report(node, &state, &uplink, verifying).await.is_ok() {
+        let reported = match object::get::<Uplink>(&state, None, name) {
+            Ok(Some(uplink)) => super::store_report(node, &state, &uplink, verifying).await.is_ok(),
+            // The next pass removes the links of a deleted uplink.
+            Ok(None) => return,
+            // Only a commit proves the contact.
+            Err(_) => false,
+        };
+        if reported {
             return;
         }
         sleep(RETRY_DELAY).await;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use novacron_model::storage::pool::PoolInitializer;
 use novacron_model::{Error, Node as NodeKind, Object, Pool as PoolKind, Result, Secret, key};
 use novacron_storage::san::Coordinator;
-use novacron_store::{CommitError, Key, Snapshot, object};
+use novacron_store::{CommitError, Key, ReadExt, Snapshot, object};
 use parking_lot::Mutex;
 use tracing::{Instrument, info};
 
@@ -36,8 +36,13 @@ pub(crate) async fn open(node: &Node, pool: &Object<PoolKind>) -> Result<Arc<dyn
 
     // The list lets the driver tell the storage of another existing pool from what a deleted pool
     // has left behind.
-    let pools = object::list::<PoolKind>(&node.store.snapshot(), None);
-    let all_pools: Vec<_> = pools.iter().map(|pool| pool.meta.uid).collect();
+    let state = node.store.snapshot();
+    let pool_keys = object::keys::<PoolKind>(&state, None);
+    let all_pools: Vec<_> = pool_keys
+        .iter()
+        .filter_map(|key| object::uid(&state, key.as_str()).skip_undecodable())
+        .collect();
+    drop(state);
     // The nodes of a SAN pool share one LUN, and coordinate their access through the store.
     let coordinator = if spec.san.is_some() { Some(join_san(node, pool).await?) } else { None };
     let opening = Opening {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use novacron_model::storage::pool::SanLock;
-use novacron_model::{Error, Name, Result, Vm, Volume, key};
+use novacron_model::{Error, KindId, Name, Object, Result, Vm, Volume, key};
 use novacron_storage::san::{Assignment, Coordinator, Holder};
 use novacron_store::{CommitError, Key, Put, Revision, Snapshot, Store, Txn, object};
 use parking_lot::Mutex;
@@ -93,7 +93,8 @@ impl StoreCoordinator {
         let mut assignments = Assignments::new();
         let is_pool = |name: &Name| name.as_str() == self.pool;
 
-        for volume in object::indexed::<Volume>(state, key::NODE_INDEX, self.node.as_str()) {
+        let volumes = object::indexed::<Volume>(state, key::NODE_INDEX, self.node.as_str());
+        for volume in &volumes {
             let moving = volume.status.moving.as_ref();
             let is_moving_in_or_out =
                 moving.is_some_and(|moving| is_pool(&moving.from) || is_pool(&moving.to));
@@ -107,31 +108,59 @@ impl StoreCoordinator {
 
         // These come last, to replace `Owner` on the source of a migration.
         for object_key in state.indexed(key::NODE_INDEX, self.node.as_str(), "") {
-            assignments.extend(self.migrating_volumes(state, &object_key).unwrap_or_default());
+            match self.migrating_volumes(state, &object_key) {
+                Ok(migrating) => assignments.extend(migrating),
+                // As their `Owner`, this node would evict the other node of the migration.
+                Err(error) => {
+                    tracing::warn!(%object_key, %error, "cannot read a migrating VM");
+                    for volume in &volumes {
+                        if may_be_attached(state, volume, &object_key) {
+                            assignments.remove(&volume.meta.uid);
+                        }
+                    }
+                }
+            }
         }
         assignments
     }
 
-    /// The volumes of a VM whose guest is migrating from or to this node; `None` for any other
+    /// The volumes of a VM whose guest is migrating from or to this node; none for any other
     /// object.
-    fn migrating_volumes(&self, state: &Snapshot, object_key: &Key) -> Option<Assignments> {
-        state.get(&key::section(object_key.as_str(), "migration"))?;
-        let vm = object::by_key::<Vm>(state, object_key.as_str()).ok()??;
-        let migration = vm.status.migration.as_ref().filter(|migration| !migration.still)?;
-        let peer = match [&migration.from, &migration.to] {
-            [own, peer] | [peer, own] if *own == self.node => peer,
-            _ => return None,
+    fn migrating_volumes(&self, state: &Snapshot, object_key: &Key) -> Result<Assignments> {
+        let mut assignments = Assignments::new();
+        let is_vm = KindId::of_key(object_key.as_str()) == Some(KindId::Vm);
+        if !is_vm || state.get(&key::section(object_key.as_str(), "migration")).is_none() {
+            return Ok(assignments);
+        }
+        let Some(vm) = object::by_key::<Vm>(state, object_key.as_str())? else {
+            return Ok(assignments);
+        };
+        let migration = vm.status.migration.as_ref().filter(|migration| !migration.still);
+        let peer = match migration.map(|migration| [&migration.from, &migration.to]) {
+            Some([own, peer] | [peer, own]) if *own == self.node => peer,
+            _ => return Ok(assignments),
         };
 
         // The guest may still have a disk that the spec no longer lists.
         let project = project_of(object_key).ok();
         let hardware = vm.status.runtime.as_ref().and_then(|runtime| runtime.hardware.as_ref());
         let disks = hardware.iter().flat_map(|hardware| &hardware.disks).chain(&vm.spec.disks);
-        let assignment = |name: &Name| {
-            let volume = object::get::<Volume>(state, project, name.as_str()).ok()??;
-            Some((volume.meta.uid, Assignment::Migrating { peer: peer.to_string() }))
-        };
-        Some(disks.filter_map(|disk| assignment(disk.volume.as_ref()?)).collect())
+        for name in disks.filter_map(|disk| disk.volume.as_ref()) {
+            let volume_key = key::object::<Volume>(project, name.as_str());
+            if let Some(uid) = object::uid(state, &volume_key)? {
+                assignments.insert(uid, Assignment::Migrating { peer: peer.to_string() });
+            }
+        }
+        Ok(assignments)
+    }
+}
+
+/// Whether a volume may be attached to a VM that cannot be decoded.
+fn may_be_attached(state: &Snapshot, volume: &Object<Volume>, vm_key: &Key) -> bool {
+    let Some(attachment) = &volume.status.attachment else { return false };
+    match object::uid(state, vm_key.as_str()) {
+        Ok(uid) => uid == Some(attachment.vm_uid),
+        Err(_) => vm_key.as_str().rsplit('/').next() == Some(attachment.vm.as_str()),
     }
 }
 
