@@ -39,7 +39,7 @@ impl Resource for AddressPool {
         check_node_addresses(request.state, &new.spec, &old.spec)?;
         check_forwards(request.state, &new.spec, &old.spec)?;
 
-        let used = used_addresses(request.state, old);
+        let used = used_addresses(request.state, old)?;
         if let Some(address) = used.into_iter().find(|address| !new.spec.contains(*address)) {
             let message = format!("{address} is a floating IP and must stay in its pool");
             return Err(Error::conflict(message).at("spec.ranges"));
@@ -60,7 +60,7 @@ impl Resource for AddressPool {
         old: &Object<Self>,
         _options: DeleteOptions,
     ) -> Result<Admitted> {
-        if let Some(address) = used_addresses(request.state, old).first() {
+        if let Some(address) = used_addresses(request.state, old)?.first() {
             let message =
                 format!("address pool \"{}\" still has floating IP {address}", old.name());
             return Err(Error::conflict(message).hint("delete its floating IPs first"));
@@ -94,16 +94,17 @@ pub(super) fn record_allocation(
     object::put_section(txn, state, &pool_key, ALLOCATION, &address, Vec::new())
 }
 
-fn used_addresses(state: &Snapshot, pool: &Object<AddressPool>) -> Vec<Ipv4Addr> {
-    let floating = object::indexed::<FloatingIp>(state, ADDRESS_POOL, &pool.meta.uid.to_string());
-    floating.iter().filter_map(|ip| ip.spec.address).collect()
+fn used_addresses(state: &Snapshot, pool: &Object<AddressPool>) -> Result<Vec<Ipv4Addr>> {
+    let floating =
+        object::try_indexed::<FloatingIp>(state, ADDRESS_POOL, &pool.meta.uid.to_string())?;
+    Ok(floating.iter().filter_map(|ip| ip.spec.address).collect())
 }
 
 /// Rejects ranges that overlap another pool.
 fn check_ranges(state: &Snapshot, name: &str, spec: &AddressPoolSpec) -> Result<()> {
     spec.check()?;
 
-    for other in object::list::<AddressPool>(state, None) {
+    for other in object::try_list::<AddressPool>(state, None)? {
         if other.name() == name {
             continue;
         }

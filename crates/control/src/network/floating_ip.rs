@@ -13,7 +13,7 @@ use novacron_model::request::Draft;
 use novacron_model::{
     AddressPool, Code, Error, FloatingIp, Name, Network, Node, Object, Result, Vm, key,
 };
-use novacron_store::{Key, Precondition, Snapshot, Txn, object};
+use novacron_store::{Key, Precondition, ReadExt, Snapshot, Txn, object};
 use uuid::Uuid;
 
 use super::{ADDRESS, ADDRESS_POOL, address_pool, allocate, port};
@@ -93,9 +93,9 @@ fn serving_node(state: &Snapshot, floating: &Object<FloatingIp>) -> Option<Objec
     } else {
         let network = floating.status.binding.as_ref()?.network.as_str();
         let project = ProjectRef::of(state, floating).ok()?.uid;
-        object::get::<Network>(state, Some(project), network).ok()??.status.gateway?.node?
+        object::get::<Network>(state, Some(project), network).for_display()?.status.gateway?.node?
     };
-    object::get::<Node>(state, None, name.as_str()).ok()?
+    object::get::<Node>(state, None, name.as_str()).for_display()
 }
 
 /// Follows the ports of a floating IP's VMs.
@@ -108,7 +108,7 @@ pub(crate) fn plan(state: &Snapshot, floating_key: &str) -> Result<Plan> {
     let mut txn = Txn::new();
     require_unchanged(&mut txn, Some(project), &floating);
 
-    let binding = resolve_binding(state, project, &floating.spec);
+    let binding = resolve_binding(state, project, &floating.spec)?;
     write_binding(&mut txn, state, project, &floating, binding.as_ref())?;
     Ok(Plan::commit(txn))
 }
@@ -310,7 +310,7 @@ fn bind(
         virtual_address::admit(state, txn, project, address)?;
     }
 
-    let binding = resolve_binding(state, project, &floating.spec);
+    let binding = resolve_binding(state, project, &floating.spec)?;
     for vm in floating.spec.vms() {
         // A new virtual address decides the network, so all VMs are then checked against it.
         // Otherwise a VM that was named before is skipped, and cannot block an unrelated change.
@@ -346,15 +346,16 @@ fn resolve_binding(
     state: &Snapshot,
     project: Uuid,
     spec: &FloatingIpSpec,
-) -> Option<FloatingIpBinding> {
-    let target = spec.virtual_address.as_ref();
-    let mut binding = target.and_then(|target| virtual_address::binding(state, project, target));
+) -> Result<Option<FloatingIpBinding>> {
+    let mut binding = match &spec.virtual_address {
+        Some(target) => virtual_address::binding(state, project, target)?,
+        None => None,
+    };
 
     for name in spec.vms() {
         let vm_key = key::object::<Vm>(Some(project), name.as_str());
-        let Ok(Some(vm)) = object::get_spec::<Vm>(state, &vm_key) else { continue };
-
-        for port in port::of_vm(state, vm.meta.uid) {
+        let Some(uid) = object::uid(state, &vm_key)? else { continue };
+        for port in port::of_vm(state, uid) {
             // Only a port on a managed network has a host address, at which nodes reach it.
             let Some(host_address) = port.spec.host_address else { continue };
             let bound = binding.get_or_insert_with(|| FloatingIpBinding {
@@ -368,8 +369,7 @@ fn resolve_binding(
             }
         }
     }
-
-    binding
+    Ok(binding)
 }
 
 fn write_binding(

@@ -47,9 +47,10 @@ pub(crate) fn check(state: &Snapshot, owner: &ProjectRef, port: &PortForward) ->
 
 /// A worker writes its own report, and must not lift the default for the whole cluster.
 fn policy_of(state: &Snapshot, node: Object<Node>) -> Option<HostPortPolicy> {
-    let member = object::get::<Member>(state, None, node.name()).ok().flatten();
+    let member = object::get::<Member>(state, None, node.name());
     let mut policy = node.status.report?.host_ports?;
-    policy.is_upgraded &= member.is_none_or(|member| member.spec.replica);
+    policy.is_upgraded &=
+        member.is_ok_and(|member| member.is_none_or(|member| member.spec.replica));
     Some(policy)
 }
 

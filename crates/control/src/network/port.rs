@@ -38,6 +38,13 @@ pub(crate) fn of_vm(state: &Snapshot, vm: Uuid) -> Vec<Object<Port>> {
     ports
 }
 
+/// Like [`of_vm`], but fails if a port cannot be decoded. A change to the ports needs all of them.
+pub(crate) fn try_of_vm(state: &Snapshot, vm: Uuid) -> Result<Vec<Object<Port>>> {
+    let mut ports = object::try_indexed::<Port>(state, PORT_VM_INDEX, &vm.to_string())?;
+    ports.sort_by_key(|port| port.spec.nic);
+    Ok(ports)
+}
+
 /// The transaction that updates a VM's ports, if they are outdated.
 pub(crate) fn plan(state: &Snapshot, vm: &Object<Vm>) -> Result<Option<Txn>> {
     let project = ProjectRef::of(state, vm)?;
@@ -65,7 +72,7 @@ pub(crate) fn sync(
     vm: &Object<Vm>,
 ) -> Result<()> {
     let attachments = attachments(state, project, vm)?;
-    let (existing, obsolete): (Vec<_>, Vec<_>) = of_vm(state, vm.meta.uid)
+    let (existing, obsolete): (Vec<_>, Vec<_>) = try_of_vm(state, vm.meta.uid)?
         .into_iter()
         .partition(|port| attachments.iter().any(|attachment| attachment.uid == port.meta.uid));
 
@@ -311,7 +318,7 @@ impl PortWriter<'_> {
         }
 
         let (index, value) = claim.clone();
-        let holder = object::indexed::<Port>(self.state, &index, &value).into_iter().next();
+        let holder = object::try_indexed::<Port>(self.state, &index, &value)?.into_iter().next();
         match holder {
             // A concurrent request may choose the same address.
             None => self.txn.preconditions.push(Precondition::NoIndex(index, value)),

@@ -15,12 +15,12 @@ pub(super) fn siblings(
     state: &Snapshot,
     project: Uuid,
     network: &Object<Network>,
-) -> Vec<Object<Network>> {
-    let Some(router) = &network.spec.router else { return Vec::new() };
+) -> Result<Vec<Object<Network>>> {
+    let Some(router) = &network.spec.router else { return Ok(Vec::new()) };
     let (index, value) = router_row(project, router);
-    let mut networks = object::indexed::<Network>(state, &index, &value);
+    let mut networks = object::try_indexed::<Network>(state, &index, &value)?;
     networks.retain(|other| other.meta.uid != network.meta.uid);
-    networks
+    Ok(networks)
 }
 
 /// Checks that the network's router has room for it, and that its subnets overlap none of the
@@ -35,7 +35,7 @@ pub(super) fn admit(
     network: &Object<Network>,
 ) -> Result<()> {
     let Some(router) = &network.spec.router else { return Ok(()) };
-    let others = siblings(state, project.uid, network);
+    let others = siblings(state, project.uid, network)?;
     if others.len() >= NETWORKS_MAX {
         let message =
             format!("router \"{router}\" has {NETWORKS_MAX} networks, which is the limit");

@@ -1,13 +1,15 @@
 //! The planner of managed networks: lists the overlay's nodes, derives the MTU and chooses the
 //! gateway.
 
+use std::collections::BTreeSet;
+
 use novacron_model::cluster::node::NodeState;
 use novacron_model::network::routing::{GATEWAY, MTU, NetworkGateway, UNDERLAY, UnderlayNode};
 use novacron_model::network::{ATTACHED_INDEX, NetworkKind, NetworkState, access_row};
 use novacron_model::{
-    Kind, Level, Member, Name, Network, Node, Object, Port, Result, Seconds, Time,
+    Kind, Level, Member, Name, Network, Node, Object, Port, Result, Seconds, Time, key,
 };
-use novacron_store::{Key, Snapshot, Txn, object, version};
+use novacron_store::{Key, ReadExt, Snapshot, Txn, object, version};
 
 use super::{GATEWAY_INDEX, allocate};
 use crate::admission::require_unchanged_record;
@@ -31,10 +33,10 @@ pub(crate) fn plan(state: &Snapshot, network_key: &str, now: Time) -> Result<Pla
 
     // The underlay lists the nodes between which the network's traffic is tunnelled.
     let members = object::list::<Member>(state, None);
-    let underlay: Vec<UnderlayNode> =
-        members.iter().filter_map(|member| underlay_node(state, member)).collect();
-    let stored: Option<Vec<UnderlayNode>> = object::section(state, network_key, UNDERLAY)?;
-    if stored.unwrap_or_default() != underlay {
+    let stored: Vec<UnderlayNode> =
+        object::section(state, network_key, UNDERLAY)?.unwrap_or_default();
+    let underlay = underlay(state, &members, &stored);
+    if stored != underlay {
         object::put_section(&mut txn, state, network_key, UNDERLAY, &underlay, Vec::new())?;
     }
 
@@ -111,7 +113,7 @@ pub(super) fn hide_stale_problems(state: &Snapshot, network: &mut Object<Network
     let uid = network.meta.uid;
     let ports = object::indexed::<Port>(state, ATTACHED_INDEX, &uid.to_string());
     let has_left = |node: &Name| {
-        let member = object::get::<Member>(state, None, node.as_str()).ok().flatten();
+        let member = object::get::<Member>(state, None, node.as_str()).for_display();
         let (index, value) = access_row(uid, node.as_str());
         member.is_some_and(|member| !member.spec.replica)
             && !ports.iter().any(|port| port.status.binding.nodes().any(|other| other == node))
@@ -132,7 +134,7 @@ pub(crate) fn networks_of_node(state: &Snapshot, node: &str) -> Vec<Key> {
     // Every managed network lists the same nodes, so the first stands for all.
     let all = super::managed_networks(state);
     let listed = all.first().and_then(|network| {
-        object::section::<Vec<UnderlayNode>>(state, network.as_str(), UNDERLAY).ok()?
+        object::section::<Vec<UnderlayNode>>(state, network.as_str(), UNDERLAY).skip_undecodable()
     });
     let entry = listed.unwrap_or_default().into_iter().find(|entry| entry.node.as_str() == node);
     if entry.is_some_and(|entry| entry.is_excluded != is_excluded(state, node)) {
@@ -146,8 +148,26 @@ pub(crate) fn networks_of_node(state: &Snapshot, node: &str) -> Vec<Key> {
 }
 
 fn is_excluded(state: &Snapshot, node: &str) -> bool {
-    let found = object::get::<Node>(state, None, node).ok().flatten();
+    let found = object::get::<Node>(state, None, node).skip_undecodable();
     found.and_then(|node| node.status.report).is_some_and(|report| report.lacks_packet_filter)
+}
+
+/// The underlay's entries, in name order. A member that cannot be decoded keeps its stored entry,
+/// because its guests would otherwise be cut off.
+fn underlay(
+    state: &Snapshot,
+    members: &[Object<Member>],
+    stored: &[UnderlayNode],
+) -> Vec<UnderlayNode> {
+    let mut nodes: Vec<UnderlayNode> =
+        members.iter().filter_map(|member| underlay_node(state, member)).collect();
+    let decoded: BTreeSet<&str> = members.iter().map(Object::name).collect();
+    let is_undecodable = |name: &str| {
+        !decoded.contains(name) && state.get(&key::object::<Member>(None, name)).is_some()
+    };
+    nodes.extend(stored.iter().filter(|entry| is_undecodable(entry.node.as_str())).cloned());
+    nodes.sort_by(|one, other| one.node.cmp(&other.node));
+    nodes
 }
 
 fn underlay_node(state: &Snapshot, member: &Object<Member>) -> Option<UnderlayNode> {
@@ -204,9 +224,9 @@ fn choose_gateway(
     candidates.retain(|node| has_network(node));
 
     // A node that cannot be decoded is no candidate.
-    let nodes = candidates
-        .into_iter()
-        .filter_map(|name| Some((name, object::get::<Node>(state, None, name.as_str()).ok()??)));
+    let nodes = candidates.into_iter().filter_map(|name| {
+        Some((name, object::get::<Node>(state, None, name.as_str()).skip_undecodable()?))
+    });
     let chosen = needs.choose(state, nodes, serving.as_ref());
 
     // Without an alternative, the current gateway stays as long as it has a report on the network.

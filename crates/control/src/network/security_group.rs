@@ -51,7 +51,9 @@ impl Resource for SecurityGroup {
         _options: DeleteOptions,
     ) -> Result<Admitted> {
         let uid = old.meta.uid.to_string();
-        if let Some(port) = object::indexed::<Port>(request.state, SECURITY_GROUP, &uid).first() {
+        if let Some(port) =
+            object::try_indexed::<Port>(request.state, SECURITY_GROUP, &uid)?.first()
+        {
             let name = old.name();
             let vm = &port.spec.vm;
             let message = format!("security group \"{name}\" is used by VM \"{vm}\"");

@@ -9,7 +9,7 @@ use novacron_model::network::uplink::{
 use novacron_model::request::Draft;
 use novacron_model::{Error, Node, Object, Result, Uplink, key, missing_object};
 use novacron_store::version::UPLINKS;
-use novacron_store::{Key, Precondition, Snapshot, Txn, object};
+use novacron_store::{Key, Precondition, ReadExt, Snapshot, Txn, object};
 
 use crate::admission::{Admitted, Request, Resource, require_unchanged, require_unchanged_record};
 use crate::cluster::host_operation;
@@ -213,12 +213,15 @@ fn require_no_rollout(txn: &mut Txn, state: &Snapshot) -> bool {
     is_free
 }
 
-fn node_state(state: &Snapshot, node: &str) -> Option<NodeState> {
-    Some(object::get::<Node>(state, None, node).ok()??.status.state)
+fn node_state(state: &Snapshot, node: &str) -> Result<Option<NodeState>> {
+    Ok(object::get::<Node>(state, None, node)?.map(|node| node.status.state))
 }
 
 fn is_responding(state: &Snapshot, node: &str) -> bool {
-    matches!(node_state(state, node), Some(NodeState::Ready | NodeState::Maintenance))
+    matches!(
+        node_state(state, node).skip_undecodable(),
+        Some(NodeState::Ready | NodeState::Maintenance)
+    )
 }
 
 /// Rolls out an uplink's spec to one node at a time. A node may change its links only during its
@@ -240,7 +243,7 @@ fn plan(state: &Snapshot, uplink_key: &str) -> Result<Plan> {
 
         // A node keeps its turn while it does not respond, because the change may be the reason.
         let is_gone =
-            matches!(node_state(state, turn.node.as_str()), None | Some(NodeState::Fenced));
+            matches!(node_state(state, turn.node.as_str())?, None | Some(NodeState::Fenced));
         if has_finished || is_gone {
             require_unchanged_record(&mut txn, state, &rollout_key);
             txn.deletes.push(Key::from(rollout_key));

@@ -54,14 +54,14 @@ pub(super) fn plan(state: &Snapshot, key: &str, now: Time) -> Result<Plan> {
 /// Assigns the proxy and its floating IP to a node, or records why that is not possible.
 fn place(context: &Context<'_>, txn: &mut Txn) -> Result<()> {
     let Context { state, key, balancer, .. } = *context;
-    let NodeChoice { node, reason } = choose_node(state, balancer);
+    let NodeChoice { node, reason } = choose_node(state, balancer)?;
 
     let generation = balancer.meta.generation;
     let placement = match hold_address(txn, state, context.project.uid, balancer, node.as_ref()) {
         Ok(address) => {
             // Clients reach a proxy that listens on all addresses at its node's cluster address.
             let host = match &node {
-                Some(node) if address.is_unspecified() => node_host(state, node),
+                Some(node) if address.is_unspecified() => node_host(state, node)?,
                 _ => address.to_string(),
             };
             BalancerPlacement { node, generation, address: address.to_string(), host, reason }
@@ -100,19 +100,19 @@ struct NodeChoice {
 /// Chooses the proxy's node: the one that the spec pins it to, the current one, or else the least
 /// loaded one. Only an unpinned proxy with a floating IP leaves a node that is lost, in
 /// maintenance or cut off.
-fn choose_node(state: &Snapshot, balancer: &Object<LoadBalancer>) -> NodeChoice {
+fn choose_node(state: &Snapshot, balancer: &Object<LoadBalancer>) -> Result<NodeChoice> {
     let spec = &balancer.spec;
     let is_pinned = spec.node.is_some();
     let Some(name) = spec.node.as_ref().or(balancer.status.node()) else {
-        return choose_new_node(state, spec);
+        return Ok(choose_new_node(state, spec));
     };
 
-    let Ok(Some(node)) = object::get::<Node>(state, None, name.as_str()) else {
+    let Some(node) = object::get::<Node>(state, None, name.as_str())? else {
         if is_pinned {
             let reason = Some(format!("node \"{name}\" does not exist"));
-            return NodeChoice { node: None, reason };
+            return Ok(NodeChoice { node: None, reason });
         }
-        return choose_new_node(state, spec);
+        return Ok(choose_new_node(state, spec));
     };
 
     // Clients can follow the proxy only through a floating IP. Without one, the proxy stays even on
@@ -125,14 +125,14 @@ fn choose_node(state: &Snapshot, balancer: &Object<LoadBalancer>) -> NodeChoice 
         && (is_down || needs.should_leave(state, &node))
         && let Some(other) = least_loaded_node(state, spec, (!is_down).then_some(&node))
     {
-        return NodeChoice { node: Some(other), reason: None };
+        return Ok(NodeChoice { node: Some(other), reason: None });
     }
 
     // A proxy that cannot move, or has nowhere to go, stays assigned even to a lost node.
     let fault = needs.faults(&node).next().map(NodeCondition::failure);
     let predicate = if is_lost { Some("is lost".to_owned()) } else { fault };
     let reason = predicate.map(|predicate| format!("node \"{name}\" {predicate}"));
-    NodeChoice { node: Some(name.clone()), reason }
+    Ok(NodeChoice { node: Some(name.clone()), reason })
 }
 
 fn choose_new_node(state: &Snapshot, spec: &LoadBalancerSpec) -> NodeChoice {
@@ -167,10 +167,10 @@ fn least_loaded_node(
 }
 
 /// The host part of a node's cluster address; `localhost` for a node without one.
-fn node_host(state: &Snapshot, node: &Name) -> String {
-    let member = object::get::<Member>(state, None, node.as_str()).ok().flatten();
+fn node_host(state: &Snapshot, node: &Name) -> Result<String> {
+    let member = object::get::<Member>(state, None, node.as_str())?;
     let address = member.map(|member| member.spec.address).unwrap_or_default();
-    address.rsplit_once(':').map_or("localhost", |(host, _)| host).to_owned()
+    Ok(address.rsplit_once(':').map_or("localhost", |(host, _)| host).to_owned())
 }
 
 /// Remembers a spec that the node has applied, and restores it if the node refuses a later one.

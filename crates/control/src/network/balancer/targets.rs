@@ -15,7 +15,7 @@ use novacron_model::network::balancer::target::{
 use novacron_model::network::balancer::{Backend, SELECTION, TargetSet};
 use novacron_model::network::{self, NetworkKind};
 use novacron_model::{Name, Network, Node, Object, Result, Vm, key};
-use novacron_store::{Key, Snapshot, Txn, object};
+use novacron_store::{Key, ReadExt, Snapshot, Txn, object};
 
 use super::plan::Context;
 use crate::admission::{require_unchanged, require_unchanged_record};
@@ -199,7 +199,10 @@ fn write_selection(context: &Context<'_>, txn: &mut Txn, selection: &TargetSet) 
     // There is no row for a network that is gone or unreadable, or while the proxy has no node.
     let access_row = |name: &Name| {
         let network = object::get::<Network>(state, Some(context.project.uid), name.as_str());
-        Some(network::access_row(network.ok()??.meta.uid, balancer.status.node()?.as_str()))
+        Some(network::access_row(
+            network.skip_undecodable()?.meta.uid,
+            balancer.status.node()?.as_str(),
+        ))
     };
     let names: BTreeSet<&Name> = managed.collect();
     let rows: Vec<_> = names.into_iter().filter_map(access_row).collect();
@@ -230,7 +233,8 @@ fn candidate_vms(context: &Context<'_>) -> BTreeMap<Key, Object<Vm>> {
     // The label index covers all projects, and another tenant's VM must never become a target.
     let prefix = key::prefix::<Vm>(Some(context.project.uid));
     let own = keys.iter().map(Key::object_key).filter(|key| key.starts_with(&prefix));
-    own.filter_map(|key| Some((Key::new(key), object::by_key(state, key).ok()??))).collect()
+    own.filter_map(|key| Some((Key::new(key), object::by_key(state, key).skip_undecodable()?)))
+        .collect()
 }
 
 /// Builds the target for a VM in a backend, and adds to `ports` those that the VM's node must
@@ -318,13 +322,15 @@ fn drain_reason(state: &Snapshot, vm: &Object<Vm>) -> Option<&'static str> {
     }
 
     if let Some(name) = status.placement.as_ref().and_then(|placement| placement.node.as_ref()) {
-        let Ok(Some(node)) = object::get::<Node>(state, None, name.as_str()) else {
+        match object::get::<Node>(state, None, name.as_str()) {
             // Nothing else would stop the traffic: the VM keeps its last status, and a UDP backend
             // may have no health check.
-            return Some("its node was removed");
-        };
-        if node.status.active_hold().is_some() {
-            return Some("its node is stopping all guests");
+            Ok(None) => return Some("its node was removed"),
+            Ok(Some(node)) if node.status.active_hold().is_some() => {
+                return Some("its node is stopping all guests");
+            }
+            // A node that cannot be decoded is no reason to take its guests out of service.
+            Ok(Some(_)) | Err(_) => {}
         }
     }
 
@@ -446,7 +452,7 @@ fn forwarded_endpoint(
     // Forwards end with the guest's process, and their host ports may then lead to another guest.
     // So only a report about the current process counts.
     let reported = object::section::<TargetForwards>(context.state, vm_key.as_str(), FORWARDS);
-    let Ok(Some(reported)) = reported else { return Err(waiting()) };
+    let reported = reported.map_err(|error| error.message)?.ok_or_else(waiting)?;
     if reported.process != (runtime.epoch, runtime.pid) {
         return Err(waiting());
     }

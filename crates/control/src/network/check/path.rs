@@ -7,7 +7,7 @@ use novacron_model::network::port::PortSpec;
 use novacron_model::network::security_group::TrafficDirection;
 use novacron_model::network::{ATTACHED_INDEX, NetworkKind};
 use novacron_model::{Error, Name, Network, Object, Port, Result, Vm};
-use novacron_store::{Snapshot, object};
+use novacron_store::{ReadExt, Snapshot, object};
 use uuid::Uuid;
 
 use super::{Crossing, Peer, Traffic};
@@ -87,13 +87,13 @@ impl Finder<'_> {
     }
 
     pub fn network(&self, name: &Name) -> Option<Object<Network>> {
-        object::get(self.state, Some(self.project), name.as_str()).ok().flatten()
+        object::get(self.state, Some(self.project), name.as_str()).for_display()
     }
 
-    /// The networks that are routed to that of the port.
+    /// The networks that are routed to that of the port; none if one of them cannot be decoded.
     pub fn routed_networks(&self, port: &PortSpec) -> Vec<Object<Network>> {
         let Some(network) = self.network(&port.network) else { return Vec::new() };
-        router::siblings(self.state, self.project, &network)
+        router::siblings(self.state, self.project, &network).unwrap_or_default()
     }
 
     pub fn egress(&self, port: &PortSpec, peer: Peer) -> Crossing {

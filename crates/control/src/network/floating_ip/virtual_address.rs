@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 
 use novacron_model::network::floating_ip::{FloatingIpBinding, VirtualAddress};
 use novacron_model::network::{ATTACHED_INDEX, addressing};
-use novacron_model::{Error, FloatingIp, Network, Object, Port, Result, key};
+use novacron_model::{Error, FloatingIp, Network, Object, Port, Result};
 use novacron_store::version::VIRTUAL_ADDRESSES;
 use novacron_store::{Precondition, Snapshot, Txn, object};
 use uuid::Uuid;
@@ -42,7 +42,7 @@ pub(super) fn admit(
     }
 
     let (index, value) = address_row(network.meta.uid, *address);
-    if let Some(port) = object::indexed::<Port>(state, &index, &value).first() {
+    if let Some(port) = object::try_indexed::<Port>(state, &index, &value)?.first() {
         let message = format!("{address} is the own address of VM \"{}\"", port.spec.vm);
         return Err(Error::conflict(message).at(field).hint("attach the floating IP to that VM"));
     }
@@ -57,17 +57,20 @@ pub(super) fn binding(
     state: &Snapshot,
     project: Uuid,
     target: &VirtualAddress,
-) -> Option<FloatingIpBinding> {
-    let network_key = key::object::<Network>(Some(project), target.network.as_str());
-    let network = object::by_key::<Network>(state, &network_key).ok()??;
-    let block = addressing::host_block(network.status.segment?.number, network.spec.subnet?);
+) -> Result<Option<FloatingIpBinding>> {
+    let network = object::get::<Network>(state, Some(project), target.network.as_str())?;
+    let Some(network) = network else { return Ok(None) };
+    let (Some(segment), Some(subnet)) = (network.status.segment, network.spec.subnet) else {
+        return Ok(None);
+    };
 
-    Some(FloatingIpBinding {
+    let block = addressing::host_block(segment.number, subnet);
+    Ok(Some(FloatingIpBinding {
         network: target.network.clone(),
         network_uid: network.meta.uid,
         targets: Vec::new(),
         virtual_host_address: Some(block.nth_v4(target.address.to_bits())),
-    })
+    }))
 }
 
 /// Why the floating IP's traffic reaches no guest, if its virtual address is the cause.
