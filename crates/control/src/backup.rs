@@ -215,7 +215,7 @@ fn check_not_archive_of_volume(request: &Request<'_>, backup: &Object<Backup>) -
         let may_be_found = volume.meta.uid == data.vm_uid && volume.status.is_being_searched();
         is_stored || may_be_found
     };
-    let volumes = object::list::<Volume>(request.state, request.scope::<Volume>());
+    let volumes = object::try_list::<Volume>(request.state, request.scope::<Volume>())?;
     let Some(volume) = volumes.into_iter().find(needs_it) else { return Ok(()) };
 
     let name = backup.name();

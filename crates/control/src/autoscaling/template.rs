@@ -19,7 +19,7 @@ use novacron_model::storage::image::ImageState;
 use novacron_model::{
     Error, Image, KindId, Network, Object, Result, ScalingGroup, Template, Vm, key,
 };
-use novacron_store::{Key, Precondition, Snapshot, Txn, object};
+use novacron_store::{Key, Precondition, ReadExt, Snapshot, Txn, object};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
@@ -154,7 +154,7 @@ const PASSWORD: &str = "spec.vm.cloud_init.password";
 /// Why the template's image cannot be used, if it has one that is not ready.
 fn not_ready_reason(state: &Snapshot, template: &Object<Template>) -> Option<String> {
     let project = ProjectRef::of(state, template).ok()?;
-    let Ok(Some(image)) = image_of(state, &project, &template.spec) else { return None };
+    let image = image_of(state, &project, &template.spec).for_display()?;
 
     let reason = match image.status.state {
         ImageState::Ready => return None,
@@ -411,7 +411,7 @@ fn prune_versions(
     old: &Object<Template>,
 ) -> Result<Vec<u64>> {
     let template_key = key::object::<Template>(Some(request.project_ref()?.uid), old.name());
-    let groups = object::indexed::<ScalingGroup>(request.state, TEMPLATE_INDEX, &template_key);
+    let groups = object::try_indexed::<ScalingGroup>(request.state, TEMPLATE_INDEX, &template_key)?;
     let is_used = |version: u64| {
         groups.iter().any(|group| {
             let fleet = &group.status.fleet;

@@ -11,7 +11,7 @@ use novacron_model::storage::volume::Location;
 use novacron_model::{
     Error, Name, Node, Object, Repository, Result, Seconds, Secret, Time, Volume, key,
 };
-use novacron_store::{Precondition, Put, Snapshot, Txn, object, version};
+use novacron_store::{Precondition, Put, ReadExt, Snapshot, Txn, object, version};
 use serde_json::Value;
 
 use super::{assign, guarded_txn, unassign};
@@ -212,7 +212,7 @@ fn check_format(state: &Snapshot, spec: &RepositorySpec, current: Option<u32>) -
 /// The process that serves a backup to a guest outlives upgrades of NovaCron. One of an older
 /// release would not find the packs of the new format.
 fn check_not_served(state: &Snapshot, repository: &str) -> Result<()> {
-    for volume in object::list::<Volume>(state, None) {
+    for volume in object::try_list::<Volume>(state, None)? {
         let Some(restore) = volume.status.served_restore() else { continue };
         if restore.repository.as_str() == repository {
             let message =
@@ -365,7 +365,8 @@ fn next_check(state: &Snapshot, status: &RepositoryStatus, now: Time) -> Option<
 
 /// The node for work that needs only the repository: preferably the one that last opened it.
 pub(super) fn maintenance_node(state: &Snapshot, repository: &Name) -> Option<Name> {
-    let repository = object::get::<Repository>(state, None, repository.as_str()).ok()??;
+    let repository =
+        object::get::<Repository>(state, None, repository.as_str()).skip_undecodable()?;
     if let Some(check) = repository.status.check
         && is_responding(state, &check.node)
     {
@@ -375,7 +376,7 @@ pub(super) fn maintenance_node(state: &Snapshot, repository: &Name) -> Option<Na
 }
 
 fn is_responding(state: &Snapshot, node: &Name) -> bool {
-    let node = object::get::<Node>(state, None, node.as_str()).ok().flatten();
+    let node = object::get::<Node>(state, None, node.as_str()).skip_undecodable();
     node.is_some_and(|node| matches!(node.status.state, NodeState::Ready | NodeState::Maintenance))
 }
 

@@ -284,7 +284,7 @@ fn check_no_snapshot_is(
     unfinished: SnapshotState,
     participle: &str,
 ) -> Result<()> {
-    let snapshots = object::indexed::<VmSnapshot>(state, index::VM, &vm.meta.uid.to_string());
+    let snapshots = object::try_indexed::<VmSnapshot>(state, index::VM, &vm.meta.uid.to_string())?;
     let found = snapshots.iter().find(|snapshot| snapshot.status.state == unfinished);
     let Some(snapshot) = found else { return Ok(()) };
 

@@ -38,7 +38,7 @@ pub(super) fn rename_vm(changes: &mut Changes<'_>, vm: &Object<Vm>, new: &str) -
 fn replace_vm_in_dependents(changes: &mut Changes<'_>, vm: &Object<Vm>, new: &str) -> Result<()> {
     let old = vm.name();
 
-    for port in crate::network::port::of_vm(changes.state, vm.meta.uid) {
+    for port in crate::network::port::try_of_vm(changes.state, vm.meta.uid)? {
         changes.replace(&changes.key(&port), "spec.vm", old, new)?;
     }
 
@@ -223,7 +223,7 @@ fn require_idle_snapshots(
     vm: &Object<Vm>,
 ) -> Result<Vec<Object<Snapshot>>> {
     let state = changes.state;
-    let snapshots = object::indexed::<Snapshot>(state, index::VM, &vm.meta.uid.to_string());
+    let snapshots = object::try_indexed::<Snapshot>(state, index::VM, &vm.meta.uid.to_string())?;
 
     let mut runs = vm.status.schedule.iter().flat_map(|schedule| &schedule.runs);
     let is_temporary = |snapshot: &Object<Snapshot>| snapshot.status.taken_for.is_some();

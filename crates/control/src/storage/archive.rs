@@ -70,7 +70,8 @@ impl<'a> ArchivedVolume<'a> {
         let Some(owner) = self.vm()? else { return Ok(()) };
         owner.spec.driver.require(Capability::Backups)?;
         let uid = owner.meta.uid.to_string();
-        if !object::indexed::<novacron_model::Snapshot>(self.state, index::VM, &uid).is_empty() {
+        if !object::try_indexed::<novacron_model::Snapshot>(self.state, index::VM, &uid)?.is_empty()
+        {
             let message =
                 format!("VM \"{}\" has snapshots, which an archive cannot keep", owner.name());
             return Err(Error::conflict(message).hint("delete the snapshots first"));

@@ -6,7 +6,7 @@ use novacron_model::storage::volume::{DiskFormat, VolumeSpec};
 use novacron_model::task::Action;
 use novacron_model::{Error, KindId, Object, Pool, Project, Result, Task, Vm, Volume, key};
 use novacron_store::version::ENCRYPTED_VOLUMES;
-use novacron_store::{Snapshot, object};
+use novacron_store::{ReadExt, Snapshot, object};
 use uuid::Uuid;
 
 use crate::admission::{Admitted, ProjectRef, Request};
@@ -74,11 +74,18 @@ pub(super) fn resolve(
 }
 
 /// The name of one of the VM's encrypted volumes.
-pub(crate) fn encrypted_volume(state: &Snapshot, project: Uuid, vm: &Object<Vm>) -> Option<String> {
-    let names = vm.spec.disks.iter().filter_map(|disk| disk.volume.as_ref());
-    let mut volumes =
-        names.filter_map(|name| object::get::<Volume>(state, Some(project), name.as_str()).ok()?);
-    volumes.find(|volume| volume.spec.is_encrypted()).map(|volume| volume.meta.name)
+pub(crate) fn encrypted_volume(
+    state: &Snapshot,
+    project: Uuid,
+    vm: &Object<Vm>,
+) -> Result<Option<String>> {
+    for name in vm.spec.disks.iter().filter_map(|disk| disk.volume.as_ref()) {
+        let volume = object::get::<Volume>(state, Some(project), name.as_str())?;
+        if volume.is_some_and(|volume| volume.spec.is_encrypted()) {
+            return Ok(Some(name.to_string()));
+        }
+    }
+    Ok(None)
 }
 
 /// Refuses to store `what`, which is never encrypted, for a VM with an encrypted volume.
@@ -88,7 +95,7 @@ pub(crate) fn refuse_plain_copy(
     vm: &Object<Vm>,
     what: &str,
 ) -> Result<()> {
-    let Some(name) = encrypted_volume(state, project, vm) else { return Ok(()) };
+    let Some(name) = encrypted_volume(state, project, vm)? else { return Ok(()) };
     Err(Error::conflict(format!("volume \"{name}\" is encrypted, but {what} would not be")))
 }
 
@@ -154,7 +161,7 @@ fn read(state: &Snapshot, volume_key: &str) -> Option<Object<Volume>> {
     if KindId::of_key(volume_key) != Some(KindId::Volume) {
         return None;
     }
-    object::by_key(state, volume_key).ok()?
+    object::by_key(state, volume_key).skip_undecodable()
 }
 
 fn is_on(volume: &Object<Volume>, node: &str) -> bool {

@@ -18,7 +18,7 @@ pub(crate) fn is_needed(state: &Snapshot, image: &Object<Image>) -> Result<bool>
     }
 
     let uid = image.meta.uid.to_string();
-    for volume in object::indexed::<Volume>(state, index::FORMER_BASE, &uid) {
+    for volume in object::try_indexed::<Volume>(state, index::FORMER_BASE, &uid)? {
         let Some(location) = &volume.status.location else { continue };
         let Some(name) = &volume.spec.image else { continue };
 

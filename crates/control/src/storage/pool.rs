@@ -6,7 +6,7 @@ mod san_settings;
 use novacron_model::request::Draft;
 use novacron_model::storage::pool::{self, SanLock};
 use novacron_model::{Bytes, Error, Kind, Name, Object, Pool, Result, Secret, Volume};
-use novacron_store::{Precondition, Snapshot, Txn, object};
+use novacron_store::{Precondition, ReadExt, Snapshot, Txn, object};
 
 pub use self::san_settings::check_san_discovery;
 use super::san;
@@ -104,7 +104,7 @@ impl Resource for Pool {
 /// The encrypted cephx key or CHAP password of the pool `object_key`. Every node may decrypt it.
 pub fn credential(state: &Snapshot, object_key: &str) -> Option<Secret> {
     let name = object_key.strip_prefix(Pool::KIND)?.rsplit('/').next()?;
-    object::get::<Pool>(state, None, name).ok()??.spec.credential_mut().cloned()
+    object::get::<Pool>(state, None, name).skip_undecodable()?.spec.credential_mut().cloned()
 }
 
 pub(crate) fn check_holds_images(state: &Snapshot, pool: &Name) -> Result<()> {
@@ -132,7 +132,9 @@ fn check_path(state: &Snapshot, path: &str) -> Result<()> {
         let other = pool.spec.path.as_deref();
         other.is_some_and(|other| other.trim_end_matches('/') == path.trim_end_matches('/'))
     };
-    if let Some(pool) = object::list::<Pool>(state, None).iter().find(|pool| has_same_path(pool)) {
+    if let Some(pool) =
+        object::try_list::<Pool>(state, None)?.iter().find(|pool| has_same_path(pool))
+    {
         let message = format!("the directory belongs to pool \"{}\"", pool.name());
         return Err(Error::conflict(message).at(field));
     }

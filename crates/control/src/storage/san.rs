@@ -5,7 +5,7 @@
 use novacron_model::monitoring::alert::Severity;
 use novacron_model::storage::pool::{PoolKind, SanLock};
 use novacron_model::{Bmc, Name, Node, Object, Pool, Result, Seconds, Time, Vm, Volume, key};
-use novacron_store::{Key, Put, Snapshot, Txn, object};
+use novacron_store::{Key, Put, ReadExt, Snapshot, Txn, object};
 
 use crate::admission::{ProjectRef, require_unchanged_record};
 use crate::cluster::fence::require_still_lost;
@@ -21,8 +21,8 @@ pub(crate) const DEGRADED: BuiltIn = BuiltIn {
     check: Check::State(degraded),
 };
 
-fn read_lock(state: &Snapshot, pool: &str) -> Option<SanLock> {
-    serde_json::from_str(state.get(&SanLock::key(pool))?.value.get()).ok()
+fn read_lock(state: &Snapshot, pool: &str) -> Result<Option<SanLock>> {
+    state.read(&SanLock::key(pool))
 }
 
 fn put_lock(txn: &mut Txn, pool: &str, lock: &SanLock) -> Result<()> {
@@ -77,7 +77,7 @@ pub(crate) fn volume_of_vm(state: &Snapshot, vm: &Object<Vm>) -> Result<Option<N
 /// Each pass forgets one node. Only a SAN pool has a lock record, so other pools get an empty plan.
 pub(crate) fn plan(state: &Snapshot, pool_key: &str) -> Result<Plan> {
     let pool = pool_key.rsplit('/').next().unwrap_or_default();
-    let Some(lock) = read_lock(state, pool) else { return Ok(Plan::default()) };
+    let Some(lock) = read_lock(state, pool)? else { return Ok(Plan::default()) };
 
     // `boot_ids` lists the nodes that may have volumes open. One that is lost, but not confirmed to
     // be powered off, may still write to the LUN and stays listed.
@@ -111,9 +111,11 @@ pub(crate) fn plan(state: &Snapshot, pool_key: &str) -> Result<Plan> {
 /// booted again since, and have volumes open.
 pub(super) fn forget_boot_ids(txn: &mut Txn, state: &Snapshot) -> Result<()> {
     for pool in pool_names(state) {
-        let Some(mut lock) = read_lock(state, pool) else { continue };
+        let Some(mut lock) = read_lock(state, pool)? else { continue };
         lock.boot_ids.values_mut().for_each(|boot_id| *boot_id = None);
-        for node in object::list::<Node>(state, None).iter().filter(|node| !node.status.is_off()) {
+        for node in
+            object::try_list::<Node>(state, None)?.iter().filter(|node| !node.status.is_off())
+        {
             lock.boot_ids.insert(Name::new(node.name())?, None);
         }
         lock.ended_since_restore = Some([].into());
@@ -125,7 +127,9 @@ pub(super) fn forget_boot_ids(txn: &mut Txn, state: &Snapshot) -> Result<()> {
 /// Whether a worker's write of a lock changes only what the lock says about that worker.
 pub(crate) fn is_own_change(state: &Snapshot, node: &str, put: &Put) -> bool {
     let pool = put.key.as_str().strip_prefix(SanLock::PREFIX);
-    let Some(old) = pool.and_then(|pool| read_lock(state, pool)) else { return false };
+    let Some(old) = pool.and_then(|pool| read_lock(state, pool).skip_undecodable()) else {
+        return false;
+    };
     let Ok(new) = serde_json::from_str::<SanLock>(put.value.get()) else { return false };
 
     let is_listed = new.boot_ids.keys().any(|name| name.as_str() == node);
@@ -134,8 +138,8 @@ pub(crate) fn is_own_change(state: &Snapshot, node: &str, put: &Put) -> bool {
 
 /// Why no volume of the pool can be created or can grow.
 fn stuck_lock(state: &Snapshot, pool: &str) -> Option<String> {
-    let owner = read_lock(state, pool)?.owner?;
-    let node = object::get::<Node>(state, None, owner.as_str()).ok()??;
+    let owner = read_lock(state, pool).for_display()?.owner?;
+    let node = object::get::<Node>(state, None, owner.as_str()).for_display()?;
     node.status.is_lost().then(|| {
         format!(
             "node \"{owner}\" holds the lock and is lost; volumes cannot grow until it is fenced"
@@ -153,7 +157,7 @@ fn failed_paths(pool: &Object<Pool>) -> impl Iterator<Item = (&Name, String)> {
 /// What an operator should know about a SAN pool, most urgent first.
 pub(super) fn reason(state: &Snapshot, pool: &Object<Pool>) -> Option<String> {
     let can_be_fenced = |node: &Name| {
-        let bmc = object::get::<Bmc>(state, None, node.as_str()).ok().flatten();
+        let bmc = object::get::<Bmc>(state, None, node.as_str()).for_display();
         bmc.is_some_and(|bmc| bmc.spec.fencing)
     };
     let lacks_fencing = || {

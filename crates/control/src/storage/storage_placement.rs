@@ -4,7 +4,7 @@ use novacron_model::cluster::member::MemberRole;
 use novacron_model::cluster::node::NodeState;
 use novacron_model::storage::volume::Location;
 use novacron_model::{Kind, Member, Name, Node, Object, Pool, Result, key};
-use novacron_store::{Key, Precondition, Snapshot, Txn, object};
+use novacron_store::{Key, Precondition, ReadExt, Snapshot, Txn, object};
 
 use crate::admission::{require_unchanged, require_unchanged_record};
 use crate::cluster::hosting;
@@ -22,13 +22,13 @@ pub(crate) fn ready_nodes(state: &Snapshot) -> Vec<Object<Node>> {
 
 /// Whether the node has not returned since the cluster was recovered.
 pub(crate) fn is_awaited(state: &Snapshot, node: &str) -> bool {
-    let member = object::get::<Member>(state, None, node).ok().flatten();
-    member.is_some_and(|member| member.status.awaited.is_some())
+    state.get(&key::section(&key::object::<Member>(None, node), "awaited")).is_some()
 }
 
 /// Whether the node is a witness, which only votes.
 pub(crate) fn is_witness(state: &Snapshot, node: &str) -> bool {
-    let member = object::get::<Member>(state, None, node).ok().flatten();
+    let member =
+        object::get_spec::<Member>(state, &key::object::<Member>(None, node)).skip_undecodable();
     member.is_some_and(|member| member.spec.role == MemberRole::Witness)
 }
 

@@ -121,7 +121,7 @@ impl Resource for Project {
 
         // The project's backup encryption keys are deleted with it. That is refused if a key was
         // never exported, and a repository still holds data that only this key can decrypt.
-        for key in object::list::<BackupKey>(request.state, Some(uid)) {
+        for key in object::try_list::<BackupKey>(request.state, Some(uid))? {
             backup::key::check_not_only_copy(&key)?;
         }
 

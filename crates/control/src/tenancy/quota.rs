@@ -20,7 +20,7 @@ use novacron_model::{
     ProjectName, Quota, Result, Time, User, Vm, key,
 };
 use novacron_store::version::{HOST_DEVICES, LOAD_BALANCERS, SSO_AND_KEY_ROTATION};
-use novacron_store::{CounterAdd, Key, Precondition, Put, Snapshot, Txn, object};
+use novacron_store::{CounterAdd, Key, Precondition, Put, ReadExt, Snapshot, Txn, object};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -342,20 +342,27 @@ pub(crate) fn used(state: &Snapshot, subject: &QuotaSubject) -> Amounts {
 
 /// The hard limits of a subject.
 pub(crate) fn hard_limits(state: &Snapshot, subject: &QuotaSubject) -> Amounts {
-    let quota = object::get::<Quota>(state, None, &subject.to_string()).ok().flatten();
+    let quota = object::get::<Quota>(state, None, &subject.to_string()).for_display();
     quota.map(|quota| quota.spec.hard).unwrap_or_default()
 }
 
 /// Whether any quota that applies to the VM limits this resource.
-pub(crate) fn is_limited(state: &Snapshot, vm: &Object<Vm>, resource: QuotaResource) -> bool {
+pub(crate) fn is_limited(
+    state: &Snapshot,
+    vm: &Object<Vm>,
+    resource: QuotaResource,
+) -> Result<bool> {
     let Meta { name, owner, project, .. } = vm.meta.clone();
     let ownership = Ownership { name, owner, project };
-    let mut quotas = ownership
-        .subjects(KindId::Vm, RawValue::NULL)
-        .filter_map(|subject| object::get::<Quota>(state, None, &subject.to_string()).ok()?);
-    quotas.any(|quota| {
-        quota.spec.hard.contains_key(&resource) || quota.spec.soft.contains_key(&resource)
-    })
+    for subject in ownership.subjects(KindId::Vm, RawValue::NULL) {
+        let Some(quota) = object::get::<Quota>(state, None, &subject.to_string())? else {
+            continue;
+        };
+        if quota.spec.hard.contains_key(&resource) || quota.spec.soft.contains_key(&resource) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// A subject's rate limit in requests per second. Called for every request, so it decodes only that
@@ -369,7 +376,11 @@ pub fn rate_limit(state: &Snapshot, subject: &QuotaSubject) -> Option<u32> {
     struct Rate {
         requests: Option<u32>,
     }
-    state.read::<Record>(&key::object::<Quota>(None, &subject.to_string())).ok()??.spec.requests
+    state
+        .read::<Record>(&key::object::<Quota>(None, &subject.to_string()))
+        .skip_undecodable()?
+        .spec
+        .requests
 }
 
 /// Adds corrections for quota counters that differ from the actual objects. Other transactions

@@ -45,7 +45,7 @@ pub(super) fn add_admitted(
         None => free_name(state, &project, vm)?,
     };
     // By default, a VM with an encrypted disk does not get an unencrypted one.
-    let is_encrypted = encryption::encrypted_volume(state, project.uid, vm).is_some();
+    let is_encrypted = encryption::encrypted_volume(state, project.uid, vm)?.is_some();
     let default_encryption = is_encrypted.then_some(true);
     let mut disk = Disk {
         name,

@@ -364,7 +364,8 @@ pub(super) fn release_detached(
     now: Time,
 ) -> Result<Option<Txn>> {
     let project = ProjectRef::of(state, vm)?;
-    let mut closed_volumes = detaching_volumes(state, vm);
+    let mut closed_volumes =
+        object::indexed::<Volume>(state, index::LEAVING, &vm.meta.uid.to_string());
     closed_volumes.retain(|volume| !may_be_open(vm, volume));
     if closed_volumes.is_empty() {
         return Ok(None);
@@ -396,11 +397,6 @@ pub(super) fn release_detached(
     Ok(Some(txn))
 }
 
-/// The volumes that are being detached from this VM.
-pub(super) fn detaching_volumes(state: &StateSnapshot, vm: &Object<Vm>) -> Vec<Object<Volume>> {
-    object::indexed::<Volume>(state, index::LEAVING, &vm.meta.uid.to_string())
-}
-
 /// Whether the guest may have the volume open, according to its node's last report.
 fn may_be_open(vm: &Object<Vm>, volume: &Object<Volume>) -> bool {
     if !is_live(vm) {
@@ -422,7 +418,7 @@ fn check_not_in_snapshot(
     vm: &Object<Vm>,
     volume: &Object<Volume>,
 ) -> Result<()> {
-    let snapshots = object::indexed::<Snapshot>(state, index::VM, &vm.meta.uid.to_string());
+    let snapshots = object::try_indexed::<Snapshot>(state, index::VM, &vm.meta.uid.to_string())?;
     let covers = |snapshot: &&Object<Snapshot>| match &snapshot.status.data {
         Some(data) => data.volumes.iter().any(|name| name.as_str() == volume.name()),
         // A snapshot that is still being taken has not listed its volumes yet.

@@ -12,7 +12,7 @@
 use novacron_model::{Object, Result, Snapshot, Time, Vm, Volume, key};
 use novacron_store::{Key, Snapshot as StateSnapshot, Txn, object};
 
-use super::{PLACEMENT, attach, node};
+use super::{PLACEMENT, node};
 use crate::admission::{ProjectRef, require_unchanged, require_unchanged_record, rewrite};
 use crate::cluster::fence;
 use crate::compute::{capacity, migration};
@@ -118,7 +118,7 @@ fn attached_volumes(
         }
     }
 
-    for volume in attach::detaching_volumes(state, vm) {
+    for volume in object::try_indexed(state, index::LEAVING, &vm.meta.uid.to_string())? {
         attached.push(AttachedVolume { volume, is_owned: false });
     }
     Ok(attached)
@@ -127,9 +127,10 @@ fn attached_volumes(
 /// Whether the volume is in a local pool of a fenced node, or has a copy on a lost one.
 fn is_on_fenced_node(state: &StateSnapshot, volume: &Object<Volume>) -> bool {
     let location = volume.status.location.as_ref();
-    let is_shared =
-        storage_placement::shared(state, &volume.spec.pool).is_ok_and(|pool| pool.is_some());
-    if !is_shared && location.is_some_and(|location| fence::is_fenced(state, &location.node)) {
+    // A pool that cannot be decoded may be shared, so the deletion waits for the volume.
+    let is_local =
+        storage_placement::shared(state, &volume.spec.pool).is_ok_and(|pool| pool.is_none());
+    if is_local && location.is_some_and(|location| fence::is_fenced(state, &location.node)) {
         return true;
     }
 
@@ -185,7 +186,7 @@ fn remove_vm(
         txn.deletes.push(Key::from(attachment));
     }
 
-    for snapshot in object::indexed::<Snapshot>(state, index::VM, &vm.meta.uid.to_string()) {
+    for snapshot in object::try_indexed::<Snapshot>(state, index::VM, &vm.meta.uid.to_string())? {
         // Saved memory is in a separate volume, which has to be deleted too. For the snapshot of
         // the disks, this step removes only the record.
         memory::delete_volume(state, &mut txn, project, snapshot.spec.memory_volume, now)?;
@@ -194,7 +195,7 @@ fn remove_vm(
     let suspended_memory = vm.status.orders.suspend.map(|order| order.volume);
     memory::delete_volume(state, &mut txn, project, suspended_memory, now)?;
 
-    for port in crate::network::port::of_vm(state, vm.meta.uid) {
+    for port in crate::network::port::try_of_vm(state, vm.meta.uid)? {
         object::remove(&mut txn, state, Some(project.uid), &port);
     }
 

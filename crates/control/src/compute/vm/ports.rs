@@ -6,7 +6,7 @@ use novacron_model::compute::driver::Driver;
 use novacron_model::compute::vm::{Nic, PortForward, Protocol};
 use novacron_model::network::NetworkKind;
 use novacron_model::{AddressPool, Error, Name, Result, Vm, key};
-use novacron_store::{Precondition, Snapshot, Txn, object};
+use novacron_store::{Precondition, ReadExt, Snapshot, Txn, object};
 use serde_json::Value;
 
 use crate::admission::{ProjectRef, display_keys};
@@ -151,15 +151,16 @@ fn holds_port(state: &Snapshot, owner_key: Option<&str>, port: &PortForward) -> 
     }
 
     // `0.0.0.0` and `::` have the same rows. Only a load balancer can have the second.
-    let stored = state.read::<Value>(owner_key).ok().flatten();
+    let stored = state.read::<Value>(owner_key).skip_undecodable();
     stored.is_none_or(|stored| stored["spec"]["address"] == "::")
 }
 
 /// Rejects an address that is, or may become, some project's floating IP.
 pub(crate) fn check_outside_pools(state: &Snapshot, address: IpAddr) -> Result<()> {
     if let IpAddr::V4(address) = address
-        && let Some(pool) =
-            object::list::<AddressPool>(state, None).iter().find(|pool| pool.spec.contains(address))
+        && let Some(pool) = object::try_list::<AddressPool>(state, None)?
+            .iter()
+            .find(|pool| pool.spec.contains(address))
     {
         let message = format!("{address} belongs to address pool \"{}\"", pool.name());
         return Err(Error::invalid(".address", message).hint("use it as a floating IP"));
@@ -174,7 +175,7 @@ pub(crate) fn wildcard_node(state: &Snapshot, port: &PortForward) -> Option<Name
     let holders = state.indexed(&name, &value, "");
     let holder = holders.iter().find(|holder| holder.as_str().starts_with(&prefix))?;
 
-    let vm = object::by_key::<Vm>(state, holder.as_str()).ok()??;
+    let vm = object::by_key::<Vm>(state, holder.as_str()).skip_undecodable()?;
     vm.status.placement?.node
 }
 

@@ -98,7 +98,7 @@ pub(crate) fn require_movable(
     }
 
     let project = request.project_ref()?.uid;
-    for group in object::iter::<ScalingGroup>(state, Some(project)) {
+    for group in object::try_list::<ScalingGroup>(state, Some(project))? {
         if group.status.fleet.members.iter().any(|member| member.uid == vm.meta.uid) {
             let message =
                 format!("VM \"{}\" belongs to scaling group \"{}\"", vm.name(), group.name());
@@ -158,10 +158,8 @@ fn require_idle_volumes(
         }
 
         if let Some(uid) = snapshot.spec.memory_volume {
-            volumes.extend(
-                object::iter::<Volume>(state, scope)
-                    .find(|volume| volume.meta.uid == uid && volume.status.attachment.is_none()),
-            );
+            let memory = object::by_uid::<Volume>(state, scope, uid)?;
+            volumes.extend(memory.filter(|volume| volume.status.attachment.is_none()));
         }
     }
 

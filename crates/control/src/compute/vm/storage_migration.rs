@@ -95,7 +95,8 @@ fn have_snapshots(
     vm: &Object<Vm>,
     constraints: &PlacementConstraints,
 ) -> bool {
-    let snapshots = object::list::<Snapshot>(state, Some(project.uid));
+    // A snapshot that cannot be decoded may be in one of the disks.
+    let Ok(snapshots) = object::try_list::<Snapshot>(state, Some(project.uid)) else { return true };
     let covers = |snapshot: &Object<Snapshot>| {
         let mut volumes = snapshot.status.data.iter().flat_map(|data| &data.volumes);
         let is_local = |name: &Name| {
@@ -173,7 +174,7 @@ fn require_no_snapshots(
     volume: &str,
 ) -> Result<()> {
     let (name, value) = row(index::VM, &vm.meta.uid);
-    if !object::indexed::<Snapshot>(state, &name, &value).is_empty() {
+    if !object::try_indexed::<Snapshot>(state, &name, &value)?.is_empty() {
         let reason =
             format!("has snapshots, and those of LVM volume \"{volume}\" cannot be copied");
         return Err(refused(vm, &reason).hint("delete its snapshots first"));

@@ -219,7 +219,7 @@ pub(super) fn check_quota_shrink(
     ];
 
     for (resource, shrinks) in resources {
-        if shrinks && quota::is_limited(request.state, old, resource) {
+        if shrinks && quota::is_limited(request.state, old, resource)? {
             let message =
                 format!("VM \"{}\" is under a quota and cannot shrink while it runs", old.name());
             return Err(Error::conflict(message)

@@ -130,7 +130,7 @@ fn check_lvm(request: &Request<'_>, lvm: &LvmPool, shared: bool) -> Result<()> {
     check_name("spec.lvm.volume_group", &lvm.volume_group, VOLUME_GROUP_MAX)?;
     check_name("spec.lvm.thin_pool", &lvm.thin_pool, NAME_MAX)?;
 
-    let pools = object::list::<Pool>(request.state, None);
+    let pools = object::try_list::<Pool>(request.state, None)?;
     if let Some(other) = pools.iter().find(|pool| pool.spec.lvm.as_ref() == Some(lvm)) {
         let message = format!("the thin pool belongs to pool \"{}\"", other.name());
         return Err(Error::conflict(message).at("spec.lvm"));

@@ -155,7 +155,7 @@ fn check_unused(state: &Snapshot, san: &SanSettings) -> Result<()> {
         has_same_target && other.device == san.device && other.lun_number() == san.lun_number()
     };
 
-    let pools = object::list::<Pool>(state, None);
+    let pools = object::try_list::<Pool>(state, None)?;
     let Some(other) = pools.iter().find(|pool| pool.spec.san.as_ref().is_some_and(is_same)) else {
         return Ok(());
     };

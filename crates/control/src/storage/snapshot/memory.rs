@@ -133,10 +133,10 @@ fn find_volume(
     state: &StateSnapshot,
     project: &ProjectRef,
     uid: Option<Uuid>,
-) -> Option<Object<Volume>> {
-    let uid = uid?;
-    let volumes = object::list::<Volume>(state, Some(project.uid));
-    volumes.into_iter().find(|volume| volume.meta.uid == uid && volume.meta.deleting.is_none())
+) -> Result<Option<Object<Volume>>> {
+    let Some(uid) = uid else { return Ok(None) };
+    let volume = object::by_uid::<Volume>(state, Some(project.uid), uid)?;
+    Ok(volume.filter(|volume| volume.meta.deleting.is_none()))
 }
 
 /// The snapshot whose memory the volume holds, unless that is being deleted.
@@ -169,7 +169,7 @@ pub(crate) fn require_readable(
         Error::conflict(message).at("memory").hint("restore only the disks (CLI: --no-memory)")
     };
 
-    let found = find_volume(state, project, snapshot.spec.memory_volume)
+    let found = find_volume(state, project, snapshot.spec.memory_volume)?
         .ok_or_else(|| refused("was deleted"))?;
     if found.status.state != VolumeState::Ready || found.status.moving.is_some() {
         return Err(refused(&format!("is in volume \"{}\", which is not ready", found.name())));
@@ -207,7 +207,7 @@ pub(crate) fn delete_volume(
     volume: Option<Uuid>,
     now: Time,
 ) -> Result<()> {
-    let Some(found) = find_volume(state, project, volume) else { return Ok(()) };
+    let Some(found) = find_volume(state, project, volume)? else { return Ok(()) };
     let is_unused = found.meta.annotations.contains_key(MEMORY_OF)
         && found.status.attachment.is_none()
         && volume_copy::require_not_being_copied(state, txn, &found).is_ok();

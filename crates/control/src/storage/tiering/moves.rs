@@ -40,7 +40,7 @@ pub(super) fn plan(state: &Snapshot, policy_key: &str, now: Time) -> Result<Plan
     let mut txn = Txn::new();
     let has_started = entry.task.is_some();
     if has_started {
-        match outcome(state, &entry) {
+        match outcome(state, &entry)? {
             // The task is still running.
             None => return Ok(Plan::default()),
             Some(Ok(())) => finish(&mut entry, TieringMoveState::Succeeded, None, now),
@@ -87,14 +87,17 @@ fn task_key(state: &Snapshot, entry: &TieringMove) -> Option<String> {
 }
 
 /// The result of a move's task; `None` while it runs.
-fn outcome(state: &Snapshot, entry: &TieringMove) -> Option<Result<()>> {
-    let task = task_key(state, entry).and_then(|key| object::by_key::<Task>(state, &key).ok()?);
-    let Some(task) = task else { return Some(Err(Error::conflict("its task was deleted"))) };
-    let outcome = task.status.outcome?;
-    Some(match outcome.state {
+fn outcome(state: &Snapshot, entry: &TieringMove) -> Result<Option<Result<()>>> {
+    let task = match task_key(state, entry) {
+        Some(key) => object::by_key::<Task>(state, &key)?,
+        None => None,
+    };
+    let Some(task) = task else { return Ok(Some(Err(Error::conflict("its task was deleted")))) };
+
+    Ok(task.status.outcome.map(|outcome| match outcome.state {
         TaskState::Succeeded => Ok(()),
         _ => Err(outcome.error.unwrap_or_else(|| Error::conflict("it was cancelled"))),
-    })
+    }))
 }
 
 /// Checks that the plan of a move still holds.

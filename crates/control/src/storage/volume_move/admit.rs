@@ -49,7 +49,7 @@ pub(super) fn resolve(
     let snapshot = match &owner {
         Some(owner) => {
             check_vm(owner, volume, &to)?;
-            first_snapshot(state, owner, volume)
+            first_snapshot(state, owner, volume)?
         }
         None => None,
     };
@@ -191,13 +191,13 @@ fn first_snapshot(
     state: &StateSnapshot,
     owner: &Object<Vm>,
     volume: &Object<Volume>,
-) -> Option<String> {
-    let all = object::indexed::<Snapshot>(state, index::VM, &owner.meta.uid.to_string());
+) -> Result<Option<String>> {
+    let all = object::try_indexed::<Snapshot>(state, index::VM, &owner.meta.uid.to_string())?;
     let covers = |snapshot: &&Object<Snapshot>| {
         let data = snapshot.status.data.as_ref().filter(|data| data.error.is_none());
         data.is_some_and(|data| data.volumes.iter().any(|name| name.as_str() == volume.name()))
     };
-    all.iter().find(covers).map(|snapshot| snapshot.meta.name.clone())
+    Ok(all.iter().find(covers).map(|snapshot| snapshot.meta.name.clone()))
 }
 
 fn check_snapshots_move(

@@ -24,7 +24,7 @@ impl ProjectMove<'_> {
         }
 
         // A port belongs to its network, so the VM gets new ones.
-        for port in port::of_vm(self.state, self.vm.meta.uid) {
+        for port in port::try_of_vm(self.state, self.vm.meta.uid)? {
             object::remove(txn, self.state, Some(self.source.uid), &port);
         }
         Ok(())
