@@ -88,7 +88,7 @@ async fn activate(call: RequestContext) -> ApiResult<ClusterVersion> {
 }
 
 async fn show_settings(call: RequestContext) -> ApiResult<ClusterSettings> {
-    Ok(settings::read(&call.api.store.snapshot()))
+    Ok(settings::try_read(&call.api.store.snapshot())?)
 }
 
 async fn patch_settings(

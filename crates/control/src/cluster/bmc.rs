@@ -10,7 +10,7 @@ use novacron_model::request::Draft;
 use novacron_model::task::Action;
 use novacron_model::{Bmc, Error, Member, Node, Object, Result, Seconds, Secret, Task, key};
 use novacron_store::version::POWER_FENCING;
-use novacron_store::{Key, Precondition, Snapshot, Txn, object};
+use novacron_store::{Key, Precondition, ReadExt, Snapshot, Txn, object};
 
 use crate::admission::{Admitted, Request, Resource, require_unchanged_record};
 use crate::compute::hypervisor;
@@ -145,24 +145,24 @@ fn may_be_same(first: &BmcAddress, second: &BmcAddress) -> bool {
     first.host == second.host && !is_distinct
 }
 
-fn member_number(state: &Snapshot, node: &str) -> Option<u64> {
-    object::get::<Member>(state, None, node).ok()?.map(|member| member.spec.number)
+fn member_number(state: &Snapshot, node: &str) -> Result<Option<u64>> {
+    Ok(object::get::<Member>(state, None, node)?.map(|member| member.spec.number))
 }
 
 fn bind_to_member(txn: &mut Txn, state: &Snapshot, node: &str) -> Result<()> {
     require_unchanged_record(txn, state, &key::object::<Member>(None, node));
     let bmc_key = key::object::<Bmc>(None, node);
-    object::put_section(txn, state, &bmc_key, MEMBER_NUMBER, &member_number(state, node), vec![])
+    object::put_section(txn, state, &bmc_key, MEMBER_NUMBER, &member_number(state, node)?, vec![])
 }
 
 /// Fails if the node's name may stand for another machine now, as after a restore of the state.
 fn check_member(state: &Snapshot, bmc: &Object<Bmc>) -> Result<()> {
     let name = bmc.name();
     let is_simulated = || {
-        let node = object::get::<Node>(state, None, name).ok().flatten();
+        let node = object::get::<Node>(state, None, name).skip_undecodable();
         node.and_then(|node| node.status.report).is_some_and(|report| report.simulated)
     };
-    let current = member_number(state, name);
+    let current = member_number(state, name)?;
     if bmc.status.member_number == current && (current.is_some() || is_simulated()) {
         return Ok(());
     }

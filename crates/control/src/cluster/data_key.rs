@@ -69,7 +69,9 @@ pub fn switch(
     let lacks_key = |member: &Object<Member>| {
         recipients.iter().all(|recipient| recipient.meta.uid != member.meta.uid)
     };
-    if let Some(missed) = key_holders(request.state).into_iter().find(lacks_key) {
+    let members = object::try_list::<Member>(request.state, None)?;
+    let mut holders = members.into_iter().filter(|member| member.spec.replica);
+    if let Some(missed) = holders.find(lacks_key) {
         let message = format!(
             "node \"{}\" joined during the rotation; the key was not changed",
             missed.name()

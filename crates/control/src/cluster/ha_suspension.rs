@@ -98,7 +98,8 @@ pub fn nodes_with_leased_guests(state: &Snapshot) -> BTreeSet<String> {
         leased.filter_map(|vm| Some(vm::node(&vm)?.to_string())).collect();
 
     nodes.retain(|name| {
-        let node = object::get::<Node>(state, None, name).ok().flatten();
+        // A node that cannot be decoded may still run its guests.
+        let Ok(node) = object::get::<Node>(state, None, name) else { return true };
         node.is_some_and(|node| !node.status.is_lost())
     });
     nodes

@@ -64,9 +64,9 @@ pub fn drain(
     // `returning` is being ended, so a new drain replaces it.
     let mut txn = Txn::new();
     let current_drain = node.status.maintenance.as_ref().filter(|stored| !stored.returning);
-    let task = match current_drain.filter(|drain| is_task_open(request, drain.task)) {
-        Some(drain) => drain.task,
-        None => task::start(request, &mut txn, Action::Drain, node, task::NO_ORDER)?,
+    let task = match current_drain {
+        Some(drain) if is_task_open(request, drain.task)? => drain.task,
+        _ => task::start(request, &mut txn, Action::Drain, node, task::NO_ORDER)?,
     };
 
     // The likely target nodes fetch the images while the VMs wait for their turn. A VM that fits
@@ -102,7 +102,7 @@ pub fn restore_with(
     if let Some(before) = before
         && before.returning
         && before.skip_migrations == skip_migrations
-        && is_task_open(request, before.task)
+        && is_task_open(request, before.task)?
     {
         return Ok(Admitted::task(Txn::new(), before.task));
     }
@@ -145,10 +145,9 @@ fn put_maintenance(
     Ok(Admitted::task(txn, desired.task))
 }
 
-fn is_task_open(request: &Request<'_>, task: Uuid) -> bool {
-    let scope = request.scope::<Task>();
-    let task = object::get::<Task>(request.state, scope, &task.to_string()).ok().flatten();
-    task.is_some_and(|task| task.status.outcome.is_none())
+fn is_task_open(request: &Request<'_>, task: Uuid) -> Result<bool> {
+    let task = object::get::<Task>(request.state, request.scope::<Task>(), &task.to_string())?;
+    Ok(task.is_some_and(|task| task.status.outcome.is_none()))
 }
 
 /// Handles a cancelled task: the node becomes schedulable and all VMs stay where they are. VMs that

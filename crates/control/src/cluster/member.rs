@@ -30,7 +30,7 @@ use novacron_model::cluster::member::{MemberRole, MemberSpec, MemberStatus, chec
 use novacron_model::request::{DeletePreview, Draft, DraftMeta};
 use novacron_model::{Error, Level, Member, Name, Node, Object, Result, Time};
 use novacron_store::version::{KNOWN, VOLUME_SEARCH, WORKER_PROMOTION};
-use novacron_store::{Snapshot, Txn, object};
+use novacron_store::{ReadExt, Snapshot, Txn, object};
 use uuid::Uuid;
 
 use crate::admission::{Admitted, DeleteOptions, Request, Resource, check_immutable, rewrite};
@@ -111,7 +111,7 @@ fn become_only_member(
     name: &Name,
     number: u64,
 ) -> Result<Txn> {
-    let members = object::list::<Member>(state, None);
+    let members = object::try_list::<Member>(state, None)?;
     let mut txn = Txn::new();
     if let Some(existing) = members.iter().find(|member| member.name() == name.as_str()) {
         // Members that joined after the backup may still be running, so a range of Raft IDs is
@@ -162,7 +162,7 @@ fn create_first_member(
     address: &str,
 ) -> Result<Txn> {
     let mut txn = Txn::new();
-    if object::list::<Member>(state, None).is_empty() {
+    if object::keys::<Member>(state, None).is_empty() {
         // A new cluster has no older members, so it starts at this binary's newest cluster version.
         numbers::mark_assigned(&mut txn, state, number)?;
         version::set_active(&mut txn, KNOWN)?;
@@ -240,7 +240,7 @@ impl Resource for Member {
     }
 
     fn preview_delete(state: &Snapshot, object: &Object<Self>) -> DeletePreview {
-        let node = object::get::<Node>(state, None, object.name()).ok().flatten();
+        let node = object::get::<Node>(state, None, object.name()).for_display();
         DeletePreview {
             goes: node.iter().map(Object::reference).collect(),
             stays: remove::vms_on(state, object.name()).iter().map(Object::reference).collect(),

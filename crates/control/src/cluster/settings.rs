@@ -11,9 +11,19 @@ use super::member::version;
 use crate::admission::{Admitted, Request, require_unchanged_record};
 use crate::storage::storage_placement::is_witness;
 
-/// An unreadable record counts as absent.
+/// The settings. Fails if they cannot be decoded.
+pub fn try_read(state: &Snapshot) -> Result<ClusterSettings> {
+    Ok(state.read(KEY)?.unwrap_or(ClusterSettings::UPGRADED_CLUSTER))
+}
+
+/// The settings for decisions that must go on, such as leases and failovers. If they cannot be
+/// decoded, guests stay restricted and encrypted, as the agents assume, and none is evacuated.
 pub fn read(state: &Snapshot) -> ClusterSettings {
-    state.read(KEY).ok().flatten().unwrap_or(ClusterSettings::UPGRADED_CLUSTER)
+    try_read(state).unwrap_or(ClusterSettings {
+        encrypt_overlay: true,
+        restrict_egress: true,
+        ..ClusterSettings::UPGRADED_CLUSTER
+    })
 }
 
 /// Validates a patch of the cluster's settings. Returns the transaction that stores them, which is
@@ -22,7 +32,7 @@ pub fn update(
     request: &Request<'_>,
     patch: ClusterSettingsPatch,
 ) -> Result<(Admitted, ClusterSettings)> {
-    let current = read(request.state);
+    let current = try_read(request.state)?;
     let new = ClusterSettings {
         reserve_stopped_vms: patch.reserve_stopped_vms.unwrap_or(current.reserve_stopped_vms),
         encrypt_overlay: patch.encrypt_overlay.unwrap_or(current.encrypt_overlay),

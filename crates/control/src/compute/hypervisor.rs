@@ -13,7 +13,8 @@ use novacron_model::compute::hypervisor::{
 };
 use novacron_model::request::Draft;
 use novacron_model::{
-    DiscoveredVm, Error, Hypervisor, Level, Name, Node, Object, Result, Seconds, Time, Vm, key,
+    DiscoveredVm, Error, Hypervisor, Level, Member, Name, Node, Object, Result, Seconds, Time, Vm,
+    key,
 };
 use novacron_store::{Key, Precondition, Snapshot, Txn, object};
 
@@ -261,6 +262,9 @@ pub(crate) fn plan(state: &Snapshot, hypervisor_key: &str, now: Time) -> Result<
         // none. If the old one returns first, this commit fails, so the two never act at once.
         let node_key = key::object::<Node>(None, old.node.as_str());
         require_unchanged_record(&mut txn, state, &key::section(&node_key, HEALTH));
+        // A gateway that is no candidate only because it cannot be decoded still has its lease.
+        object::by_key::<Node>(state, &node_key)?;
+        object::get::<Member>(state, None, old.node.as_str())?;
 
         let name = hypervisor.name();
         let text = format!("node \"{node}\" took over hypervisor \"{name}\" from \"{}\"", old.node);
@@ -290,6 +294,7 @@ struct GatewayCandidate {
 /// The members that can be gateways.
 fn gateway_candidates(state: &Snapshot) -> Vec<GatewayCandidate> {
     let candidate = |name: &str| {
+        // A node that cannot be decoded is no candidate.
         let node = object::get::<Node>(state, None, name).ok()?;
         let is_lost = node.as_ref().is_some_and(|node| node.status.is_lost());
         if is_lost || is_witness(state, name) || is_awaited(state, name) {

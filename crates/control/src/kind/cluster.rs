@@ -137,6 +137,7 @@ fn related_to_node(state: &Snapshot, key: &str) -> Vec<Key> {
 
 /// Members with a replica serve requests, and awaited members block VM starts.
 fn is_replica_or_awaited(records: &[&Record]) -> bool {
-    let member = object::assemble::<Member>(records).ok().flatten();
+    // A member that cannot be decoded may be awaited.
+    let Ok(member) = object::assemble::<Member>(records) else { return true };
     member.is_some_and(|member| member.spec.replica || member.status.awaited.is_some())
 }

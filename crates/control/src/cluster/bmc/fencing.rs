@@ -9,7 +9,7 @@ use std::time::Duration;
 use novacron_model::cluster::bmc::power::PowerAction;
 use novacron_model::cluster::node::NodeState;
 use novacron_model::{Bmc, Level, Member, Node, Object, Result, Time};
-use novacron_store::{Snapshot, Txn, object};
+use novacron_store::{ReadExt, Snapshot, Txn, object};
 use uuid::Uuid;
 
 use super::check_member;
@@ -70,7 +70,8 @@ fn planned_outage(node: &Object<Node>) -> Option<&'static str> {
 fn general_outage(state: &Snapshot) -> Option<String> {
     let members = object::list::<Member>(state, None);
     let has_failed = |member: &&Object<Member>| {
-        let node = object::get::<Node>(state, None, member.name()).ok().flatten();
+        // A silent node that cannot be decoded may be part of the outage.
+        let Ok(node) = object::get::<Node>(state, None, member.name()) else { return true };
         node.is_some_and(|node| {
             matches!(node.status.state, NodeState::Lost | NodeState::Suspect)
                 && planned_outage(&node).is_none()
@@ -123,7 +124,7 @@ impl FencingTimers {
 
 /// The node's BMC, if only the fencing delay keeps the node from being powered off.
 fn eligible_bmc(state: &Snapshot, node: &Object<Node>) -> Option<Object<Bmc>> {
-    let bmc = object::get::<Bmc>(state, None, node.name()).ok()??;
+    let bmc = object::get::<Bmc>(state, None, node.name()).skip_undecodable()?;
     let needs_fencing = bmc.spec.fencing && node.status.is_lost() && !node.status.is_off();
     let is_busy = bmc.status.pending().is_some();
     if !needs_fencing || is_busy || suspension(state, &bmc, node).is_some() {

@@ -98,7 +98,7 @@ fn admit(
 }
 
 fn check_no_guests(state: &Snapshot, node: &str) -> Result<()> {
-    let vms = object::indexed::<Vm>(state, index::NODE, node);
+    let vms = object::try_indexed::<Vm>(state, index::NODE, node)?;
     let message = match vms.iter().filter(|vm| is_live(vm)).count() {
         0 => return Ok(()),
         1 => format!("node \"{node}\" runs 1 VM, which would lose its unsaved data"),
@@ -320,7 +320,9 @@ fn check_quorum(state: &Snapshot, voters: &BTreeSet<u64>, node: &str, now: Time)
 
 /// Whether the node is being powered off, or was so recently that it still counts as responding.
 fn is_going_down(state: &Snapshot, node: &str, now: Time) -> bool {
-    let Ok(Some(bmc)) = object::get::<Bmc>(state, None, node) else { return false };
+    // A BMC that cannot be decoded may be cutting the power, so the quorum must not rely on it.
+    let Ok(bmc) = object::get::<Bmc>(state, None, node) else { return true };
+    let Some(bmc) = bmc else { return false };
 
     let is_recent = |result: &PowerResult| {
         result.error.is_none() && now < result.finished_at.plus(DETECTION_TIME)

@@ -96,13 +96,18 @@ pub(super) fn is_on_node(vm: &Object<Vm>, node: &str) -> bool {
     node_of(vm).is_some_and(|name| name.as_str() == node)
 }
 
+/// A node that cannot be decoded counts, so that its VMs do not forget it.
+fn may_be_in_maintenance(state: &Snapshot, node: &Name) -> bool {
+    let Ok(node) = object::get::<Node>(state, None, node.as_str()) else { return true };
+    node.is_some_and(|node| node.status.maintenance.is_some())
+}
+
 /// The VM's original node. A VM that was drained here from another node, which is still in
 /// maintenance, keeps that node.
 fn original_node(state: &Snapshot, vm: &Object<Vm>, current_node: &Name) -> DrainRecord {
     if let Some(away) = &vm.status.away
         && away.epoch >= requests::epoch(vm)
-        && let Ok(Some(home_node)) = object::get::<Node>(state, None, away.home.as_str())
-        && home_node.status.maintenance.is_some()
+        && may_be_in_maintenance(state, &away.home)
     {
         return away.clone();
     }

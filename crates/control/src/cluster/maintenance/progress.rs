@@ -3,7 +3,7 @@
 use novacron_model::compute::vm::Run;
 use novacron_model::task::{Action, LOG_LINES, Live, LogLine, TaskSpec};
 use novacron_model::{Error, Kind, Node, Object, Result, Task, Time, Vm};
-use novacron_store::{Snapshot, object};
+use novacron_store::{ReadExt, Snapshot, object};
 
 use super::dry_run::Reasons;
 use super::{evacuate, move_back, requests};
@@ -26,7 +26,7 @@ pub(crate) fn evaluate(state: &Snapshot, task: &Object<Task>, now: Time) -> Resu
     let is_current = desired.is_some_and(|desired| desired.task == task.meta.uid);
     Ok(match task.spec.action {
         _ if task.spec.cancel => Verdict::Cancelled(None),
-        Action::Drain if is_current && is_empty(state, node.name(), now) => Verdict::Done,
+        Action::Drain if is_current && is_empty(state, node.name(), now)? => Verdict::Done,
         _ if is_current => Verdict::Wait,
         Action::Restore if desired.is_none() => Verdict::Done,
         _ => {
@@ -38,18 +38,21 @@ pub(crate) fn evaluate(state: &Snapshot, task: &Object<Task>, now: Time) -> Resu
 }
 
 /// Whether nothing runs or is about to run on the node, and no remaining VM can be moved.
-fn is_empty(state: &Snapshot, node: &str, now: Time) -> bool {
-    let vms = object::indexed::<Vm>(state, index::NODE, node);
+fn is_empty(state: &Snapshot, node: &str, now: Time) -> Result<bool> {
+    let vms = object::try_indexed::<Vm>(state, index::NODE, node)?;
     let is_stopped_here = |vm: &Object<Vm>| {
         evacuate::is_on_node(vm, node)
             && vm.meta.deleting.is_none()
             && vm.status.migration.is_none()
             && vm.spec.run == Run::Stopped
             && !is_live(vm)
-            && !is_changing_over(state, vm)
     };
-    vms.iter().all(is_stopped_here)
-        && vms.iter().all(|vm| requests::dry_run_move(state, vm, None, now).is_err())
+    for vm in &vms {
+        if !is_stopped_here(vm) || is_changing_over(state, vm)? {
+            return Ok(false);
+        }
+    }
+    Ok(vms.iter().all(|vm| requests::dry_run_move(state, vm, None, now).is_err()))
 }
 
 /// The task's progress. No single agent runs the task, so it is derived from the state.
@@ -126,7 +129,7 @@ fn drain_statuses(state: &Snapshot, name: &str, now: Time) -> Vec<(Object<Vm>, D
     // `reasons` holds the scheduler's short explanation for each VM that fits on no other node.
     // Errors are ignored, because `describe` falls back to the longer error of the refused
     // migration.
-    let node = object::get::<Node>(state, None, name).ok().flatten();
+    let node = object::get::<Node>(state, None, name).for_display();
     let reasons = node.and_then(|node| Reasons::for_node(state, &node).ok()).unwrap_or_default();
 
     let mut statuses = Vec::new();

@@ -57,7 +57,7 @@ fn read(state: &Snapshot) -> Result<MemberNumbers> {
             .map_err(|error| Error::internal(format!("record {KEY}: {error}")));
     }
 
-    let members = object::list::<Member>(state, None);
+    let members = object::try_list::<Member>(state, None)?;
     let last = members.iter().map(|member| member.spec.number).max().unwrap_or(0);
     Ok(MemberNumbers { last })
 }

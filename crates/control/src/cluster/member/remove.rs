@@ -81,7 +81,8 @@ fn check_no_shared_writes(state: &Snapshot, txn: &mut Txn, member: &Object<Membe
 
     // After the removal, a VM with a disk in a pool that outlives the node could start elsewhere,
     // and two guests would write to that disk.
-    for vm in vms_on(state, name).iter().filter(|vm| is_live(vm)) {
+    let vms = object::try_indexed::<Vm>(state, index::NODE, name)?;
+    for vm in vms.iter().filter(|vm| is_live(vm)) {
         if let Some(pool) = surviving_pool(state, vm)? {
             let vm = display_ref(&vm.reference());
             let message =

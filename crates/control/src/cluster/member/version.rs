@@ -50,7 +50,7 @@ pub fn require(state: &Snapshot, version: u32, feature: &str) -> Result<()> {
 
 /// Whether [`require`] accepts the version.
 pub fn is_active(state: &Snapshot, version: u32) -> bool {
-    active(state.state()) >= version || object::list::<Member>(state, None).is_empty()
+    active(state.state()) >= version || object::keys::<Member>(state, None).is_empty()
 }
 
 /// Records the version that a member supports. The transaction is empty if it is unchanged.
@@ -95,7 +95,7 @@ pub(super) fn raise(
 /// Activates the newest version if every member supports it, and returns the new version status.
 pub fn activate(request: &Request<'_>) -> Result<(Admitted, ClusterVersion)> {
     let state = request.state;
-    let members = object::list::<Member>(state, None);
+    let members = object::try_list::<Member>(state, None)?;
     let ClusterVersion { active, newest, behind, summary } = cluster_version(state, &members);
     if !behind.is_empty() {
         return Err(

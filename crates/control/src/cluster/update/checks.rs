@@ -13,7 +13,7 @@ use novacron_model::storage::replication::{Replica, ReplicaState};
 use novacron_model::{
     ClusterView, LoadBalancer, Node, Object, Pool, Result, Time, Uplink, Vm, Volume,
 };
-use novacron_store::{Snapshot, object};
+use novacron_store::{ReadExt, Snapshot, object};
 
 use crate::cluster::host_operation::{is_responding, missing_command};
 use crate::cluster::maintenance;
@@ -68,16 +68,20 @@ fn is_needed_for_quorum(view: &ClusterView, node: &str) -> bool {
     is_voter && others.count() <= voters.len() / 2
 }
 
-/// Names a replicated volume that has no current copy on another responding node.
+/// Names a replicated volume that has no current copy on another responding node, or that
+/// cannot be decoded.
 pub(in crate::cluster) fn last_copy(state: &Snapshot, node: &str) -> Option<String> {
     let is_available_elsewhere = |replica: &Replica| {
-        let peer = object::get::<Node>(state, None, replica.node.as_str()).ok().flatten();
+        let peer = object::get::<Node>(state, None, replica.node.as_str()).skip_undecodable();
         replica.node.as_str() != node
             && replica.state == ReplicaState::Current
             && peer.as_ref().is_some_and(is_responding)
     };
 
-    let volumes = object::indexed::<Volume>(state, index::REPLICA, node);
+    let volumes = match object::try_indexed::<Volume>(state, index::REPLICA, node) {
+        Ok(volumes) => volumes,
+        Err(error) => return Some(error.message),
+    };
     let volume = volumes.iter().filter(|volume| volume.meta.deleting.is_none()).find(|volume| {
         let replicas = &volume.status.replicas;
         !replicas.is_empty() && !replicas.iter().any(is_available_elsewhere)

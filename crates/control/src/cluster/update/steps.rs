@@ -14,7 +14,7 @@ use novacron_model::cluster::update::{ClusterUpdate, NodeUpdate, RebootPolicy, U
 use novacron_model::request::DrainRequest;
 use novacron_model::task::{Action, TaskState};
 use novacron_model::{ClusterView, Error, Level, Node, Object, Result, Seconds, Task, Time, Vm};
-use novacron_store::{Key, Snapshot, Txn, object};
+use novacron_store::{Key, ReadExt, Snapshot, Txn, object};
 use uuid::Uuid;
 
 use super::{SECTION, checks};
@@ -132,7 +132,8 @@ impl Updater<'_> {
     /// A node that an earlier update has left in maintenance goes first, and the leader last.
     fn next_node(&self) -> Option<usize> {
         let rank = |entry: &NodeUpdate| {
-            let node = object::get::<Node>(self.state, None, entry.node.as_str()).ok().flatten();
+            let node =
+                object::get::<Node>(self.state, None, entry.node.as_str()).skip_undecodable();
             let is_left_over = node.is_some_and(|node| self.was_drained_by_update(&node));
             (!is_left_over, self.view.leader.as_deref() == Some(entry.node.as_str()))
         };
@@ -237,7 +238,8 @@ impl Updater<'_> {
             return Ok(Progress::Failed(format!("the drain of node \"{}\" was ended", entry.node)));
         }
 
-        let is_open = self.maintenance_task(node).is_some_and(|task| task.status.outcome.is_none());
+        let is_open =
+            self.maintenance_task(node)?.is_some_and(|task| task.status.outcome.is_none());
         if is_open {
             return Ok(self.migration_progress(node, Action::Drain));
         }
@@ -257,7 +259,7 @@ impl Updater<'_> {
 
         // Maintenance that an operator has started is the operator's to end.
         entry.is_drained |= !node.status.is_in_maintenance();
-        if entry.is_drained || self.has_guests(node) {
+        if entry.is_drained || self.has_guests(node)? {
             let body = DrainRequest { stop: request.stop, ..DrainRequest::default() };
             self.submit(|request| maintenance::drain(request, node, &body))?;
         }
@@ -321,7 +323,7 @@ impl Updater<'_> {
             }
 
             // The checks are repeated, because the cluster may have changed since the drain.
-            if !node.status.is_in_maintenance() || self.has_guests(node) {
+            if !node.status.is_in_maintenance() || self.has_guests(node)? {
                 return Ok(Progress::Failed(format!("node \"{name}\" is no longer drained")));
             }
             return match checks::before_reboot(self.state, self.view, node, &self.update.request) {
@@ -402,24 +404,29 @@ impl Updater<'_> {
         Progress::Blocked(summary)
     }
 
-    fn has_guests(&self, node: &Object<Node>) -> bool {
+    fn has_guests(&self, node: &Object<Node>) -> Result<bool> {
         let is_here = |vm: &&Object<Vm>| {
             crate::compute::vm::node(vm).is_some_and(|name| name.as_str() == node.name())
         };
-        object::indexed::<Vm>(self.state, index::NODE, node.name())
-            .iter()
-            .filter(is_here)
-            .any(is_live)
+        let vms = object::try_indexed::<Vm>(self.state, index::NODE, node.name())?;
+        Ok(vms.iter().filter(is_here).any(is_live))
     }
 
-    fn maintenance_task(&self, node: &Object<Node>) -> Option<Object<Task>> {
-        let uid = node.status.maintenance.as_ref()?.task.to_string();
-        object::get::<Task>(self.state, Some(self.operation.project.meta.uid), &uid).ok()?
+    fn maintenance_task(&self, node: &Object<Node>) -> Result<Option<Object<Task>>> {
+        let Some(maintenance) = &node.status.maintenance else { return Ok(None) };
+        object::get(
+            self.state,
+            Some(self.operation.project.meta.uid),
+            &maintenance.task.to_string(),
+        )
     }
 
     fn was_drained_by_update(&self, node: &Object<Node>) -> bool {
         node.status.is_in_maintenance()
-            && self.maintenance_task(node).is_some_and(|task| task.meta.owner == ACTOR)
+            && self
+                .maintenance_task(node)
+                .skip_undecodable()
+                .is_some_and(|task| task.meta.owner == ACTOR)
     }
 
     fn request_command(&mut self, node: &Object<Node>, action: HostAction) -> Result<Progress> {

@@ -26,7 +26,7 @@ use novacron_model::{
     BulkImport, Bytes, Error, Hypervisor, Object, Result, Seconds, Task, Time, Vm, key,
 };
 use novacron_store::version::SNAPSHOT_EXPORT;
-use novacron_store::{Key, Snapshot, Txn, object};
+use novacron_store::{Key, ReadExt, Snapshot, Txn, object};
 
 pub use self::check::{Inspection, check};
 pub use self::select::{Folders, wanted_sources};
@@ -135,7 +135,7 @@ fn require_no_cutover(
 
 fn is_reachable(state: &Snapshot, plan: &Object<BulkImport>) -> bool {
     let hypervisor = object::get::<Hypervisor>(state, None, plan.spec.hypervisor.as_str());
-    hypervisor.ok().flatten().is_some_and(|found| found.status.state == HypervisorState::Ready)
+    hypervisor.skip_undecodable().is_some_and(|found| found.status.state == HypervisorState::Ready)
 }
 
 /// Gives up the snapshots whose hypervisor is unreachable, or whose removal has failed.
@@ -272,16 +272,14 @@ pub(crate) fn abandon_all(txn: &mut Txn, state: &Snapshot, now: Time) -> Result<
 }
 
 /// Whether the plan of a locked copy is cutting it over, or stopping it for a rollback.
-pub(crate) fn is_changing_over(state: &Snapshot, copy: &Object<Vm>) -> bool {
+pub(crate) fn is_changing_over(state: &Snapshot, copy: &Object<Vm>) -> Result<bool> {
     use ImportStep::{Convert, FinalCopy, ShutDown, Start, StopCopy};
-    let step = || {
-        let lock = copy.status.import.as_ref()?;
-        let project = ProjectRef::of(state, copy).ok()?;
-        let plan =
-            object::get::<BulkImport>(state, Some(project.uid), lock.plan.as_str()).ok()??;
-        Some(plan.status.vm(copy.name())?.step)
-    };
-    matches!(step(), Some(ShutDown | FinalCopy | Convert | Start | StopCopy))
+
+    let Some(lock) = &copy.status.import else { return Ok(false) };
+    let project = ProjectRef::of(state, copy)?;
+    let plan = object::get::<BulkImport>(state, Some(project.uid), lock.plan.as_str())?;
+    let step = plan.and_then(|plan| Some(plan.status.vm(copy.name())?.step));
+    Ok(matches!(step, Some(ShutDown | FinalCopy | Convert | Start | StopCopy)))
 }
 
 fn section_name(entry: &ImportedVm) -> String {
@@ -316,7 +314,7 @@ fn store_entry(
 /// The copy of a plan's VM. After its cutover, it may have been renamed.
 fn find_copy(state: &Snapshot, project: &ProjectRef, entry: &ImportedVm) -> Option<Object<Vm>> {
     let uid = entry.vm_uid?;
-    let named = object::get::<Vm>(state, Some(project.uid), entry.name.as_str()).ok().flatten();
+    let named = object::get::<Vm>(state, Some(project.uid), entry.name.as_str()).skip_undecodable();
     if let Some(vm) = named
         && vm.meta.uid == uid
     {

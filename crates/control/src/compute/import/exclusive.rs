@@ -7,7 +7,7 @@ use novacron_model::compute::hypervisor::inventory::{PowerState, VmInfo};
 use novacron_model::compute::hypervisor::source::ImportSource;
 use novacron_model::compute::vm::{Run, VmSpec};
 use novacron_model::{DiscoveredVm, Error, Object, Result, Vm, key};
-use novacron_store::{Snapshot, object};
+use novacron_store::{ReadExt, Snapshot, object};
 
 use super::bulk::is_changing_over;
 use crate::admission::ProjectRef;
@@ -62,9 +62,11 @@ pub(crate) fn check_start(state: &Snapshot, vm: &Object<Vm>) -> Result<()> {
 /// Refuses to start a source while one of its copies is, or is about to be, on a network.
 fn check_copies_stopped(state: &Snapshot, source: &Object<Vm>, info: &VmInfo) -> Result<()> {
     let copies = copies_of(state, &info.uuid);
-    if copies.iter().any(|copy| is_changing_over(state, copy)) {
-        let message = format!("VM \"{}\" is being cut over or rolled back", source.name());
-        return Err(Error::conflict(message).hint("roll its import back to start it"));
+    for copy in &copies {
+        if is_changing_over(state, copy)? {
+            let message = format!("VM \"{}\" is being cut over or rolled back", source.name());
+            return Err(Error::conflict(message).hint("roll its import back to start it"));
+        }
     }
 
     let is_connected = |copy: &Object<Vm>| {
@@ -86,7 +88,7 @@ pub(crate) fn warning(state: &Snapshot, vm: &Object<Vm>) -> Option<String> {
         return None;
     }
 
-    let source = running_source(state, vm).ok()??;
+    let source = running_source(state, vm).for_display()?;
     Some(format!("its source {source} may be running too, with the same addresses"))
 }
 
