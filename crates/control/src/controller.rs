@@ -12,7 +12,7 @@ use novacron_model::task::TaskState;
 use novacron_model::{
     Error, Kind, Level, Meta, Name, Node, Object, ObjectRef, Project, Result, Task, Time, Vm, key,
 };
-use novacron_store::{Key, Revision, Snapshot, Txn, object};
+use novacron_store::{Key, ReadExt, Revision, Snapshot, Txn, object};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -63,8 +63,8 @@ impl<'a> Controller<'a> {
         self.project.meta.uid
     }
 
-    pub fn get<K: Kind>(&self, name: &Name) -> Option<Object<K>> {
-        object::get::<K>(self.state, Some(self.scope()), name.as_str()).ok()?
+    pub fn get<K: Kind>(&self, name: &Name) -> Result<Option<Object<K>>> {
+        object::get(self.state, Some(self.scope()), name.as_str())
     }
 
     /// Admits a request and adds it to the transaction. After an error, nothing was added.
@@ -131,7 +131,9 @@ impl<'a> Controller<'a> {
     /// Requests the deletion of a temporary VM. Returns whether the caller can stop waiting: the VM
     /// is gone, or is being deleted on an unresponsive node.
     pub fn delete_vm(&mut self, name: &Name, uid: Uuid) -> bool {
-        let Some(vm) = self.get::<Vm>(name).filter(|vm| vm.meta.uid == uid) else { return true };
+        // A VM that cannot be decoded is not gone.
+        let Ok(vm) = self.get::<Vm>(name) else { return false };
+        let Some(vm) = vm.filter(|vm| vm.meta.uid == uid) else { return true };
 
         if vm.meta.deleting.is_none() {
             let options = DeleteOptions { force: true, unprotect: true };
@@ -148,20 +150,22 @@ impl<'a> Controller<'a> {
     /// Fails if the VM's node does not respond.
     pub fn check_node(&self, vm: &Object<Vm>) -> Result<()> {
         let Some(name) = vm::node(vm) else { return Ok(()) };
-        match self.get::<Node>(name).map(|node| node.status.state) {
+        match self.get::<Node>(name)?.map(|node| node.status.state) {
             Some(NodeState::Ready | NodeState::Suspect | NodeState::Maintenance) => Ok(()),
             _ => Err(Error::unavailable(format!("node \"{name}\" does not respond"))),
         }
     }
 
-    pub fn task(&self, uid: Uuid) -> Option<Object<Task>> {
-        object::get::<Task>(self.state, Some(self.scope()), &uid.to_string()).ok()?
+    pub fn task(&self, uid: Uuid) -> Result<Option<Object<Task>>> {
+        object::get(self.state, Some(self.scope()), &uid.to_string())
     }
 
-    /// The result of a task; `None` while it runs.
+    /// The result of a task; `None` while it runs. A task that cannot be decoded yields that error.
     pub fn outcome(&self, uid: Uuid) -> Option<Result<()>> {
-        let Some(task) = self.task(uid) else {
-            return Some(Err(Error::conflict(format!("task {uid} was deleted"))));
+        let task = match self.task(uid) {
+            Ok(Some(task)) => task,
+            Ok(None) => return Some(Err(Error::conflict(format!("task {uid} was deleted")))),
+            Err(error) => return Some(Err(error)),
         };
         let outcome = task.status.outcome?;
         Some(match outcome.state {
@@ -171,7 +175,7 @@ impl<'a> Controller<'a> {
     }
 
     pub fn is_cancelled(&self, uid: Uuid) -> bool {
-        self.task(uid).is_some_and(|task| task.spec.cancel)
+        self.task(uid).skip_undecodable().is_some_and(|task| task.spec.cancel)
     }
 
     /// The index row that wakes the object when another one changes.

@@ -19,7 +19,7 @@ use novacron_model::task::Action;
 use novacron_model::{
     Backup, BootTest, Bytes, Code, Error, Level, Name, Object, Result, Seconds, Task, Time, Vm, key,
 };
-use novacron_store::{Snapshot, Txn, object};
+use novacron_store::{ReadExt, Snapshot, Txn, object};
 use uuid::Uuid;
 
 use super::restore;
@@ -254,7 +254,7 @@ fn watch_guest(
     test: &Object<BootTest>,
     guest: &BootTestGuest,
 ) -> Result<()> {
-    let found = controller.get::<Vm>(&guest.vm).filter(|vm| vm.meta.uid == guest.uid);
+    let found = controller.get::<Vm>(&guest.vm)?.filter(|vm| vm.meta.uid == guest.uid);
     if let Some((state, reason)) = evaluate_boot(controller, test, guest, found.as_ref()) {
         return record_result(controller, test, state, reason);
     }
@@ -358,7 +358,10 @@ fn record_result(
 
 fn tested_backup(controller: &Controller<'_>, test: &Object<BootTest>) -> Option<Object<Backup>> {
     let uid = test.status.source.as_ref()?.backup_uid;
-    controller.get::<Backup>(test.spec.backup.as_ref()?).filter(|backup| backup.meta.uid == uid)
+    controller
+        .get::<Backup>(test.spec.backup.as_ref()?)
+        .skip_undecodable()
+        .filter(|backup| backup.meta.uid == uid)
 }
 
 /// Cleans up after a test that has released its VM: removes the earlier tests of the same original

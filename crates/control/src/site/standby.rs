@@ -26,7 +26,7 @@ pub(super) fn create(
     mappings: &Mappings,
 ) -> Result<()> {
     check_disk_names(source)?;
-    if controller.get::<Vm>(&source.name).is_some() {
+    if controller.get::<Vm>(&source.name)?.is_some() {
         return Err(Error::conflict("the standby site has another VM of this name"));
     }
 

@@ -7,7 +7,7 @@ use novacron_model::backup::job::{BackupJobSpec, BackupOperation};
 use novacron_model::backup::order::is_future;
 use novacron_model::backup::repository::RepositoryState;
 use novacron_model::{Backup, BackupJob, DrPlan, Level, Name, Object, Repository, Result, Time};
-use novacron_store::object;
+use novacron_store::{ReadExt, object};
 use uuid::Uuid;
 
 use crate::backup::usable::{newest_usable, taken_at_if_usable};
@@ -122,7 +122,9 @@ fn advance_scan(
     if let Some(task) = readiness.scan_task {
         if let Some(result) = controller.outcome(task) {
             // A scan is dated by its start, because it may have missed the backups that came later.
-            readiness.scanned = Some(controller.task(task).map_or(now, |task| task.meta.created));
+            readiness.scanned = Some(
+                controller.task(task).skip_undecodable().map_or(now, |task| task.meta.created),
+            );
             readiness.scan_error = result.err().map(|error| error.message);
             readiness.scan_task = None;
         }
@@ -140,7 +142,7 @@ fn advance_scan(
         && readiness.scanned.is_some_and(|scanned| now < scanned.plus(spec.scan_interval));
 
     // Until a node has checked the repository, a scan would be refused and count as failed.
-    let repository = controller.get::<Repository>(repository_name);
+    let repository = controller.get::<Repository>(repository_name).skip_undecodable();
     let is_repository_pending =
         repository.is_some_and(|repository| repository.status.state == RepositoryState::Pending);
 

@@ -36,8 +36,15 @@ pub(super) fn check_spec(spec: &DrPlanSpec) -> Result<()> {
 }
 
 pub(super) fn readiness(controller: &Controller<'_>, name: &Name) -> DrReadiness {
-    let Some(replication) = controller.get::<Replication>(name) else {
-        return DrReadiness::default();
+    let replication = match controller.get::<Replication>(name) {
+        Ok(Some(replication)) => replication,
+        Ok(None) => return DrReadiness::default(),
+        Err(error) => {
+            return DrReadiness {
+                replication_error: Some(error.message),
+                ..DrReadiness::default()
+            };
+        }
     };
 
     let status = replication.status;
@@ -238,7 +245,8 @@ fn start_vm(
     entry: &mut DrRunVm,
 ) -> Result<()> {
     let vm = if mode == DrMode::Test {
-        let copy = entry.restored_as.as_ref().and_then(|name| controller.get::<Vm>(name));
+        let copy =
+            entry.restored_as.as_ref().map_or(Ok(None), |name| controller.get::<Vm>(name))?;
         let copy = copy.filter(|copy| Some(copy.meta.uid) == entry.uid);
         copy.ok_or_else(|| Error::conflict("its copy was deleted"))?
     } else {
@@ -263,7 +271,7 @@ fn start_vm(
 }
 
 fn find(controller: &Controller<'_>, name: &Name) -> Result<ReplicatedVm> {
-    let vm = controller.get::<Vm>(name).filter(|vm| vm.meta.deleting.is_none());
+    let vm = controller.get::<Vm>(name)?.filter(|vm| vm.meta.deleting.is_none());
     let vm = vm.ok_or_else(|| Error::conflict("it was deleted or renamed"))?;
     let section = vm.status.replication.clone();
     let section = section.ok_or_else(|| Error::conflict("it has no recovery point"))?;

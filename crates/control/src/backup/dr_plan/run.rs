@@ -144,7 +144,7 @@ fn start_vm(
     mode: DrMode,
     entry: &mut DrRunVm,
 ) -> Result<()> {
-    let backup = entry.backup.as_ref().and_then(|name| controller.get::<Backup>(name));
+    let backup = entry.backup.as_ref().map_or(Ok(None), |name| controller.get::<Backup>(name))?;
     let backup = backup.ok_or_else(|| {
         let scan_error =
             plan.status.readiness.as_ref().and_then(|readiness| readiness.scan_error.as_ref());

@@ -9,6 +9,7 @@ use novacron_model::compute::vm::Nic;
 use novacron_model::network::{Cidr, NetworkKind, NetworkSpec, NetworkState};
 use novacron_model::request::{Draft, DraftMeta};
 use novacron_model::{Error, Name, Network, Object, Result, Seconds, Vm};
+use novacron_store::ReadExt;
 
 use crate::admission::{DeleteOptions, Resource};
 use crate::controller::Controller;
@@ -26,7 +27,7 @@ pub(super) fn create(controller: &mut Controller<'_>, run: &mut DrRun) -> Result
     }
 
     for mapping in &run.networks {
-        let Some(network) = controller.get::<Network>(&mapping.to) else { continue };
+        let Some(network) = controller.get::<Network>(&mapping.to)? else { continue };
         let is_new = controller.now < network.meta.created.plus(CHECK_TIMEOUT);
         match network.status.state {
             NetworkState::Pending if is_new => return Ok(false),
@@ -38,7 +39,8 @@ pub(super) fn create(controller: &mut Controller<'_>, run: &mut DrRun) -> Result
         }
     }
 
-    let standbys = run.vms.iter().filter_map(|entry| controller.get::<Vm>(&entry.name));
+    let standbys =
+        run.vms.iter().filter_map(|entry| controller.get::<Vm>(&entry.name).skip_undecodable());
     let nics = standbys.flat_map(|vm| vm.spec.nics.unwrap_or_default());
     let mut used = nics.filter_map(|nic| nic.network);
     let next = used.find(|name| run.networks.iter().all(|mapping| mapping.from != *name));
@@ -46,7 +48,7 @@ pub(super) fn create(controller: &mut Controller<'_>, run: &mut DrRun) -> Result
 
     let suffix = &run.task.simple().to_string()[26..];
     let to = Name::new(format!("{:.40}-test-{suffix}-{}", from.as_str(), run.networks.len()))?;
-    let spec = isolated_spec(controller.get::<Network>(&from), suffix)?;
+    let spec = isolated_spec(controller.get::<Network>(&from)?, suffix)?;
     let draft = Draft { meta: DraftMeta { name: to.to_string(), ..DraftMeta::default() }, spec };
     match controller.submit(|request| Ok((Network::create(request, draft)?.txn, ()))) {
         Ok(()) => run.networks.push(NetworkMapping { from, to }),
@@ -89,7 +91,9 @@ pub(super) fn nics(controller: &Controller<'_>, run: &DrRun, standby: &Object<Vm
         let mac = original.mac_address(standby.meta.uid, position);
         let network = Some(mapping.to.clone());
         let mut nic = Nic { network, mac: Some(mac), ports: Vec::new(), ..original.clone() };
-        if controller.get::<Network>(&mapping.from).is_some_and(|network| is_managed(&network)) {
+        // The copy is on an isolated network, whatever the original is.
+        let from = controller.get::<Network>(&mapping.from).skip_undecodable();
+        if from.is_some_and(|network| is_managed(&network)) {
             let port = ports.iter().find(|port| port.spec.mac == mac.to_string());
             nic.ip = port.and_then(|port| port.spec.ipv4);
         } else {
@@ -109,7 +113,9 @@ pub(super) fn nics(controller: &Controller<'_>, run: &DrRun, standby: &Object<Vm
 /// Deletes the next network. Returns whether none is left that can be deleted.
 pub(super) fn delete(controller: &mut Controller<'_>, run: &DrRun) -> bool {
     for mapping in &run.networks {
-        let Some(network) = controller.get::<Network>(&mapping.to) else { continue };
+        let Some(network) = controller.get::<Network>(&mapping.to).skip_undecodable() else {
+            continue;
+        };
 
         // A copy on a node that is down keeps its network.
         let options = DeleteOptions::default();

@@ -7,7 +7,7 @@ use novacron_model::backup::boot_test::BootTestState;
 use novacron_model::backup::order;
 use novacron_model::backup::policy::{PolicyRun, PolicyStep, RetentionDecision};
 use novacron_model::{Backup, Level, Name, Object, Result, Seconds, Time};
-use novacron_store::Txn;
+use novacron_store::{ReadExt, Txn};
 use uuid::Uuid;
 
 use super::PolicyPass;
@@ -49,7 +49,7 @@ impl PolicyPass<'_> {
             if !decision.kept_by.is_empty() {
                 continue;
             }
-            let Some(backup) = self.controller.get::<Backup>(&decision.backup) else { continue };
+            let Some(backup) = self.controller.get::<Backup>(&decision.backup)? else { continue };
 
             let deleted = self.controller.submit(|request| {
                 let mut txn = Txn::new();
@@ -82,7 +82,7 @@ impl PolicyPass<'_> {
     pub(super) fn preview_retention(&self) -> Result<Vec<RetentionDecision>> {
         let mut decisions = self.decide_retention(self.controller.now)?;
         let id_of = |decision: &RetentionDecision| {
-            self.controller.get::<Backup>(&decision.backup)?.status.stored_id()
+            self.controller.get::<Backup>(&decision.backup).for_display()?.status.stored_id()
         };
         let expired = decisions.iter().filter(|decision| decision.kept_by.is_empty());
         let expired: BTreeSet<Uuid> = expired.filter_map(id_of).collect();

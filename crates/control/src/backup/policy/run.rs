@@ -8,6 +8,7 @@ use novacron_model::backup::policy::{
     BackgroundStep, LABEL, PolicyRun, PolicyStep, PolicyVmState, UID_LABEL,
 };
 use novacron_model::{BackupJob, BootTest, Bytes, Level, Name, Result, Seconds, Time};
+use novacron_store::ReadExt;
 use novacron_store::version::BACKGROUND_STEPS;
 use uuid::Uuid;
 
@@ -153,8 +154,9 @@ impl PolicyPass<'_> {
     }
 
     fn usage_of(&self, prune: Uuid) -> Option<Bytes> {
-        let name = Name::new(self.controller.task(prune)?.spec.target.name).ok()?;
-        Some(self.controller.get::<BackupJob>(&name)?.status.result?.usage)
+        let name =
+            Name::new(self.controller.task(prune).skip_undecodable()?.spec.target.name).ok()?;
+        Some(self.controller.get::<BackupJob>(&name).skip_undecodable()?.status.result?.usage)
     }
 
     /// Returns `true` if the step has no job to wait for.

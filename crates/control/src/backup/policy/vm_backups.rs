@@ -3,6 +3,7 @@
 use novacron_model::backup::BackupSpec;
 use novacron_model::backup::policy::{PolicyRun, PolicyRunVm, PolicyVmState};
 use novacron_model::{Backup, Code, Error, Level, Result, Seconds, Vm};
+use novacron_store::ReadExt;
 
 use super::run::add_error;
 use super::{PolicyPass, bandwidth_share};
@@ -64,7 +65,9 @@ impl PolicyPass<'_> {
 
     /// Whether the VM must wait for a migration, a move or another policy's backup.
     fn is_busy(&self, entry: &PolicyRunVm) -> bool {
-        let Some(vm) = self.controller.get::<Vm>(&entry.name) else { return false };
+        let Some(vm) = self.controller.get::<Vm>(&entry.name).skip_undecodable() else {
+            return false;
+        };
         let awaited = [Activity::Backup, Activity::Migration, Activity::VolumeMove];
         let is_busy =
             Subject::vm(self.controller.state, &vm).is_ok_and(|subject| subject.has_any(&awaited));
@@ -77,7 +80,7 @@ impl PolicyPass<'_> {
             return Some(result);
         }
 
-        let vm = self.controller.get::<Vm>(&entry.name)?;
+        let vm = self.controller.get::<Vm>(&entry.name).skip_undecodable()?;
         let node_error = self.controller.check_node(&vm).err()?;
         Some(Err(node_error))
     }
@@ -98,7 +101,7 @@ impl PolicyPass<'_> {
         // The policy's list is for all of its VMs, but a backup refuses a disk that its VM lacks.
         // If the VM is gone, the backup's admission reports that below.
         let mut exclude_disks = spec.exclude_disks.clone();
-        if let Some(vm) = self.controller.get::<Vm>(&entry.name) {
+        if let Some(vm) = self.controller.get::<Vm>(&entry.name)? {
             // The VM's node makes the backup, so the attempt fails if that node does not respond.
             self.controller.check_node(&vm)?;
             exclude_disks.retain(|name| vm.spec.disks.iter().any(|disk| disk.name == *name));
@@ -140,7 +143,10 @@ impl PolicyPass<'_> {
 
             // The new data counts against the quota at once. The next prune measures the real
             // usage.
-            let backup = entry.backup.as_ref().and_then(|name| self.controller.get::<Backup>(name));
+            let backup = entry
+                .backup
+                .as_ref()
+                .and_then(|name| self.controller.get::<Backup>(name).skip_undecodable());
             let stored =
                 backup.and_then(|backup| backup.status.data).map_or(0, |data| data.stored.0);
             self.maintenance.usage.0 += stored;

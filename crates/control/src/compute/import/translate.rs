@@ -204,7 +204,7 @@ fn translate_nics(
             });
         };
 
-        let name = choose_network(state, project, request, nic);
+        let name = choose_network(state, project, request, nic)?;
         if let Some(from) = &nic.network
             && *from != name
         {
@@ -215,7 +215,7 @@ fn translate_nics(
         // could pose as another machine with it. A missing network is not an error here, because
         // admission checks the finished spec.
         let blocks_spoofing =
-            find_network(state, project, &name).is_some_and(|network| network.spec.filter);
+            find_network(state, project, &name)?.is_some_and(|network| network.spec.filter);
         let needs_new_mac = request.new_macs || blocks_spoofing;
         let mac = if needs_new_mac { None } else { nic.mac.as_deref() };
         if needs_new_mac && let Some(old) = &nic.mac {
@@ -242,29 +242,29 @@ fn choose_network(
     project: &Object<Project>,
     request: &ImportRequest,
     nic: &source::Nic,
-) -> String {
+) -> Result<String> {
     let mapping_from = |from: Option<&String>| {
         request.networks.iter().find(|mapping| mapping.from.as_ref() == from)
     };
     if let Some(mapping) = mapping_from(nic.network.as_ref()).or_else(|| mapping_from(None)) {
-        return mapping.to.to_string();
+        return Ok(mapping.to.to_string());
     }
 
     if let Some(name) = nic.network.as_deref().and_then(source::valid_name)
-        && find_network(state, project, &name).is_some()
+        && find_network(state, project, &name)?.is_some()
     {
-        return name;
+        return Ok(name);
     }
 
-    project.spec.default_network.as_ref().map_or(network::DEFAULT, Name::as_str).to_owned()
+    Ok(project.spec.default_network.as_ref().map_or(network::DEFAULT, Name::as_str).to_owned())
 }
 
 fn find_network(
     state: &Snapshot,
     project: &Object<Project>,
     name: &str,
-) -> Option<Object<Network>> {
-    object::get::<Network>(state, Some(project.meta.uid), name).ok().flatten()
+) -> Result<Option<Object<Network>>> {
+    object::get(state, Some(project.meta.uid), name)
 }
 
 /// Refuses too many mappings, and one that matches no NIC, which is probably misspelled.

@@ -19,7 +19,7 @@ use novacron_model::{
     BulkImport, Bytes, Code, Error, Name, Network, Node, Object, Pool, Project, Result, Time, Vm,
     Volume,
 };
-use novacron_store::{Snapshot, object};
+use novacron_store::{ReadExt, Snapshot, object};
 
 use super::reconciler::job_nodes;
 use super::select::{Folders, Selected, select};
@@ -85,7 +85,8 @@ pub(super) fn evaluate(
         let is_current = |entry: &&ImportedVm| {
             let can_begin_again =
                 matches!(entry.step, ImportStep::RolledBack | ImportStep::Abandoned)
-                    && find_copy(state, &project_ref, entry).is_none();
+                    && find_copy(state, &project_ref, entry).is_none()
+                    && check_no_unreadable_copy(state, &project_ref, entry).is_ok();
             entry.source_uuid == selected.vm.uuid && !can_begin_again
         };
         let known = plan.status.vms.iter().find(is_current);
@@ -392,8 +393,9 @@ impl Checker<'_> {
             let is_mapped = mappings
                 .iter()
                 .any(|mapping| mapping.from.as_ref().is_none_or(|from| from == network));
-            let namesake = novacron_import::valid_name(network)
-                .and_then(|name| object::get::<Network>(self.state, scope, &name).ok()?);
+            let namesake = novacron_import::valid_name(network).and_then(|name| {
+                object::get::<Network>(self.state, scope, &name).skip_undecodable()
+            });
             if !is_mapped && namesake.is_none() {
                 let message = format!("its network \"{}\" is not mapped", excerpt(network));
                 errors.push(

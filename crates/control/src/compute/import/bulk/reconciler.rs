@@ -28,9 +28,10 @@ pub(super) fn job_nodes(state: &Snapshot) -> Vec<Name> {
     nodes.filter(|node| !is_worker(state, node)).collect()
 }
 
+/// A member that cannot be decoded may be one.
 fn is_worker(state: &Snapshot, node: &Name) -> bool {
-    let member = object::get::<Member>(state, None, node.as_str()).ok().flatten();
-    member.is_some_and(|member| !member.spec.replica)
+    let member = object::get::<Member>(state, None, node.as_str());
+    !member.is_ok_and(|member| member.is_none_or(|member| member.spec.replica))
 }
 
 /// Ends the VM's request of this action, if it has one.
@@ -145,8 +146,10 @@ impl<'b> VmReconciler<'_, 'b> {
     /// Since when the job's node has not responded.
     pub fn silent_since(&self) -> Option<Time> {
         let job = self.entry.job.as_ref()?;
+        // A node that cannot be decoded may still be working.
+        let Ok(node) = self.controller.get::<Node>(&job.node) else { return None };
         // A node that has been removed counts as silent for longer than any limit.
-        let Some(node) = self.controller.get::<Node>(&job.node) else { return Some(Time(0)) };
+        let Some(node) = node else { return Some(Time(0)) };
         if matches!(
             node.status.state,
             NodeState::Ready | NodeState::Suspect | NodeState::Maintenance
@@ -273,8 +276,10 @@ impl<'b> VmReconciler<'_, 'b> {
             }
 
             let attached = copy.spec.disks.iter().find(|disk| disk.name == grown.name);
-            let volume =
-                attached.and_then(|disk| self.controller.get::<Volume>(disk.volume.as_ref()?));
+            let volume = match attached.and_then(|disk| disk.volume.as_ref()) {
+                Some(name) => self.controller.get::<Volume>(name)?,
+                None => None,
+            };
             let old = volume.ok_or_else(|| Error::conflict("a volume of its copy was deleted"))?;
 
             // The size is rounded up to whole sectors. A volume that is larger already stays so.
