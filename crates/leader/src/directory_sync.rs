@@ -125,7 +125,7 @@ impl DirectorySync {
 
         // `directory` was connected with the provider as it was when this round of checks began. If
         // the provider has changed since, the user is left to the next round.
-        let current = provider::directory_of(&state, &user);
+        let current = provider::directory_of(&state, &user)?;
         if current.is_none_or(|(current, _)| current.meta != provider.meta) {
             return Ok(());
         }

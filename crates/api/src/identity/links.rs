@@ -35,7 +35,9 @@ pub async fn sign_in(api: &Api, caller: &Caller) -> ApiResult<SignInLink> {
 
     // Directory and SSO users must go through their provider: a chain of links would keep a removed
     // user signed in.
-    if user.as_ref().is_some_and(|user| directory_of(&api.store.snapshot(), user).is_some()) {
+    if let Some(user) = &user
+        && directory_of(&api.store.snapshot(), user)?.is_some()
+    {
         return Ok(SignInLink { url: format!("{}/signin", api.base_url), expires });
     }
     if let Some(identity) = user.and_then(|user| user.status.identity) {
@@ -85,7 +87,7 @@ pub async fn invite(
     let audited = AuditedAction::on::<User>("reset-password", target.name);
     let committed = commit::admitted(api, caller, audited, None, |request| {
         let found = object::expect::<User>(request.state, None, target.name)?;
-        if reset.second_factor && directory_of(request.state, &found).is_some() {
+        if reset.second_factor && directory_of(request.state, &found)?.is_some() {
             return Ok((user::account::reset_second_factor(request, target.name)?, String::new()));
         }
         let fragment = format!("#invitation={code}&user={}", found.name());

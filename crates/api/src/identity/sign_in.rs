@@ -175,7 +175,7 @@ pub async fn confirm(
     let name = account.user.name();
     check_lockout(api, client_info, name, Some(account), entropy::now())?;
 
-    let is_correct = match directory_of(&api.store.snapshot(), &account.user) {
+    let is_correct = match directory_of(&api.store.snapshot(), &account.user)? {
         Some((provider, spec)) => {
             crate::rate_limit::of_sign_in(api, client_info)?;
             let verified = ldap::verify_password(api, &provider, &spec, &account.user, given);

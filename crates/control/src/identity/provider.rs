@@ -96,11 +96,14 @@ impl Resource for Provider {
 }
 
 /// The LDAP provider that a user signs in through, if any.
-pub fn directory_of(state: &Snapshot, user: &Object<User>) -> Option<(Object<Provider>, LdapSpec)> {
-    let name = &user.status.identity.as_ref()?.provider;
-    let provider = object::get::<Provider>(state, None, name.as_str()).ok()??;
-    let spec = provider.spec.ldap.clone()?;
-    Some((provider, spec))
+pub fn directory_of(
+    state: &Snapshot,
+    user: &Object<User>,
+) -> Result<Option<(Object<Provider>, LdapSpec)>> {
+    let Some(identity) = &user.status.identity else { return Ok(None) };
+    let provider = object::get::<Provider>(state, None, identity.provider.as_str())?;
+    let spec = provider.as_ref().and_then(|provider| provider.spec.ldap.clone());
+    Ok(provider.zip(spec))
 }
 
 pub fn users(state: &Snapshot, provider: &Object<Provider>) -> Vec<Object<User>> {

@@ -9,7 +9,7 @@ use novacron_model::identity::provider::{GroupRole, Identity};
 use novacron_model::identity::user::{UserSpec, UserStatus};
 use novacron_model::request::DraftMeta;
 use novacron_model::{Code, Error, Level, Meta, Name, Object, Provider, Result, User, key};
-use novacron_store::{Precondition, Snapshot, Txn, object};
+use novacron_store::{Precondition, ReadExt, Snapshot, Txn, object};
 
 use super::{check_line, note_sign_in, roles};
 use crate::admission::{Admitted, Request, require_unchanged, require_unchanged_record};
@@ -52,7 +52,7 @@ pub fn find_account(
     subject: &str,
 ) -> Result<Option<Account>> {
     let profile = Profile { subject: subject.to_owned(), ..Profile::default() };
-    let Some(user) = find_user(state, provider, &profile) else { return Ok(None) };
+    let Some(user) = find_user(state, provider, &profile)? else { return Ok(None) };
     Ok(Some(Account { credentials: Credentials::of(state, &user)?, user }))
 }
 
@@ -79,7 +79,7 @@ pub fn complete_directory_sign_in(
 
 /// The name of the matching user, or the name that a new user would get.
 pub fn name(state: &Snapshot, provider: &Object<Provider>, profile: &Profile) -> String {
-    match find_user(state, provider, profile) {
+    match find_user(state, provider, profile).for_display() {
         Some(user) => user.meta.name,
         None => free_name(state, provider, &profile.login),
     }
@@ -99,7 +99,7 @@ pub fn complete_sign_in(
     address: Option<IpAddr>,
 ) -> Result<(Admitted, String)> {
     let mut txn = Txn::new();
-    let mut user = match find_user(request.state, provider, profile) {
+    let mut user = match find_user(request.state, provider, profile)? {
         Some(user) => user,
         None => create_user(request, &mut txn, provider, profile)?,
     };
@@ -123,7 +123,7 @@ pub fn deny_sign_in(
     profile: &Profile,
 ) -> Result<Admitted> {
     let mut txn = Txn::new();
-    let mut user = find_user(request.state, provider, profile);
+    let mut user = find_user(request.state, provider, profile)?;
     if let Some(user) = &mut user {
         if provider.spec.ldap.is_some() {
             // The user's API tokens are invalid while the user is blocked, but are not deleted: a
@@ -162,8 +162,8 @@ fn find_user(
     state: &Snapshot,
     provider: &Object<Provider>,
     profile: &Profile,
-) -> Option<Object<User>> {
-    object::indexed(state, index::SUBJECT, &subject(provider, &profile.subject)).pop()
+) -> Result<Option<Object<User>>> {
+    Ok(object::try_indexed(state, index::SUBJECT, &subject(provider, &profile.subject))?.pop())
 }
 
 /// Stores the user's current groups and revokes the roles from former groups.

@@ -104,7 +104,7 @@ pub fn invited(state: &Snapshot, now: Time, code_hash: &str) -> Result<(Object<T
     if let Some(invitation) = token::find(state, now, code_hash)
         && invitation.spec.purpose == TokenPurpose::Invitation
         && let Some(user) = &invitation.spec.user
-        && let Ok(Some(account)) = Account::find(state, user.name.as_str())
+        && let Some(account) = Account::find(state, user.name.as_str())?
     {
         return Ok((invitation, account));
     }
