@@ -13,7 +13,7 @@ use novacron_model::{
     Image, Kind, KindId, Member, Node as NodeKind, Object, Result, Snapshot as VmSnapshot, Vm,
     Volume, key,
 };
-use novacron_store::{Change, Key, Record, Selection, Snapshot, Watch, object, version};
+use novacron_store::{Change, Key, ReadExt, Record, Selection, Snapshot, Watch, object, version};
 use tokio::time::sleep;
 
 use crate::actors::ActorSlot;
@@ -228,7 +228,7 @@ fn wake_for_volume(node: &Arc<Node>, object_key: &Key, volume: &Object<Volume>) 
 
     // The source volume's VM may be waiting for the copy to finish.
     let source = volume.spec.source.as_ref().and_then(|source| {
-        object::get::<Volume>(&state, Some(project), source.volume.as_str()).ok().flatten()
+        object::get::<Volume>(&state, Some(project), source.volume.as_str()).skip_undecodable()
     });
 
     let attachments = [
@@ -243,7 +243,9 @@ fn wake_for_volume(node: &Arc<Node>, object_key: &Key, volume: &Object<Volume>) 
 
 fn wake_vm_if_needed(node: &Arc<Node>, object_key: &Key) {
     let state = node.store.snapshot();
-    let Ok(Some(vm)) = object::by_key::<Vm>(&state, object_key.as_str()) else { return };
+    let Some(vm) = object::by_key::<Vm>(&state, object_key.as_str()).skip_undecodable() else {
+        return;
+    };
 
     // An idle VM waits for its disks too, if it has failed without one or has snapshot work.
     if !vm::is_idle(&vm)
@@ -269,7 +271,7 @@ fn wake_for_snapshot(node: &Arc<Node>, object_key: &Key) -> Result<()> {
 fn vm_key_of_snapshot(state: &Snapshot, snapshot: &Object<VmSnapshot>) -> String {
     let project = snapshot.meta.project.as_ref();
     let project = project.and_then(|name| {
-        object::get::<novacron_model::Project>(state, None, name.as_str()).ok().flatten()
+        object::get::<novacron_model::Project>(state, None, name.as_str()).skip_undecodable()
     });
     key::object::<Vm>(project.map(|project| project.meta.uid), snapshot.spec.vm.as_str())
 }

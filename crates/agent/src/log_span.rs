@@ -5,7 +5,7 @@ use std::future::poll_fn;
 use std::sync::Arc;
 
 use novacron_model::{Meta, ProjectName, key};
-use novacron_store::{Key, Revision, Snapshot};
+use novacron_store::{Key, ReadExt, Revision, Snapshot};
 use serde::Deserialize;
 use tracing::{Span, field};
 use uuid::Uuid;
@@ -112,7 +112,8 @@ struct SpecRecord {
 
 /// The object's path, or its key if it cannot be read. A key has the project's UID, not its name.
 fn read_object_path(state: &Snapshot, object_key: &Key) -> String {
-    let Ok(Some(SpecRecord { meta })) = state.read::<SpecRecord>(object_key.as_str()) else {
+    let Some(SpecRecord { meta }) = state.read::<SpecRecord>(object_key.as_str()).for_display()
+    else {
         return object_key.to_string();
     };
     let kind = object_key.as_str().split('/').next().unwrap_or_default();

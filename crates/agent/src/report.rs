@@ -6,7 +6,7 @@
 use novacron_model::monitoring::event::{Event, Level};
 use novacron_model::task::LOG_LINES;
 use novacron_model::{Kind, Object, Result, Task, key};
-use novacron_store::{CommitError, Key, Precondition, Snapshot, Txn, events, object};
+use novacron_store::{CommitError, Key, Precondition, ReadExt, Snapshot, Txn, events, object};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use uuid::Uuid;
@@ -97,7 +97,9 @@ pub(crate) fn add_log(
         let task_key = Key::new(waiter.object_key());
         // A task that cannot be read must not fail the report. One that waits on this key on behalf
         // of another object does not get the log.
-        let Ok(Some(task)) = object::by_key::<Task>(state, task_key.as_str()) else { continue };
+        let Some(task) = object::by_key::<Task>(state, task_key.as_str()).skip_undecodable() else {
+            continue;
+        };
         if task.spec.target.uid != target {
             continue;
         }

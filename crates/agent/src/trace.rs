@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use novacron_model::storage::volume::Attachment;
 use novacron_store::trace::traceparent;
-use novacron_store::{Key, Snapshot, object};
+use novacron_store::{Key, ReadExt, Snapshot, object};
 use novacron_trace::Span;
 
 /// Starts a span, which does nothing unless a traced task waits for the object.
@@ -25,6 +25,7 @@ pub(crate) fn storage_span(state: &Snapshot, key: &Key) -> Span {
 /// The key of the VM that a volume is attached to; `None` for an object of another kind.
 pub(crate) fn attached_vm_key(state: &Snapshot, key: &Key) -> Option<String> {
     let (project, _) = key.as_str().strip_prefix("volume/")?.split_once('/')?;
-    let attachment: Attachment = object::section(state, key.as_str(), "attachment").ok()??;
+    let attachment: Attachment =
+        object::section(state, key.as_str(), "attachment").for_display()?;
     Some(format!("vm/{project}/{}", attachment.vm))
 }

@@ -16,7 +16,7 @@ use novacron_model::task::Action;
 use novacron_model::tenancy::project;
 use novacron_model::{Error, Kind, Model, Object, Project, Result, Seconds, Task, Time, key};
 use novacron_store::version::LEARNED_MODELS;
-use novacron_store::{Precondition, Snapshot, Txn, object};
+use novacron_store::{Precondition, ReadExt, Snapshot, Txn, object};
 use uuid::Uuid;
 
 use crate::admission::{Admitted, Request, Resource, require_unchanged_record};
@@ -105,7 +105,8 @@ pub fn open_task(state: &Snapshot, model: &Object<Model>) -> Option<Uuid> {
     let waiting = state.indexed(index::WAITS_ON, &key::object::<Model>(None, model.name()), "");
     let prefix = format!("{}/", Task::KIND);
     let keys = waiting.iter().filter(|waiting| waiting.as_str().starts_with(&prefix));
-    let mut tasks = keys.filter_map(|task| object::by_key::<Task>(state, task.as_str()).ok()?);
+    let mut tasks =
+        keys.filter_map(|task| object::by_key::<Task>(state, task.as_str()).skip_undecodable());
 
     // A task stays open after its result is recorded, until the planner ends it.
     let recorded = model.status.attempt.as_ref().map(|attempt| attempt.task);
@@ -192,7 +193,7 @@ pub(crate) fn note_migration(
 
 /// Applies the learned correction, if one is in use, to the formula's prediction.
 pub(crate) fn correct_migration(state: &Snapshot, formula: MigrationStats) -> MigrationStats {
-    let model = object::get::<Model>(state, None, MIGRATION).ok().flatten();
+    let model = object::get::<Model>(state, None, MIGRATION).skip_undecodable();
     let Some(correction) = model.and_then(|model| model.status.training?.correction) else {
         return formula;
     };

@@ -9,7 +9,7 @@ use novacron_model::task::{
     self, Action, LogLine, MigrationReport, Outcome, TaskSpec, TaskState, TaskStatus,
 };
 use novacron_model::{Error, Kind, Level, Meta, Object, Result, Task, Time, key};
-use novacron_store::{Key, Precondition, Snapshot, Txn, object};
+use novacron_store::{Key, Precondition, ReadExt, Snapshot, Txn, object};
 use uuid::Uuid;
 
 use crate::admission::{Admitted, DeleteOptions, ProjectRef, Request, Resource};
@@ -60,7 +60,8 @@ pub fn open_for<K: Kind>(
     let prefix = format!("{}/", Task::KIND);
     let waiting = state.indexed(index::WAITS_ON, &object_key, "");
     let tasks = waiting.iter().filter(|waiting| waiting.as_str().starts_with(&prefix));
-    let mut tasks = tasks.filter_map(|task| object::by_key::<Task>(state, task.as_str()).ok()?);
+    let mut tasks =
+        tasks.filter_map(|task| object::by_key::<Task>(state, task.as_str()).skip_undecodable());
 
     let found =
         tasks.find(|task| task.spec.target.uid == object.meta.uid && task.spec.action == action);

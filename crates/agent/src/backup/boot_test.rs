@@ -8,7 +8,7 @@ use novacron_driver::Handle;
 use novacron_model::backup::boot_test::{BootProbe, BootSignal, BootTestGuest};
 use novacron_model::task::step;
 use novacron_model::{BootTest, Result, Seconds, Time, Vm};
-use novacron_store::{Key, Snapshot, object};
+use novacron_store::{Key, ReadExt, Snapshot, object};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
@@ -63,7 +63,7 @@ async fn watch(node: &Node, key: &Key, guest: &BootTestGuest, limit: Seconds) ->
 fn guest_process(node: &Node, key: &Key, guest: &BootTestGuest) -> Option<(Handle, Time)> {
     let state = node.store.snapshot();
     let project = project_of(key).ok()?;
-    let vm = object::get::<Vm>(&state, Some(project), guest.vm.as_str()).ok()??;
+    let vm = object::get::<Vm>(&state, Some(project), guest.vm.as_str()).skip_undecodable()?;
     if vm.meta.uid != guest.uid {
         return None;
     }

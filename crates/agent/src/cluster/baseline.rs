@@ -9,7 +9,7 @@ use novacron_model::cluster::node::{HypervisorReport, NodeReport};
 use novacron_model::compute::vm::platform::PVPANIC_PCI;
 use novacron_model::compute::vm::{Cpu, Platform};
 use novacron_model::{Kind, Member, Node, key};
-use novacron_store::{Record, Revision, Snapshot, object};
+use novacron_store::{ReadExt, Record, Revision, Snapshot, object};
 use parking_lot::Mutex;
 
 const REPORT: &str = "report";
@@ -92,5 +92,5 @@ fn compute_baseline(local: &Capabilities, state: &Snapshot) -> Baseline {
 
 fn takes_vms(state: &Snapshot, node: &str) -> bool {
     let member = object::get_spec::<Member>(state, &key::object::<Member>(None, node));
-    member.ok().flatten().is_none_or(|member| member.spec.role != MemberRole::Witness)
+    member.skip_undecodable().is_none_or(|member| member.spec.role != MemberRole::Witness)
 }

@@ -11,7 +11,7 @@ use novacron_model::cluster::host::{
 use novacron_model::compute::driver::Driver;
 use novacron_model::compute::vm::requirements;
 use novacron_model::{Error, Node as NodeKind, Result, Seconds, Vm, key};
-use novacron_store::{Key, Selection, Snapshot, object};
+use novacron_store::{Key, ReadExt, Selection, Snapshot, object};
 use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
@@ -81,7 +81,7 @@ async fn serve_requests(node: &Node, commands: &HostCommands) {
 }
 
 fn read_request(state: &Snapshot, node_key: &Key) -> Option<HostCommandRequest> {
-    object::section(state, node_key.as_str(), COMMAND).ok()?
+    object::section(state, node_key.as_str(), COMMAND).skip_undecodable()
 }
 
 /// Waits until the request is another one; returns `false` if the store has shut down.

@@ -14,7 +14,7 @@ use novacron_model::cluster::node::Cell;
 use novacron_model::compute::vm::hardware_version::NUMA_TOPOLOGY;
 use novacron_model::compute::vm::{CellShare, NumaPolicy, Placement, VmSpec};
 use novacron_model::{Bytes, CpuSet, Object, Vm, key};
-use novacron_store::{Key, Snapshot, object};
+use novacron_store::{Key, ReadExt, Snapshot, object};
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
@@ -103,7 +103,7 @@ pub(crate) fn for_new_guest(node: &Node, state: &Snapshot, vm: &Object<Vm>) -> O
     let cells = &node.config.host.cells;
     let keys = assigned::<Vm>(node, state).into_iter().filter(|vm| may_pin_cpus(state, vm));
     let vms: Vec<Object<Vm>> =
-        keys.filter_map(|vm| object::by_key(state, vm.as_str()).ok()?).collect();
+        keys.filter_map(|vm| object::by_key(state, vm.as_str()).skip_undecodable()).collect();
     let affinity = cpu_affinity(cells, vm, &pinned_host_cpus(node, &vms));
 
     let host_cpus = all_cpus(cells);
@@ -114,7 +114,8 @@ pub(crate) fn for_new_guest(node: &Node, state: &Snapshot, vm: &Object<Vm>) -> O
 
 /// Reads only the VM's placement, because each start asks this for all VMs of the node.
 fn may_pin_cpus(state: &Snapshot, vm: &Key) -> bool {
-    let placement = object::section::<Placement>(state, vm.as_str(), "placement").ok().flatten();
+    let placement =
+        object::section::<Placement>(state, vm.as_str(), "placement").skip_undecodable();
     placement.iter().flat_map(|placement| &placement.cells).any(|share| !share.pinned.is_empty())
         || state.get(&key::section(vm.as_str(), "migration")).is_some()
 }

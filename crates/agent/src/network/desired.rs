@@ -19,7 +19,7 @@ use novacron_network::driver::{
     HostAddresses, NetworkConfig, NodeNetworks, Overlay, PortConfig, RoutedNetwork, TenantGuest,
     Translation, Transport, UnreadableNetwork,
 };
-use novacron_store::{Key, Snapshot, object};
+use novacron_store::{Key, ReadExt, Snapshot, object};
 use serde::Deserialize;
 use serde_json::Value;
 use uuid::Uuid;
@@ -31,7 +31,7 @@ pub(super) type Resolved = BTreeMap<String, Ipv4Addr>;
 
 /// The cluster members, as every managed network lists them.
 pub(super) fn underlay(state: &Snapshot, network_key: &Key) -> Vec<UnderlayNode> {
-    object::section(state, network_key.as_str(), UNDERLAY).ok().flatten().unwrap_or_default()
+    object::section(state, network_key.as_str(), UNDERLAY).skip_undecodable().unwrap_or_default()
 }
 
 /// Whether the cluster has a managed network and other nodes. A worker may see only the network's
@@ -123,7 +123,7 @@ pub(super) fn node_networks(state: &Snapshot, node: &Name, resolved: &Resolved) 
 /// The guest of a tenant's VM, if it may run with a user-mode NIC. One that is told to stop stays
 /// confined until its process has ended.
 fn confined_guest(state: &Snapshot, vm_key: &Key) -> Option<TenantGuest> {
-    let MetaOnly { meta } = state.read(vm_key.as_str()).ok()??;
+    let MetaOnly { meta } = state.read(vm_key.as_str()).skip_undecodable()?;
     if !is_confined(&meta) {
         return None;
     }
@@ -254,7 +254,7 @@ impl Builder<'_> {
     /// still readable.
     fn add_unreadable(&self, desired: &mut NodeNetworks) {
         let Self { state, network_key, .. } = *self;
-        let record = state.read::<Value>(network_key.as_str()).ok().flatten();
+        let record = state.read::<Value>(network_key.as_str()).skip_undecodable();
         let uid = record.and_then(|record| Uuid::deserialize(&record["meta"]["uid"]).ok());
         let number = segment_number(state, network_key);
         desired.unreadable.push(UnreadableNetwork { uid, number });
@@ -266,7 +266,7 @@ impl Builder<'_> {
 
         if let Some(uid) = uid {
             let section = object::section::<NetworkGateway>(state, network_key.as_str(), GATEWAY);
-            let gateway = section.ok().flatten().and_then(|gateway| gateway.node);
+            let gateway = section.skip_undecodable().and_then(|gateway| gateway.node);
             self.add_translations(desired, uid, gateway.as_ref(), &ports_on(state, uid));
         }
     }
@@ -339,7 +339,8 @@ impl Builder<'_> {
             ports.iter().filter(is_needed).flat_map(|port| &port.spec.security_groups).collect();
 
         let read = |name: &Name| {
-            let group = object::get::<SecurityGroup>(self.state, project, name.as_str()).ok()??;
+            let group = object::get::<SecurityGroup>(self.state, project, name.as_str())
+                .skip_undecodable()?;
             Some((name.clone(), group.spec.rules))
         };
         Ok(names.into_iter().filter_map(read).collect())
@@ -403,14 +404,15 @@ fn ports_on(state: &Snapshot, network: Uuid) -> Vec<Object<Port>> {
 }
 
 fn segment_number(state: &Snapshot, network_key: &Key) -> Option<u16> {
-    let segment = object::section::<Segment>(state, network_key.as_str(), SEGMENT).ok()??;
+    let segment =
+        object::section::<Segment>(state, network_key.as_str(), SEGMENT).skip_undecodable()?;
     Some(segment.number)
 }
 
 /// Decodes only the fields that routing needs, so that an otherwise unreadable network keeps its
 /// links to the other networks of its router.
 fn routed_network(state: &Snapshot, network_key: &Key) -> Option<RoutedNetwork> {
-    let record = state.read::<Value>(network_key.as_str()).ok()??;
+    let record = state.read::<Value>(network_key.as_str()).skip_undecodable()?;
     Some(RoutedNetwork {
         uid: Uuid::deserialize(&record["meta"]["uid"]).ok()?,
         name: Name::new(record["meta"]["name"].as_str()?).ok()?,

@@ -16,7 +16,7 @@ use novacron_model::{Error, Member, Result, key};
 use novacron_network::driver::{Egress, HostRouting, LinkNames};
 use novacron_network::file_servers::FileServers;
 use novacron_store::version::GUEST_EGRESS;
-use novacron_store::{Key, Snapshot, Txn, object};
+use novacron_store::{Key, ReadExt, Snapshot, Txn, object};
 use tokio::time::timeout;
 
 use self::last_known::LastKnown;
@@ -180,7 +180,7 @@ impl EgressState {
 
     /// The addresses that this node advertises to the others.
     fn cluster_addresses(&self, node: &Node, state: &Snapshot) -> Vec<IpAddr> {
-        let member = object::get::<Member>(state, None, node.name()).ok().flatten();
+        let member = object::get::<Member>(state, None, node.name()).skip_undecodable();
         let host = member.map(|member| ServerAddress::parse(&member.spec.address).host);
         let host = host.unwrap_or_default();
         match host.parse() {

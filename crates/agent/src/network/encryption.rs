@@ -10,7 +10,7 @@ use novacron_model::cluster::settings::{self, ClusterSettings};
 use novacron_model::network::wireguard::{SECTION, WireGuardStatus};
 use novacron_model::{Error, Member, Name, Node as NodeKind, Object, Result, key};
 use novacron_network::driver::{NodeNetworks, TunnelPeer, Tunnels};
-use novacron_store::{Key, Snapshot, Txn, object};
+use novacron_store::{Key, ReadExt, Snapshot, Txn, object};
 
 use super::desired::{self, Resolved};
 use super::replication::ReplicaLink;
@@ -24,7 +24,7 @@ const NAMED_PEERS_MAX: usize = 3;
 
 /// Settings that cannot be read must not lead to plain text. A witness has no guests or volumes.
 fn is_encrypted(state: &Snapshot, node: &Name) -> bool {
-    let member = object::get::<Member>(state, None, node.as_str()).ok().flatten();
+    let member = object::get::<Member>(state, None, node.as_str()).skip_undecodable();
     let is_witness = member.is_some_and(|member| member.spec.role == MemberRole::Witness);
     let is_enabled = match state.read::<ClusterSettings>(settings::KEY) {
         Ok(stored) => stored.is_some_and(|stored| stored.encrypt_overlay),
@@ -64,7 +64,7 @@ pub(super) fn peers(
     // `links` are the connections of replicated volumes. They use the separate data network only if
     // both nodes have an address in it. A peer that was added above is replaced, so that it gets
     // that address.
-    let own = object::get::<Member>(state, None, node.as_str()).ok().flatten();
+    let own = object::get::<Member>(state, None, node.as_str()).skip_undecodable();
     let has_data_address = own.is_some_and(|own| own.status.data_address.is_some());
     for link in links {
         let data_address = if has_data_address { link.peer_data_address } else { None };

@@ -9,7 +9,7 @@ use futures::{FutureExt, StreamExt};
 use novacron_model::cluster::condition::ConditionType;
 use novacron_model::{Member, Network, Result, key};
 use novacron_network::uplinks::{Carriers, HostUplinks};
-use novacron_store::{Selection, Snapshot, object};
+use novacron_store::{ReadExt, Selection, Snapshot, object};
 use tokio::net::lookup_host;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -137,7 +137,8 @@ async fn cluster_link<'a>(
 /// own, and must not hide the links of the others.
 fn bridges(state: &Snapshot) -> BTreeSet<String> {
     let keys = super::network_keys(state).into_iter();
-    let specs = keys.filter_map(|key| object::get_spec::<Network>(state, key.as_str()).ok()?);
+    let specs =
+        keys.filter_map(|key| object::get_spec::<Network>(state, key.as_str()).skip_undecodable());
     specs.filter_map(|network| network.spec.bridge).collect()
 }
 

@@ -6,7 +6,7 @@ use novacron_model::network::wireguard::PublicKey;
 use novacron_model::storage::replication::{INDEX, PORTS};
 use novacron_model::{Member, Name, Volume};
 use novacron_network::driver::ReplicationPorts;
-use novacron_store::{Snapshot, object};
+use novacron_store::{ReadExt, Snapshot, object};
 
 use super::desired::Resolved;
 
@@ -29,7 +29,7 @@ pub(super) fn links(state: &Snapshot, node: &Name) -> Vec<ReplicaLink> {
             |node| volume.status.replica_report(node)?.port.filter(|port| PORTS.contains(port));
         let (placement, _) = volume.status.replication()?;
         let peer = placement.peer_of(node)?;
-        let member = object::get::<Member>(state, None, peer.as_str()).ok()??;
+        let member = object::get::<Member>(state, None, peer.as_str()).skip_undecodable()?;
         Some(ReplicaLink {
             port: port(node)?,
             peer: peer.clone(),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use novacron_model::network::security_group::{NODES, SecurityGroupNode};
 use novacron_model::{Error, Network, Result, SecurityGroup, key};
 use novacron_network::driver::Failures;
-use novacron_store::{Key, Snapshot, object, version};
+use novacron_store::{Key, ReadExt, Snapshot, object, version};
 
 use super::{data_path, network_keys};
 use crate::node::{Node, project_of};
@@ -22,7 +22,9 @@ pub(super) async fn report(node: &Node, applied: &Snapshot, failures: &Failures)
     let mut errors: BTreeMap<Key, Option<&Error>> = BTreeMap::new();
     for network_key in network_keys(applied) {
         // A network that cannot be read has no rules applied, so its groups stay pending.
-        let Ok(Some(network)) = object::get_spec::<Network>(applied, network_key.as_str()) else {
+        let Some(network) =
+            object::get_spec::<Network>(applied, network_key.as_str()).skip_undecodable()
+        else {
             continue;
         };
         let project = Some(project_of(&network_key)?);

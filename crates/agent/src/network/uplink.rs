@@ -12,7 +12,7 @@ use novacron_model::monitoring::event::Level;
 use novacron_model::network::uplink::{self, UplinkLink, UplinkMode, UplinkNode, UplinkPhase};
 use novacron_model::{Error, Network, Node as NodeKind, Object, Result, Uplink, key};
 use novacron_network::uplinks::{DesiredUplink, ObservedUplink, UplinkSettings};
-use novacron_store::{Key, Selection, Snapshot, object};
+use novacron_store::{Key, ReadExt, Selection, Snapshot, object};
 use serde::Deserialize;
 use tokio::time::sleep;
 use tracing::Instrument;
@@ -293,7 +293,7 @@ pub(super) fn check(
     network: &Object<Network>,
 ) -> Option<Result<()>> {
     let Some(name) = &network.spec.uplink else { return Some(Ok(())) };
-    let uplink = object::get::<Uplink>(state, None, name.as_str()).ok()??;
+    let uplink = object::get::<Uplink>(state, None, name.as_str()).skip_undecodable()?;
     let here = uplink.status.on(node.name())?;
     if network.spec.vlan.is_some_and(|tag| !here.vlans.contains(&tag)) {
         return None;

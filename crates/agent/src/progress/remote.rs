@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use novacron_model::task::Live;
 use novacron_model::{Member, Name};
-use novacron_store::object;
+use novacron_store::{ReadExt, object};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::io;
 use tokio::time::{Instant, sleep, timeout};
@@ -86,7 +86,7 @@ async fn receive_updates(node: &Node, peer: &Name) -> io::Result<()> {
 pub(crate) async fn stream_progress(node: &Node, to: &Name, mut connection: Box<dyn Duplex>) {
     let is_replica = || {
         let member = object::get::<Member>(&node.store.snapshot(), None, to.as_str());
-        member.ok().flatten().is_some_and(|member| member.spec.replica)
+        member.skip_undecodable().is_some_and(|member| member.spec.replica)
     };
     while is_replica() && write_json(&mut connection, &node.progress.all()).await.is_ok() {
         sleep(UPDATE_INTERVAL).await;

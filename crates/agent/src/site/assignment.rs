@@ -5,7 +5,7 @@ use novacron_model::compute::vm::{Ha, Run, VmState};
 use novacron_model::site::replicated_vm::{JOURNAL_DISK, ReplicatedVmRole, VmReplication};
 use novacron_model::storage::volume::{VolumeSpec, VolumeState};
 use novacron_model::{Error, Object, Result, Vm, Volume};
-use novacron_store::{Key, Snapshot, object};
+use novacron_store::{Key, ReadExt, Snapshot, object};
 use uuid::Uuid;
 
 use crate::backup::disks::layers_of;
@@ -65,7 +65,7 @@ impl Assignment {
     /// Returns `None` unless the VM is replicated and placed on this node.
     pub fn read(node: &Node, key: &Key) -> Option<Self> {
         let state = node.store.snapshot();
-        let vm = object::by_key::<Vm>(&state, key.as_str()).ok()??;
+        let vm = object::by_key::<Vm>(&state, key.as_str()).skip_undecodable()?;
         let section = vm.status.replication.clone()?;
         let placement = vm.status.placement.as_ref()?;
         if placement.node.as_ref() != Some(&node.config.node) || vm.meta.deleting.is_some() {

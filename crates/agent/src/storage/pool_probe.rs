@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use novacron_model::cluster::condition::{ConditionId, ConditionType};
 use novacron_model::storage::pool::PoolUsage;
 use novacron_model::{Object, Pool, Result, Vm};
-use novacron_store::{Key, Snapshot, object};
+use novacron_store::{Key, ReadExt, Snapshot, object};
 use uuid::Uuid;
 
 use crate::cluster::conditions::Observation;
@@ -60,7 +60,7 @@ impl PoolProbe {
 fn transfers(node: &Node, state: &Snapshot, pool: &str) -> Vec<(Uuid, u64)> {
     let of_guest = |vm_key: Key| {
         // A VM that cannot be read gives no evidence either way.
-        let vm = object::by_key::<Vm>(state, vm_key.as_str()).ok()??;
+        let vm = object::by_key::<Vm>(state, vm_key.as_str()).skip_undecodable()?;
         let volumes = machine::volumes(state, &vm_key, &vm.spec.disks).ok()?;
         let is_in_pool = volumes.iter().all(|volume| volume.spec.pool.as_str() == pool);
 

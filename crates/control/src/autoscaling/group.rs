@@ -7,7 +7,7 @@ use novacron_model::request::{DeletePreview, Draft, DraftMeta};
 use novacron_model::task::Action;
 use novacron_model::text::count;
 use novacron_model::{Error, Group, Meta, Object, Result, ScalingGroup, Template, Vm, key};
-use novacron_store::{Snapshot, Txn, object};
+use novacron_store::{ReadExt, Snapshot, Txn, object};
 
 use super::{FLEET, TEMPLATE_INDEX, balancer, check, template};
 use crate::admission::{
@@ -71,7 +71,8 @@ impl Resource for ScalingGroup {
         let mut preview = DeletePreview::default();
         let Ok(project) = ProjectRef::of(state, group) else { return preview };
         for member in &group.status.fleet.members {
-            if let Ok(Some(vm)) = object::get::<Vm>(state, Some(project.uid), member.name.as_str())
+            if let Some(vm) =
+                object::get::<Vm>(state, Some(project.uid), member.name.as_str()).for_display()
             {
                 let list = if vm.spec.protected { &mut preview.stays } else { &mut preview.goes };
                 list.push(vm.reference());

@@ -5,7 +5,7 @@ use novacron_model::storage::volume::Location;
 use novacron_model::{
     Backup, BackupJob, BackupKey, Kind, KindId, Name, Object, Repository, Secret, Volume,
 };
-use novacron_store::{Snapshot, object};
+use novacron_store::{ReadExt, Snapshot, object};
 use uuid::Uuid;
 
 use crate::cluster::worker::References;
@@ -16,7 +16,7 @@ use crate::storage::storage_placement::LOCATION;
 /// to none of them, if the object uses no repository, is missing or cannot be decoded.
 fn requirements(state: &Snapshot, object_key: &str) -> Option<(Name, Vec<Name>)> {
     fn read<K: Kind>(state: &Snapshot, object_key: &str) -> Option<Object<K>> {
-        object::by_key(state, object_key).ok()?
+        object::by_key(state, object_key).skip_undecodable()
     }
 
     match KindId::of_key(object_key)? {
@@ -49,7 +49,7 @@ fn sync_source(state: &Snapshot, object_key: &str) -> Option<Name> {
     if KindId::of_key(object_key) != Some(KindId::BackupJob) {
         return None;
     }
-    object::get_spec::<BackupJob>(state, object_key).ok()??.spec.from
+    object::get_spec::<BackupJob>(state, object_key).skip_undecodable()?.spec.from
 }
 
 /// Makes the object's repository and its keys, still encrypted, visible to its worker.
@@ -65,7 +65,7 @@ pub(crate) fn add_references(state: &Snapshot, object_key: &str, references: &mu
 
 /// The encrypted secrets that `node` needs now for its work on an object.
 pub fn needed_by(state: &Snapshot, object_key: &str, node: &str) -> Vec<Secret> {
-    let location = object::section::<Location>(state, object_key, LOCATION).ok().flatten();
+    let location = object::section::<Location>(state, object_key, LOCATION).skip_undecodable();
     let is_assigned = location.is_some_and(|location| location.node.as_str() == node);
     if !is_assigned {
         return Vec::new();
@@ -73,11 +73,17 @@ pub fn needed_by(state: &Snapshot, object_key: &str, node: &str) -> Vec<Secret> 
     let Some((repository, keys)) = requirements(state, object_key) else { return Vec::new() };
 
     let project = object_key.split('/').nth(1).and_then(|uid| Uuid::parse_str(uid).ok());
-    let key = |name: &Name| object::get::<BackupKey>(state, project, name.as_str()).ok()??.spec.key;
+    let key = |name: &Name| {
+        object::get::<BackupKey>(state, project, name.as_str()).skip_undecodable()?.spec.key
+    };
 
     let repositories = [repository].into_iter().chain(sync_source(state, object_key));
     let credentials = repositories.filter_map(|name| {
-        object::get::<Repository>(state, None, name.as_str()).ok()??.spec.s3?.secret_access_key
+        object::get::<Repository>(state, None, name.as_str())
+            .skip_undecodable()?
+            .spec
+            .s3?
+            .secret_access_key
     });
     keys.iter().filter_map(key).chain(credentials).collect()
 }

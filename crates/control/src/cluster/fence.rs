@@ -13,7 +13,7 @@
 
 use novacron_model::cluster::node::{Fence, NodeState};
 use novacron_model::{Error, Level, Member, Name, Node, Object, Result, Time, key};
-use novacron_store::{Key, Precondition, Snapshot, Txn, object};
+use novacron_store::{Key, Precondition, ReadExt, Snapshot, Txn, object};
 
 use crate::admission::{Admitted, Request, require_unchanged_record};
 use crate::cluster::health::HEALTH;
@@ -110,7 +110,7 @@ fn not_lost_error(node: &Object<Node>) -> Error {
 
 /// Whether the node is fenced, so that nothing runs on it.
 pub(crate) fn is_fenced(state: &Snapshot, node: &Name) -> bool {
-    let node = object::get::<Node>(state, None, node.as_str()).ok().flatten();
+    let node = object::get::<Node>(state, None, node.as_str()).skip_undecodable();
     node.is_some_and(|node| node.status.is_off())
 }
 

@@ -12,7 +12,7 @@ use novacron_model::{
     ClusterView, Error, Node, Object, ObjectRef, Project, Result, Task, Time, key,
 };
 use novacron_store::version::HOST_OPERATIONS;
-use novacron_store::{Key, Put, Snapshot, Txn, object};
+use novacron_store::{Key, Put, ReadExt, Snapshot, Txn, object};
 use uuid::Uuid;
 
 use super::member::version;
@@ -128,7 +128,7 @@ pub fn live(state: &Snapshot, task: &TaskSpec) -> Option<Live> {
         return None;
     }
 
-    let status = HostOperation::current(state).ok()??.task.status;
+    let status = HostOperation::current(state).for_display()?.task.status;
     let summary = match status.update {
         Some(update) => update.summary,
         None => status.shutdown?.summary,

@@ -2,7 +2,7 @@
 
 use novacron_model::identity::token::TokenPurpose;
 use novacron_model::{KindId, Meta, Token};
-use novacron_store::{Snapshot, object};
+use novacron_store::{ReadExt, Snapshot, object};
 use serde::Deserialize;
 
 use crate::events::CONTROL;
@@ -34,7 +34,7 @@ pub fn list(state: &Snapshot) -> Vec<(KindId, String)> {
 
 /// Sign-in links and sessions are stored as tokens.
 fn is_sign_in(state: &Snapshot, token_key: &str) -> bool {
-    let token = object::by_key::<Token>(state, token_key).ok().flatten();
+    let token = object::by_key::<Token>(state, token_key).skip_undecodable();
     token.is_some_and(|token| {
         matches!(token.spec.purpose, TokenPurpose::SignIn | TokenPurpose::Session)
     })

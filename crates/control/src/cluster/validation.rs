@@ -17,7 +17,7 @@ use novacron_model::{
     Repository, Result, Task, Time, Validation, Vm, key,
 };
 use novacron_store::version::VALIDATIONS;
-use novacron_store::{Key, Precondition, Snapshot, Txn, object};
+use novacron_store::{Key, Precondition, ReadExt, Snapshot, Txn, object};
 use uuid::Uuid;
 
 use crate::admission::{Admitted, DeleteOptions, Request, Resource, require_unchanged_record};
@@ -231,7 +231,7 @@ fn may_write(state: &Snapshot, validation: &Object<Validation>, node: &Name) -> 
 
 fn is_gone(state: &Snapshot, name: &Name) -> bool {
     let is_removed = state.get(&key::object::<Member>(None, name.as_str())).is_none();
-    let node = object::get::<Node>(state, None, name.as_str()).ok().flatten();
+    let node = object::get::<Node>(state, None, name.as_str()).skip_undecodable();
     is_removed
         || node.is_some_and(|node| node.status.is_lost() || node.status.state == NodeState::Unknown)
 }
@@ -312,7 +312,7 @@ pub(crate) fn is_failover_guest(state: &Snapshot, vm: &Object<Vm>) -> bool {
         return false;
     };
 
-    let validation = object::get::<Validation>(state, None, project.as_str()).ok().flatten();
+    let validation = object::get::<Validation>(state, None, project.as_str()).skip_undecodable();
     validation.is_some_and(|validation| {
         validation.status.run.finished_at.is_none()
             && validation.spec.failover_node.as_ref() == Some(node)

@@ -13,7 +13,7 @@ use novacron_model::request::DraftMeta;
 use novacron_model::{
     Code, Error, Level, Name, Object, Result, Seconds, Time, Token, User, UserRef, key,
 };
-use novacron_store::{Snapshot, Txn, object};
+use novacron_store::{ReadExt, Snapshot, Txn, object};
 
 use crate::admission::{Admitted, Request, require_unchanged, require_unchanged_record};
 use crate::events::{self, EventDraft};
@@ -210,7 +210,7 @@ fn note_token_reuse(request: &Request<'_>, txn: &mut Txn, session: &Object<Token
 
 /// Whether the session is valid and this is its latest sequence number.
 pub fn is_newest(state: &Snapshot, now: Time, name: &str, number: u64) -> bool {
-    let session = object::get::<Token>(state, None, name).ok().flatten();
+    let session = object::get::<Token>(state, None, name).skip_undecodable();
     session.is_some_and(|session| {
         let newest = session.status.renewed.as_ref().map_or(0, |renewed| renewed.number);
         token::is_valid(state, now, &session) && newest == number

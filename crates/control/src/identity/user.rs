@@ -10,7 +10,7 @@ use novacron_model::identity::user::{UserSpec, UserStatus};
 use novacron_model::request::{DeletePreview, Draft};
 use novacron_model::tenancy::quota::QuotaSubject;
 use novacron_model::{Error, Name, Object, Result, Token, User, UserRef, missing_object};
-use novacron_store::{Key, Snapshot, Txn, object};
+use novacron_store::{Key, ReadExt, Snapshot, Txn, object};
 
 use crate::admission::{
     Admitted, DeleteOptions, Request, Resource, check_immutable, require_unchanged,
@@ -36,7 +36,7 @@ pub(crate) const RESERVED_NAMES: [&str; 10] = [
 
 /// The referenced user, if it still exists and is not disabled.
 pub fn active(state: &Snapshot, user: &UserRef) -> Option<Object<User>> {
-    let found = object::get::<User>(state, None, user.name.as_str()).ok()??;
+    let found = object::get::<User>(state, None, user.name.as_str()).skip_undecodable()?;
     (found.meta.uid == user.uid && !found.spec.disabled).then_some(found)
 }
 

@@ -4,7 +4,7 @@ use novacron_model::backup::job::{BackupOperation, FOUND, LISTED};
 use novacron_model::backup::{DEFINITION, PIN};
 use novacron_model::{Backup, BackupJob, BackupKey, Name, Repository, Vm, key};
 use novacron_store::version::BACKUPS;
-use novacron_store::{Snapshot, object};
+use novacron_store::{ReadExt, Snapshot, object};
 
 use super::{Controlled, Hooks, QuotaUsage, Since, TaskHooks};
 use crate::backup::{self, job, repository, restore, secrets};
@@ -78,7 +78,7 @@ impl Controlled for BackupJob {
         tasks: Some(TaskHooks {
             goal: |state, project, task, _| job::goal(state, project, task),
             progress_node: |state, key| {
-                Some(object::by_key::<Self>(state, key).ok()??.status.location?.node)
+                Some(object::by_key::<Self>(state, key).for_display()?.status.location?.node)
             },
         }),
         worker: Some(WorkerRules {
@@ -94,12 +94,12 @@ impl Controlled for BackupJob {
 }
 
 fn backup_progress_node(state: &Snapshot, key: &str) -> Option<Name> {
-    let backup = object::by_key::<Backup>(state, key).ok()??;
+    let backup = object::by_key::<Backup>(state, key).for_display()?;
     restore::in_place_node(state, &backup).or(backup.status.location.map(|location| location.node))
 }
 
 fn backup_references(state: &Snapshot, key: &str, references: &mut References) {
-    let Ok(Some(backup)) = object::by_key::<Backup>(state, key) else { return };
+    let Some(backup) = object::by_key::<Backup>(state, key).skip_undecodable() else { return };
     references.add_project(&backup);
     secrets::add_references(state, key, references);
     if backup.status.is_unfinished() {
@@ -108,7 +108,7 @@ fn backup_references(state: &Snapshot, key: &str, references: &mut References) {
 }
 
 fn job_references(state: &Snapshot, key: &str, references: &mut References) {
-    let Ok(Some(job)) = object::by_key::<BackupJob>(state, key) else { return };
+    let Some(job) = object::by_key::<BackupJob>(state, key).skip_undecodable() else { return };
     references.add_project(&job);
     secrets::add_references(state, key, references);
     if let Some(backup) = &job.spec.backup {

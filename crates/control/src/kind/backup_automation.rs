@@ -2,7 +2,7 @@
 
 use novacron_model::{BackupPolicy, BootTest, DrPlan, Vm, key};
 use novacron_store::version::BACKUPS;
-use novacron_store::{Snapshot, object};
+use novacron_store::{ReadExt, Snapshot, object};
 
 use super::{Controlled, Hooks, QuotaUsage, Since, TaskHooks};
 use crate::backup::{boot_test, dr_plan, policy};
@@ -32,7 +32,7 @@ impl Controlled for BootTest {
         tasks: Some(TaskHooks {
             goal: |state, project, task, _| boot_test::goal(state, project, task),
             progress_node: |state, key| {
-                Some(object::by_key::<Self>(state, key).ok()??.status.location?.node)
+                Some(object::by_key::<Self>(state, key).for_display()?.status.location?.node)
             },
         }),
         worker: Some(WorkerRules {
@@ -59,7 +59,7 @@ impl Controlled for DrPlan {
 }
 
 fn boot_test_references(state: &Snapshot, key: &str, references: &mut References) {
-    let Ok(Some(test)) = object::by_key::<BootTest>(state, key) else { return };
+    let Some(test) = object::by_key::<BootTest>(state, key).skip_undecodable() else { return };
     references.add_project(&test);
     if let Some(guest) = &test.status.guest {
         references.add::<Vm>(guest.vm.as_str());

@@ -9,7 +9,7 @@ use novacron_model::tenancy::quota::{Amounts, QuotaResource};
 use novacron_model::{
     Bytes, Group, Image, Member, Name, Network, Node, Site, Vm, Volume, key, network,
 };
-use novacron_store::{Key, Snapshot, object};
+use novacron_store::{Key, ReadExt, Snapshot, object};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -80,7 +80,7 @@ fn related_to_vm(state: &Snapshot, key: &str) -> Vec<Key> {
     }
 
     // The node's planner takes a failover to the next node if the guest cannot start.
-    let placement = object::section::<Placement>(state, key, vm::PLACEMENT).ok().flatten();
+    let placement = object::section::<Placement>(state, key, vm::PLACEMENT).skip_undecodable();
     if let Some(Placement { node: Some(node), failover: Some(_), .. }) = &placement {
         related.push(Key::from(key::object::<Node>(None, node.as_str())));
     }
@@ -107,7 +107,9 @@ fn waiting_peers(state: &Snapshot, vm: &str) -> Vec<Key> {
 }
 
 fn group_members(state: &Snapshot, key: &str) -> Vec<Key> {
-    let Ok(Some(group)) = object::by_key::<Group>(state, key) else { return Vec::new() };
+    let Some(group) = object::by_key::<Group>(state, key).skip_undecodable() else {
+        return Vec::new();
+    };
     state.indexed(index::GROUP, &group.meta.uid.to_string(), "")
 }
 
@@ -144,7 +146,7 @@ fn vm_usage(_owner: &str, spec: &RawValue) -> Option<Amounts> {
 }
 
 fn vm_progress_node(state: &Snapshot, key: &str) -> Option<Name> {
-    let status = object::by_key::<Vm>(state, key).ok()??.status;
+    let status = object::by_key::<Vm>(state, key).for_display()?.status;
     status.migration.map(|migration| migration.from).or(status.placement?.node)
 }
 
@@ -154,7 +156,7 @@ fn vm_progress_node(state: &Snapshot, key: &str) -> Option<Name> {
 /// `add_with_references` also adds what the named object refers to. A VM that is gone or cannot be
 /// decoded adds nothing.
 fn vm_references(state: &Snapshot, key: &str, references: &mut References) {
-    let Ok(Some(vm)) = object::by_key::<Vm>(state, key) else { return };
+    let Some(vm) = object::by_key::<Vm>(state, key).skip_undecodable() else { return };
     references.add_project(&vm);
     // This index finds the VM's snapshots.
     references.add_indexed(row(index::VM, &vm.meta.uid));

@@ -8,7 +8,7 @@ use novacron_model::tenancy::quota::{Amounts, QuotaResource};
 use novacron_model::{AddressPool, FloatingIp, Kind, Network, Port, SecurityGroup, key};
 use novacron_store::version::MANAGED_NETWORKS;
 use novacron_store::view::NodeView;
-use novacron_store::{Key, Record, Snapshot, object};
+use novacron_store::{Key, ReadExt, Record, Snapshot, object};
 use serde_json::Value;
 use serde_json::value::RawValue;
 use uuid::Uuid;
@@ -95,7 +95,7 @@ fn node_of_rule_report(json: &str) -> Option<Name> {
 
 /// A VM may wait for a node on which the network's uplink is up.
 fn waiting_for_uplink(state: &Snapshot, network_key: &str) -> Vec<Key> {
-    let network = object::get_spec::<Network>(state, network_key).ok().flatten();
+    let network = object::get_spec::<Network>(state, network_key).skip_undecodable();
     let has_uplink = network.is_some_and(|network| network.spec.uplink.is_some());
     if !has_uplink {
         return Vec::new();
@@ -108,7 +108,7 @@ fn waiting_for_uplink(state: &Snapshot, network_key: &str) -> Vec<Key> {
 
 fn is_bridge(records: &[&Record]) -> bool {
     let spec: Vec<&Record> = records.iter().copied().take(1).collect();
-    let network = object::assemble::<Network>(&spec).ok().flatten();
+    let network = object::assemble::<Network>(&spec).skip_undecodable();
     network.is_some_and(|network| network.spec.kind == NetworkKind::Bridge)
 }
 
@@ -120,7 +120,7 @@ fn add_routing(state: &Snapshot, view: &mut NodeView, network_key: &str) {
 
 /// A node on a network needs all of its ports and floating IPs, and the networks of its router.
 fn network_references(state: &Snapshot, key: &str, references: &mut References) {
-    let Ok(Some(network)) = object::get_spec::<Network>(state, key) else { return };
+    let Some(network) = object::get_spec::<Network>(state, key).skip_undecodable() else { return };
     if !network.spec.has_ports() {
         return;
     }
@@ -134,7 +134,7 @@ fn network_references(state: &Snapshot, key: &str, references: &mut References) 
 }
 
 fn port_references(state: &Snapshot, key: &str, references: &mut References) {
-    let Ok(Some(port)) = object::get_spec::<Port>(state, key) else { return };
+    let Some(port) = object::get_spec::<Port>(state, key).skip_undecodable() else { return };
     for group in &port.spec.security_groups {
         references.add::<SecurityGroup>(group.as_str());
     }

@@ -9,7 +9,7 @@ use novacron_model::{
     Bytes, Image, KindId, Member, Name, Node, Pool, Snapshot as VmSnapshot, Vm, Volume, key,
 };
 use novacron_store::view::NodeView;
-use novacron_store::{Key, Snapshot, object};
+use novacron_store::{Key, ReadExt, Snapshot, object};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -53,7 +53,7 @@ impl Controlled for Volume {
         tasks: Some(TaskHooks {
             goal: |state, project, task, _| goal::of_volume(state, project, task),
             progress_node: |state, key| {
-                Some(object::by_key::<Self>(state, key).ok()??.status.location?.node)
+                Some(object::by_key::<Self>(state, key).for_display()?.status.location?.node)
             },
         }),
         worker: Some(WorkerRules {
@@ -93,7 +93,7 @@ impl Controlled for Image {
         tasks: Some(TaskHooks {
             goal: |state, project, task, _| goal::of_image(state, project, task),
             progress_node: |state, key| {
-                Some(object::by_key::<Self>(state, key).ok()??.status.location?.node)
+                Some(object::by_key::<Self>(state, key).for_display()?.status.location?.node)
             },
         }),
         worker: Some(WorkerRules {
@@ -141,7 +141,7 @@ impl Controlled for VmSnapshot {
 /// More nodes may be able to access the pool now.
 fn related_to_pool(state: &Snapshot, key: &str) -> Vec<Key> {
     let mut related = state.indexed(index::LOST, OPEN, "");
-    let pool = object::get_spec::<Pool>(state, key).ok().flatten();
+    let pool = object::get_spec::<Pool>(state, key).skip_undecodable();
     if let Some(pool) = pool.filter(|pool| pool.spec.shared || pool.spec.kind.is_block()) {
         related.extend(state.indexed(index::PENDING, OPEN, ""));
         related.extend(state.indexed(index::POOL, pool.name(), ""));
@@ -152,7 +152,9 @@ fn related_to_pool(state: &Snapshot, key: &str) -> Vec<Key> {
 /// The objects that wait for the image, and their tasks.
 fn related_to_image(state: &Snapshot, key: &str) -> Vec<Key> {
     let mut related = Vec::new();
-    let Ok(Some(image)) = object::by_key::<Image>(state, key) else { return related };
+    let Some(image) = object::by_key::<Image>(state, key).skip_undecodable() else {
+        return related;
+    };
     for user in state.indexed(index::IMAGE, &image.meta.uid.to_string(), "") {
         related.extend(state.indexed(index::WAITS_ON, user.as_str(), ""));
         related.push(user);
@@ -162,7 +164,9 @@ fn related_to_image(state: &Snapshot, key: &str) -> Vec<Key> {
 
 /// The replicated volumes of a VM, whose copies follow its migration.
 pub(crate) fn replicated_volumes(state: &Snapshot, vm_key: &str) -> Vec<Key> {
-    let Ok(Some(vm)) = object::get_spec::<Vm>(state, vm_key) else { return Vec::new() };
+    let Some(vm) = object::get_spec::<Vm>(state, vm_key).skip_undecodable() else {
+        return Vec::new();
+    };
     let volumes = ReplicatedVolume::of_vm(state, &vm).unwrap_or_default();
     volumes.into_iter().map(|replicated| Key::from(replicated.key)).collect()
 }
@@ -181,7 +185,7 @@ pub(crate) fn dependents_of_copies(state: &Snapshot, waiting: &[Key]) -> Vec<Key
 
 /// The VM that waits for a volume which has no node, or whose node depends on the volume's copies.
 fn waiting_vm(state: &Snapshot, object_key: &str) -> Option<Key> {
-    let volume = object::by_key::<Volume>(state, object_key).ok()??;
+    let volume = object::by_key::<Volume>(state, object_key).skip_undecodable()?;
     let status = &volume.status;
     let is_awaited = status.location.is_none() || status.replica_placement.is_some();
     if !is_awaited {
@@ -227,7 +231,7 @@ fn add_shared_records(state: &Snapshot, view: &mut NodeView, pool: &str) {
 }
 
 fn volume_references(state: &Snapshot, key: &str, references: &mut References) {
-    let Ok(Some(volume)) = object::by_key::<Volume>(state, key) else { return };
+    let Some(volume) = object::by_key::<Volume>(state, key).skip_undecodable() else { return };
     references.add_project(&volume);
     crate::backup::secrets::add_references(state, key, references);
     references.add_indexed(row(index::COPIES, &volume.meta.uid));
@@ -248,7 +252,7 @@ fn volume_references(state: &Snapshot, key: &str, references: &mut References) {
 
 /// The image's project and the members that can serve it.
 fn image_references(state: &Snapshot, key: &str, references: &mut References) {
-    let Ok(Some(image)) = object::by_key::<Image>(state, key) else { return };
+    let Some(image) = object::by_key::<Image>(state, key).skip_undecodable() else { return };
     references.add_project(&image);
 
     let original = image.status.location.iter().map(|location| &location.node);

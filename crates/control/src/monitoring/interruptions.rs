@@ -8,7 +8,7 @@ use novacron_model::compute::vm::ExitCause;
 use novacron_model::monitoring::alert::Severity;
 use novacron_model::monitoring::event;
 use novacron_model::{Event, Level, ObjectRef, Project, Seconds, Time, Vm};
-use novacron_store::{Snapshot, object, version};
+use novacron_store::{ReadExt, Snapshot, object, version};
 
 use super::Finding;
 use super::built_in::{BuiltIn, Check};
@@ -66,7 +66,8 @@ fn finding(state: &Snapshot, event: &Event) -> Option<Finding> {
 
 /// Whether the VM last exited because its node lost the lease. `None` if that is not known.
 fn was_fenced(state: &Snapshot, vm: &ObjectRef) -> Option<bool> {
-    let project = object::get::<Project>(state, None, vm.project.as_ref()?.as_str()).ok()??;
-    let current = object::get::<Vm>(state, Some(project.meta.uid), &vm.name).ok()??;
+    let project =
+        object::get::<Project>(state, None, vm.project.as_ref()?.as_str()).for_display()?;
+    let current = object::get::<Vm>(state, Some(project.meta.uid), &vm.name).for_display()?;
     Some(current.meta.uid == vm.uid && current.status.runtime?.exit?.cause == ExitCause::Lease)
 }

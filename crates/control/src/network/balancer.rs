@@ -19,7 +19,7 @@ use novacron_model::request::Draft;
 use novacron_model::tenancy::quota::{Amounts, QuotaResource};
 use novacron_model::{Error, FloatingIp, LoadBalancer, Name, Network, Node, Object, Result, key};
 use novacron_store::version::{BALANCER_TARGET_TLS, LOAD_BALANCERS};
-use novacron_store::{Key, Snapshot, Txn, object};
+use novacron_store::{Key, ReadExt, Snapshot, Txn, object};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use uuid::Uuid;
@@ -59,7 +59,9 @@ impl Controlled for LoadBalancer {
 
 /// Adds the objects that a worker must see to run the load balancer's proxy.
 fn references(state: &Snapshot, key: &str, references: &mut References) {
-    let Ok(Some(balancer)) = object::by_key::<LoadBalancer>(state, key) else { return };
+    let Some(balancer) = object::by_key::<LoadBalancer>(state, key).skip_undecodable() else {
+        return;
+    };
     references.add_project(&balancer);
     if let Some(name) = &balancer.spec.floating_ip {
         references.add::<FloatingIp>(name.as_str());

@@ -15,7 +15,7 @@ use novacron_model::storage::pool::{PoolKind, PoolSpec, SanSettings};
 use novacron_model::storage::replication;
 use novacron_model::{AddressPool, Bmc, Kind, KindId, Member, Pool, Repository, Result, key};
 use novacron_store::version::GUEST_EGRESS;
-use novacron_store::{Key, Put, Snapshot, Txn, object};
+use novacron_store::{Key, Put, ReadExt, Snapshot, Txn, object};
 
 use crate::admission::require_unchanged_record;
 use crate::cluster::member::version;
@@ -39,7 +39,7 @@ pub(crate) fn plan(state: &Snapshot) -> Result<Plan> {
     }
 
     // An object that cannot be decoded may still name a server, so nothing is dropped then.
-    let stored = state.read::<ProtectedServices>(KEY).ok().flatten();
+    let stored = state.read::<ProtectedServices>(KEY).skip_undecodable();
     let is_complete = are_readable::<Member>(state)
         && are_readable::<Pool>(state)
         && are_readable::<Repository>(state)
@@ -96,8 +96,8 @@ fn collect(state: &Snapshot, mut services: ProtectedServices) -> Result<Protecte
 fn specs<K: Kind>(state: &Snapshot) -> impl Iterator<Item = K::Spec> {
     let prefix = key::prefix::<K>(None);
     let records = state.scan(&prefix, &prefix).filter(|record| record.key.section().is_none());
-    let objects =
-        records.filter_map(|record| object::get_spec::<K>(state, record.key.as_str()).ok()?);
+    let objects = records
+        .filter_map(|record| object::get_spec::<K>(state, record.key.as_str()).skip_undecodable());
     objects.map(|object| object.spec).collect::<Vec<_>>().into_iter()
 }
 
@@ -146,8 +146,8 @@ pub(crate) fn is_blocked(
         return false;
     }
 
-    let services: ProtectedServices = state.read(KEY).ok().flatten().unwrap_or_default();
-    let member = object::get::<Member>(state, None, node).ok().flatten();
+    let services: ProtectedServices = state.read(KEY).for_display().unwrap_or_default();
+    let member = object::get::<Member>(state, None, node).for_display();
     let routes = member.and_then(|member| member.status.egress).unwrap_or_default().routes;
 
     let has_port = |range: &PortRange| port.is_some_and(|(_, port)| range.contains(port));

@@ -7,7 +7,7 @@ use novacron_model::storage::image::{ImageKind, ImageSource, ImageState};
 use novacron_model::storage::volume::VolumeSpec;
 use novacron_model::task::{Action, TaskSpec};
 use novacron_model::{Bytes, Error, Image, Kind, Name, Object, Project, Result, Vm, Volume, key};
-use novacron_store::{Key, Precondition, Snapshot, Txn, object};
+use novacron_store::{Key, Precondition, ReadExt, Snapshot, Txn, object};
 use uuid::Uuid;
 
 use crate::admission::{ProjectRef, project_row, rewrite};
@@ -264,8 +264,9 @@ pub fn why_pending(state: &Snapshot, task: &TaskSpec) -> Option<String> {
         return None;
     }
 
-    let project = object::get::<Project>(state, None, target.project.as_ref()?.as_str()).ok()??;
-    let vm = object::get::<Vm>(state, Some(project.meta.uid), &target.name).ok()??;
+    let project =
+        object::get::<Project>(state, None, target.project.as_ref()?.as_str()).for_display()?;
+    let vm = object::get::<Vm>(state, Some(project.meta.uid), &target.name).for_display()?;
     if vm.status.state == VmState::Pending { vm.status.reason } else { None }
 }
 
@@ -278,22 +279,24 @@ pub fn awaited_by(state: &Snapshot, task: &TaskSpec) -> Option<Uuid> {
         return None;
     }
 
-    let project = object::get::<Project>(state, None, target.project.as_ref()?.as_str()).ok()??;
+    let project =
+        object::get::<Project>(state, None, target.project.as_ref()?.as_str()).for_display()?;
     let scope = Some(project.meta.uid);
     let (image, disks, node) = match target.kind.as_str() {
         Vm::KIND => {
-            let vm = object::get::<Vm>(state, scope, &target.name).ok()??;
+            let vm = object::get::<Vm>(state, scope, &target.name).for_display()?;
             let node = vm.status.placement.and_then(|placement| placement.node);
             (vm.spec.image, vm.spec.disks, node)
         }
         Volume::KIND => {
-            let volume = object::get::<Volume>(state, scope, &target.name).ok()??;
+            let volume = object::get::<Volume>(state, scope, &target.name).for_display()?;
             (volume.spec.image, Vec::new(), volume.status.location.map(|location| location.node))
         }
         _ => return None,
     };
 
-    let image = image.and_then(|name| object::get::<Image>(state, scope, name.as_str()).ok()?);
+    let image =
+        image.and_then(|name| object::get::<Image>(state, scope, name.as_str()).for_display());
     // Also count a transfer from another node to the node that needs the image.
     let is_transferring = |image: &Object<Image>| {
         let mut copies = image.status.copies.iter();
@@ -304,7 +307,9 @@ pub fn awaited_by(state: &Snapshot, task: &TaskSpec) -> Option<Uuid> {
     }
 
     for name in disks.iter().filter_map(|disk| disk.volume.as_ref()) {
-        let Ok(Some(volume)) = object::get::<Volume>(state, scope, name.as_str()) else { continue };
+        let Some(volume) = object::get::<Volume>(state, scope, name.as_str()).for_display() else {
+            continue;
+        };
         if volume.status.copying.is_some() || volume.status.restoring.is_some() {
             return Some(volume.meta.uid);
         }

@@ -8,7 +8,7 @@ use novacron_model::storage::volume::{
 use novacron_model::task::Action;
 use novacron_model::units::Measure;
 use novacron_model::{Bytes, Error, Image, Name, Object, Pool, Result, Time, Vm, Volume, key};
-use novacron_store::{Key, Precondition, Snapshot, Txn, object};
+use novacron_store::{Key, Precondition, ReadExt, Snapshot, Txn, object};
 
 use crate::admission::{
     Admitted, DeleteOptions, ProjectRef, Request, Resource, check_immutable, check_not_deleting,
@@ -157,7 +157,7 @@ impl Resource for Volume {
             let transfer = project.and_then(|project| {
                 pending_image::transfer_reason(state, &project, volume, &location.node)
             });
-            volume.status.reason = transfer.ok().flatten();
+            volume.status.reason = transfer.for_display();
             return;
         }
 

@@ -3,7 +3,7 @@
 
 use novacron_model::cluster::node::NodeState;
 use novacron_model::{Error, Image, KindId, Name, Node, ObjectRef, Result, Vm, Volume, key};
-use novacron_store::{Key, Snapshot, object};
+use novacron_store::{Key, ReadExt, Snapshot, object};
 
 use crate::admission::ProjectRef;
 use crate::events::display_ref;
@@ -58,7 +58,7 @@ pub(super) fn blocked_by_node(
 
 /// The tasks to evaluate again after a node has changed: all open ones, if it is down.
 pub(crate) fn tasks_waiting_for(state: &Snapshot, node: &str) -> Vec<Key> {
-    let found = object::get::<Node>(state, None, node).ok().flatten();
+    let found = object::get::<Node>(state, None, node).skip_undecodable();
     if found.is_some_and(|node| matches!(node.status.state, NodeState::Lost | NodeState::Fenced)) {
         return state.indexed(index::TASK, index::OPEN, "");
     }
@@ -66,7 +66,7 @@ pub(crate) fn tasks_waiting_for(state: &Snapshot, node: &str) -> Vec<Key> {
 }
 
 fn node_state(state: &Snapshot, node: &Name) -> Option<NodeState> {
-    Some(object::get::<Node>(state, None, node.as_str()).ok()??.status.state)
+    Some(object::get::<Node>(state, None, node.as_str()).skip_undecodable()?.status.state)
 }
 
 /// Returns the nodes that have yet to delete their files of an object. A volume or image in a

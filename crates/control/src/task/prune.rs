@@ -2,7 +2,7 @@
 //! a day, but never more than [`KEPT_MAX`].
 
 use novacron_model::{Seconds, Task, Time, key};
-use novacron_store::{CounterAdd, Key, Precondition, Snapshot, Txn, object};
+use novacron_store::{CounterAdd, Key, Precondition, ReadExt, Snapshot, Txn, object};
 use uuid::Uuid;
 
 pub const KEPT: u64 = 500;
@@ -43,7 +43,10 @@ pub(super) fn plan(state: &Snapshot, task_key: &str, now: Time) -> Option<Txn> {
     let mut pruned = 0;
     for record in specs {
         // Tasks that cannot be decoded or are still running stay, and do not hold up later ones.
-        let Ok(Some(task)) = object::by_key::<Task>(state, record.key.as_str()) else { continue };
+        let Some(task) = object::by_key::<Task>(state, record.key.as_str()).skip_undecodable()
+        else {
+            continue;
+        };
         let Some(outcome) = task.status.outcome else { continue };
 
         let is_expired = now >= outcome.finished.plus(AGE_MAX);

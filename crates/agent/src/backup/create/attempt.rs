@@ -11,7 +11,7 @@ use novacron_model::backup::{BackupData, BackupDisk, VmDefinition};
 use novacron_model::storage::snapshot::Consistency;
 use novacron_model::task::step;
 use novacron_model::{Backup, Bytes, Error, Name, Object, Repository, Result, Time, Vm};
-use novacron_store::{Key, Snapshot, object};
+use novacron_store::{Key, ReadExt, Snapshot, object};
 use tracing::{info, warn};
 use uuid::Uuid;
 
@@ -119,7 +119,9 @@ impl Attempt<'_> {
             return false;
         }
 
-        let Ok(Some(vm)) = object::by_key::<Vm>(state, self.vm_key.as_str()) else { return false };
+        let Some(vm) = object::by_key::<Vm>(state, self.vm_key.as_str()).skip_undecodable() else {
+            return false;
+        };
         if self.handle.is_some() {
             let handle = |vm: &Object<Vm>| vm.status.runtime.as_ref()?.handle.clone();
             handle(&vm) == handle(self.vm)

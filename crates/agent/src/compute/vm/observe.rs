@@ -6,7 +6,7 @@ use novacron_driver::{Handle, Phase};
 use novacron_model::compute::vm::{MigrationStep, Runtime};
 use novacron_model::storage::snapshot::SnapshotState;
 use novacron_model::{Code, Object, Result, Snapshot as VmSnapshot, Vm, key};
-use novacron_store::{Key, Snapshot, object};
+use novacron_store::{Key, ReadExt, Snapshot, object};
 
 use super::view::{Guest, SnapshotWork};
 use crate::node::{Node, project_of};
@@ -91,7 +91,9 @@ pub(crate) fn snapshots(state: &Snapshot, key: &Key, vm: &Object<Vm>) -> Result<
 
     let mut found: Vec<(novacron_model::Time, SnapshotWork)> = Vec::new();
     for record in state.scan(&prefix, &prefix).filter(|record| record.key.section().is_none()) {
-        let Ok(Some(snapshot)) = object::by_key::<VmSnapshot>(state, record.key.as_str()) else {
+        let Some(snapshot) =
+            object::by_key::<VmSnapshot>(state, record.key.as_str()).skip_undecodable()
+        else {
             continue;
         };
         let delete = snapshot.status.state == SnapshotState::Deleting;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use novacron_model::compute::vm::{Run, Runtime, VmState};
 use novacron_model::{Object, Seconds, Time, Vm, key};
-use novacron_store::{Key, Snapshot, object};
+use novacron_store::{Key, ReadExt, Snapshot, object};
 use serde::Deserialize;
 
 use super::view::View;
@@ -65,7 +65,7 @@ impl StartOrder {
         // The list ends with the VM that goes first. One that is done, deleted or unreadable is
         // dropped, and the time limit starts again for the next.
         while let Some(other_key) = self.predecessors.last() {
-            let other = object::by_key::<Vm>(state, other_key.as_str()).ok().flatten();
+            let other = object::by_key::<Vm>(state, other_key.as_str()).skip_undecodable();
             let balancers = memberships(state, other_key);
             let drain =
                 balancers.iter().map(|member| member.drain_timeout).max().unwrap_or(Seconds(0));

@@ -9,7 +9,7 @@ use novacron_model::monitoring::collect::{Scrape, float};
 use novacron_model::monitoring::details::{DiskDetails, GuestDetails, NicDetails};
 use novacron_model::monitoring::filesystem::{GuestFilesystem, SIZE_METRIC, USED_METRIC};
 use novacron_model::{Bytes, Name, Object, Project, ProjectName, Vm, Volume, key};
-use novacron_store::{Snapshot, object};
+use novacron_store::{ReadExt, Snapshot, object};
 use tokio::time::Instant;
 
 use super::{VM_TOTALS, Writer, seconds, write_totals};
@@ -101,11 +101,14 @@ fn write_devices(
 ) {
     let hardware = vm.status.runtime.as_ref().and_then(|runtime| runtime.hardware.as_ref());
     let (_, project_name) = project_label;
-    let Ok(Some(project)) = object::get::<Project>(state, None, project_name) else { return };
+    let Some(project) = object::get::<Project>(state, None, project_name).for_display() else {
+        return;
+    };
 
     for disk in hardware.map_or(&vm.spec.disks, |hardware| &hardware.disks) {
         let name = disk.volume.as_ref().map_or("", Name::as_str);
-        let Ok(Some(volume)) = object::get::<Volume>(state, Some(project.meta.uid), name) else {
+        let Some(volume) = object::get::<Volume>(state, Some(project.meta.uid), name).for_display()
+        else {
             continue;
         };
 

@@ -14,7 +14,7 @@ use novacron_model::{
     Bytes, Member, Name, Object, Pool as PoolKind, Result, Time, Vm, Volume, key,
 };
 use novacron_storage::replica::{Action, Activity, DiskState, Endpoint, LocalCopy, Peer, Resource};
-use novacron_store::{CommitError, Key, Snapshot, Txn, object, version};
+use novacron_store::{CommitError, Key, ReadExt, Snapshot, Txn, object, version};
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
@@ -393,7 +393,7 @@ fn has_guest(state: &Snapshot, key: &Key, volume: &Object<Volume>) -> Result<boo
 
 /// How to reach the copy that `report` describes; `None` until it has a port and a key.
 fn peer_connection_details(state: &Snapshot, here: &Name, report: &ReplicaReport) -> Option<Peer> {
-    let member = |node: &Name| object::get::<Member>(state, None, node.as_str()).ok().flatten();
+    let member = |node: &Name| object::get::<Member>(state, None, node.as_str()).skip_undecodable();
     let address = |from: &Name, to: &Name| match (member(from), member(to)) {
         (Some(from), Some(to)) => data_endpoint(&from, &to),
         (_, to) => to.map(|to| to.spec.address).unwrap_or_default(),

@@ -3,7 +3,7 @@
 use novacron_model::autoscaling::group::{MemberCheck, MemberFailure, MemberPhase, ScalingMember};
 use novacron_model::compute::vm::{Run, VmState};
 use novacron_model::{Level, Node, Object, Seconds, Vm};
-use novacron_store::object;
+use novacron_store::{ReadExt, object};
 
 use super::Context;
 use crate::autoscaling::balancer::TargetHealth;
@@ -141,7 +141,7 @@ impl Context<'_> {
 
     fn node_of(&self, vm: &Object<Vm>) -> Option<Object<Node>> {
         let name = vm::node(vm)?;
-        object::get::<Node>(self.state, None, name.as_str()).ok()?
+        object::get::<Node>(self.state, None, name.as_str()).skip_undecodable()
     }
 
     pub(super) fn is_on_lost_node(&self, vm: &Object<Vm>) -> bool {

@@ -9,7 +9,7 @@ use novacron_model::cluster::node::{Health, NodeState};
 use novacron_model::monitoring::alert::Severity;
 use novacron_model::task::Action;
 use novacron_model::{Bmc, Error, Member, Name, Node, Object, Result, Seconds, Task, Time, key};
-use novacron_store::{Key, Precondition, Snapshot, Txn, object};
+use novacron_store::{Key, Precondition, ReadExt, Snapshot, Txn, object};
 use uuid::Uuid;
 
 use super::{VERIFIED_AT, check_member, section_key};
@@ -62,7 +62,7 @@ fn can_lead(member: &Object<Member>) -> bool {
 
 /// Whether this node's checks count.
 pub fn is_checker(state: &Snapshot, node: &str) -> bool {
-    let member = object::get::<Member>(state, None, node).ok().flatten();
+    let member = object::get::<Member>(state, None, node).skip_undecodable();
     member.as_ref().is_some_and(can_lead) && is_responding(state, node)
 }
 
@@ -153,7 +153,7 @@ pub fn record(
 /// Whether the node has kept responding for long while the BMC has reported `off`. Then it runs on
 /// another machine, as after a move of its disk.
 fn shows_wrong_machine(state: &Snapshot, node: &str, check: &BmcCheck, now: Time) -> bool {
-    let health = object::section::<Health>(state, &node_key(node), HEALTH).ok().flatten();
+    let health = object::section::<Health>(state, &node_key(node), HEALTH).skip_undecodable();
     let has_long_been_off =
         check.power == PowerState::Off && now >= check.changed_at.plus(MISMATCH_TIME);
     let is_health_unchanged = health.is_none_or(|health| health.since <= check.changed_at);

@@ -5,7 +5,7 @@ use novacron_model::compute::vm::{DrainRecord, MigrationMode, StopOptions};
 use novacron_model::request::{MigrateRequest, StopRequest};
 use novacron_model::task::TaskState;
 use novacron_model::{Error, Name, Node, Object, Project, Result, Seconds, Task, Time, Vm, key};
-use novacron_store::{Key, Snapshot, Txn, object};
+use novacron_store::{Key, ReadExt, Snapshot, Txn, object};
 use uuid::Uuid;
 
 use crate::admission::{Admitted, ProjectRef, Request, require_unchanged_record};
@@ -183,7 +183,8 @@ pub(super) fn failed_move(state: &Snapshot, vm: &Object<Vm>) -> Option<FailedMov
     // The record has the epoch that the migration leads to, so a VM behind it has not moved.
     let away = vm.status.away.as_ref().filter(|away| away.epoch > epoch(vm))?;
     let scope = ProjectRef::of(state, vm).ok()?.uid;
-    let task = object::get::<Task>(state, Some(scope), &away.task?.to_string()).ok()??;
+    let task =
+        object::get::<Task>(state, Some(scope), &away.task?.to_string()).skip_undecodable()?;
     let outcome = task.status.outcome?;
 
     Some(FailedMove {

@@ -6,7 +6,7 @@
 
 use novacron_model::{Level, Member, Name, Node, Object, Result, Time};
 use novacron_store::version::{WORKER_PROMOTION, active};
-use novacron_store::{Snapshot, Txn, object};
+use novacron_store::{ReadExt, Snapshot, Txn, object};
 
 use super::{Candidate, numbers, voters};
 use crate::admission::rewrite;
@@ -49,7 +49,7 @@ fn next_learner<'a>(state: &Snapshot, members: &'a [Object<Member>]) -> Option<&
     let mut member_nodes = Vec::new();
     for member in eligible.clone() {
         // A missing or unreadable node counts as silent (not renewing its lease) and has no zone.
-        let node = object::get::<Node>(state, None, member.name()).ok().flatten();
+        let node = object::get::<Node>(state, None, member.name()).skip_undecodable();
         member_nodes.push((member, node));
     }
 

@@ -27,7 +27,7 @@ use novacron_model::storage::pool::PoolInitializer;
 use novacron_model::storage::replication::{self, ReplicaReport};
 use novacron_model::{Node, ObjectRef, Project, Scope, key};
 use novacron_store::txn::Append;
-use novacron_store::{Key, Precondition, Put, Snapshot, Txn, object};
+use novacron_store::{Key, Precondition, Put, ReadExt, Snapshot, Txn, object};
 
 use super::{Write, rules_of};
 use crate::admission::require_unchanged_record;
@@ -290,8 +290,9 @@ impl Writer<'_> {
     /// indexed under this node.
     fn may_report_on(&self, subject: &ObjectRef, touched: &BTreeSet<String>) -> bool {
         let project = subject.project.as_ref();
-        let project = project
-            .and_then(|name| object::get::<Project>(self.state, None, name.as_str()).ok()?);
+        let project = project.and_then(|name| {
+            object::get::<Project>(self.state, None, name.as_str()).skip_undecodable()
+        });
         let scope = if subject.project.is_some() { Scope::Project } else { Scope::Cluster };
         let project_uid = project.map(|project| project.meta.uid);
         let object_key = key::prefix_of(&subject.kind, scope, project_uid) + &subject.name;

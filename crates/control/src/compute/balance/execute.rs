@@ -5,7 +5,7 @@ use novacron_model::request::BalanceRequest;
 use novacron_model::task::{Action, Outcome, TaskSpec, TaskState};
 use novacron_model::{Error, Object, ObjectRef, Project, Result, Task, Time, Vm, key};
 use novacron_store::version::LEARNED_MODELS;
-use novacron_store::{Snapshot, Txn, object};
+use novacron_store::{ReadExt, Snapshot, Txn, object};
 
 use super::{imbalance, percent, propose_for};
 use crate::admission::{Admitted, ProjectRef, Request, require_unchanged_record};
@@ -59,12 +59,13 @@ pub(super) fn start(request: &mut Request<'_>, balance: Balance) -> Result<Admit
 }
 
 fn vm_key_of(state: &Snapshot, vm: &ObjectRef) -> Option<String> {
-    let project = object::get::<Project>(state, None, vm.project.as_ref()?.as_str()).ok()??;
+    let project =
+        object::get::<Project>(state, None, vm.project.as_ref()?.as_str()).skip_undecodable()?;
     Some(key::object::<Vm>(Some(project.meta.uid), &vm.name))
 }
 
 fn find_vm(state: &Snapshot, vm: &ObjectRef) -> Option<Object<Vm>> {
-    let found = object::by_key::<Vm>(state, &vm_key_of(state, vm)?).ok()??;
+    let found = object::by_key::<Vm>(state, &vm_key_of(state, vm)?).skip_undecodable()?;
     Some(found).filter(|found| found.meta.uid == vm.uid)
 }
 
@@ -153,8 +154,9 @@ fn move_error(state: &Snapshot, vm_move: &Move) -> Option<Error> {
     let Some(task_uid) = vm_move.task else { return vm_move.refused.clone() };
 
     let project_name = vm_move.vm.project.as_ref()?;
-    let project = object::get::<Project>(state, None, project_name.as_str()).ok()??;
-    let task = object::get::<Task>(state, Some(project.meta.uid), &task_uid.to_string()).ok()??;
+    let project = object::get::<Project>(state, None, project_name.as_str()).for_display()?;
+    let task =
+        object::get::<Task>(state, Some(project.meta.uid), &task_uid.to_string()).for_display()?;
     task.status.outcome?.error
 }
 

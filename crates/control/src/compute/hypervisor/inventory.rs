@@ -11,7 +11,7 @@ use novacron_model::compute::hypervisor::{HypervisorConnection, RemoteHost, to_l
 use novacron_model::{
     DiscoveredVm, Error, Hypervisor, Level, Meta, Name, Node, Object, Result, Time, key,
 };
-use novacron_store::{Key, Precondition, Snapshot, Txn, object, version};
+use novacron_store::{Key, Precondition, ReadExt, Snapshot, Txn, object, version};
 use uuid::Uuid;
 
 use super::{CONNECTION, HOSTS_INDEX, REMOTE, discovered_prefix, hosts};
@@ -31,7 +31,7 @@ pub struct Inventory {
 /// The stored VMs of a hypervisor.
 pub fn stored_vms(state: &Snapshot, hypervisor: &str) -> Vec<VmInfo> {
     let prefix = discovered_prefix(hypervisor);
-    let read = |key: &Key| object::get_spec::<DiscoveredVm>(state, key.as_str()).ok().flatten();
+    let read = |key: &Key| object::get_spec::<DiscoveredVm>(state, key.as_str()).skip_undecodable();
     let stored = state.scan(&prefix, &prefix).filter_map(|record| read(&record.key));
     stored.map(|discovered| discovered.spec.vm).collect()
 }

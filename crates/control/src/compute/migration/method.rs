@@ -6,7 +6,7 @@
 use novacron_model::compute::vm::migration::MigrationRates;
 use novacron_model::compute::vm::{Migration, MigrationMethod, MigrationMode, MigrationStep};
 use novacron_model::{Bytes, Node, Time};
-use novacron_store::{Snapshot, object};
+use novacron_store::{ReadExt, Snapshot, object};
 
 use super::forecast;
 
@@ -24,7 +24,7 @@ pub(crate) fn channels(cpus: u32) -> u32 {
 
 /// Whether the node does not report `feature` as missing from its hypervisor's build.
 pub(crate) fn hypervisor_has(state: &Snapshot, node: &str, feature: &str) -> bool {
-    let node = object::get::<Node>(state, None, node).ok().flatten();
+    let node = object::get::<Node>(state, None, node).skip_undecodable();
     let report = node.and_then(|node| node.status.report);
     report.iter().flat_map(|report| &report.hypervisors).all(|driver| driver.has(feature))
 }

@@ -3,7 +3,7 @@
 use novacron_model::cluster::node::NodeState;
 use novacron_model::compute::vm::{Ha, Migration, MigrationSide, MigrationStep, SideState};
 use novacron_model::{Code, Error, Name, Node, Object, Result, Seconds, Task, Time, Vm};
-use novacron_store::{Snapshot, object};
+use novacron_store::{ReadExt, Snapshot, object};
 
 use super::cleanup::{CLEANUP_WAIT, has_leftovers};
 use super::is_removed;
@@ -304,6 +304,6 @@ pub(super) fn is_lost(state: &Snapshot, node: &Name) -> bool {
 }
 
 fn is_stopping_guests(state: &Snapshot, node: &Name) -> bool {
-    let node = object::get::<Node>(state, None, node.as_str()).ok().flatten();
+    let node = object::get::<Node>(state, None, node.as_str()).skip_undecodable();
     node.is_some_and(|node| node.status.active_hold().is_some())
 }

@@ -6,7 +6,7 @@ use novacron_model::meta::check_labels;
 use novacron_model::units::Measure;
 use novacron_model::yaml::{self, YamlError};
 use novacron_model::{Bytes, Error, MilliCpu, Node, Object, Result, Secret, key, text};
-use novacron_store::{Snapshot, object};
+use novacron_store::{ReadExt, Snapshot, object};
 
 use crate::admission::Request;
 use crate::compute::capacity::cells::{ResourceRequest, pinnable};
@@ -99,7 +99,8 @@ fn any_node_fits(state: &Snapshot, spec: &VmSpec) -> bool {
     let prefix = key::prefix::<Node>(None);
     let keys = state.scan(&prefix, &prefix).map(|record| &record.key);
     let keys = keys.filter(|key| key.section().is_none());
-    let mut nodes = keys.filter_map(|key| object::by_key::<Node>(state, key.as_str()).ok()?);
+    let mut nodes =
+        keys.filter_map(|key| object::by_key::<Node>(state, key.as_str()).skip_undecodable());
 
     nodes.any(|node| {
         capacity_for_guest(&node, spec)

@@ -3,7 +3,7 @@
 use novacron_model::request::DeletePreview;
 use novacron_model::task::Action;
 use novacron_model::{Error, Object, Result, Snapshot, Vm, Volume};
-use novacron_store::{Snapshot as StateSnapshot, object};
+use novacron_store::{ReadExt, Snapshot as StateSnapshot, object};
 
 use super::is_live;
 use crate::admission::{Admitted, DeleteOptions, ProjectRef, Request};
@@ -45,7 +45,7 @@ pub(super) fn preview(state: &StateSnapshot, vm: &Object<Vm>) -> DeletePreview {
     for disk in &vm.spec.disks {
         let Some(name) = &disk.volume else { continue };
         let volume = object::get::<Volume>(state, Some(project.uid), name.as_str());
-        let Ok(Some(volume)) = volume else { continue };
+        let Some(volume) = volume.for_display() else { continue };
         let list = if disk.owned { &mut preview.goes } else { &mut preview.stays };
         list.push(volume.reference());
     }

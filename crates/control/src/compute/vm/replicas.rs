@@ -4,7 +4,7 @@
 use novacron_model::compute::vm::{Ha, Run, VmSpec};
 use novacron_model::storage::replication::FailoverReservation;
 use novacron_model::{Error, Name, Node, Object, Result, Time, Vm, Volume, key};
-use novacron_store::{Key, Snapshot, Txn, object};
+use novacron_store::{Key, ReadExt, Snapshot, Txn, object};
 
 use super::disks::NewVolume;
 use super::{PLACEMENT, hardware, is_live, migrate, node, reservation};
@@ -168,7 +168,7 @@ pub(super) fn failover_warning(state: &Snapshot, vm: &Object<Vm>) -> Option<Stri
         return Some(format!("it cannot fail over until volume \"{name}\" has two current copies"));
     }
 
-    let (_, wanted) = wanted_reservation(state, vm, &volumes).ok()??;
+    let (_, wanted) = wanted_reservation(state, vm, &volumes).for_display()?;
     if vm.status.failover_reservation.as_ref() == Some(&wanted) {
         return None;
     }

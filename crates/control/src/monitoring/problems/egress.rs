@@ -5,7 +5,7 @@ use novacron_model::monitoring::problem::HealthProblem;
 use novacron_model::monitoring::problem::ProblemReason::{AtRisk, Degraded};
 use novacron_model::{Member, Node, Object, Organization, Project, Vm};
 use novacron_store::version::GUEST_EGRESS;
-use novacron_store::{Snapshot, object};
+use novacron_store::{ReadExt, Snapshot, object};
 
 use super::symptom::Symptom;
 use crate::cluster::member::version;
@@ -55,7 +55,7 @@ pub(super) fn node(state: &Snapshot, node: &Object<Node>) -> Option<Symptom> {
 /// Call it only if [`ceph::is_restricted`].
 pub(super) fn vm(state: &Snapshot, vm: &Object<Vm>) -> Option<Symptom> {
     let project =
-        object::get::<Project>(state, None, vm.meta.project.as_ref()?.as_str()).ok()??;
+        object::get::<Project>(state, None, vm.meta.project.as_ref()?.as_str()).for_display()?;
     ceph::is_exposed(state, Some(project.meta.uid), vm).then(|| {
         let predicate = "can reach Ceph with its host's address, through its NIC on a user network";
         Symptom::critical(AtRisk, format!("{predicate}: {} and restart it", ceph::REMEDY))

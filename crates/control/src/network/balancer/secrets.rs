@@ -2,7 +2,7 @@
 
 use novacron_model::network::balancer::{acme_key_prefix, secret_prefix};
 use novacron_model::{KindId, LoadBalancer, Object, Secret};
-use novacron_store::{Snapshot, object};
+use novacron_store::{ReadExt, Snapshot, object};
 
 use crate::admission::ProjectRef;
 
@@ -12,7 +12,7 @@ fn on_node(state: &Snapshot, key: &str, node: &str) -> Option<Object<LoadBalance
         return None;
     }
 
-    let balancer = object::by_key::<LoadBalancer>(state, key).ok()??;
+    let balancer = object::by_key::<LoadBalancer>(state, key).skip_undecodable()?;
     (balancer.status.node()?.as_str() == node).then_some(balancer)
 }
 

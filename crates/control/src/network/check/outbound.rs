@@ -6,7 +6,7 @@ use novacron_model::compute::vm::Protocol;
 use novacron_model::network::port::PortSpec;
 use novacron_model::network::{ATTACHED_INDEX, addressing};
 use novacron_model::{FloatingIp, Member, Name, Network, Node, Object, Port, Vm};
-use novacron_store::object;
+use novacron_store::{ReadExt, object};
 
 use super::path::{Finder, Path, contains, default_port};
 use super::traffic::NAT_NEEDS_ICMP_REQUEST;
@@ -146,7 +146,7 @@ impl Finder<'_> {
         // only port forwards. Any other destination is beyond what the check knows, and counts as
         // reachable.
         let has_destination_address = |name: &&Name| {
-            let node = object::get::<Node>(self.state, None, name.as_str()).ok().flatten();
+            let node = object::get::<Node>(self.state, None, name.as_str()).for_display();
             let report = node.and_then(|node| node.status.report);
             report.is_some_and(|report| report.addresses.iter().any(|own| to == *own))
         };
@@ -204,7 +204,7 @@ impl Finder<'_> {
     }
 
     pub fn member(&self, node: &Name) -> Option<Object<Member>> {
-        object::get(self.state, None, node.as_str()).ok().flatten()
+        object::get(self.state, None, node.as_str()).for_display()
     }
 }
 

@@ -12,7 +12,7 @@ use novacron_model::storage::pool::PoolKind;
 use novacron_model::storage::volume_move::MOVING;
 use novacron_model::tenancy::{organization, project};
 use novacron_model::{Error, KindId, Network, Object, Pool, Result, Vm, Volume, key};
-use novacron_store::{Key, Snapshot, Txn, object};
+use novacron_store::{Key, ReadExt, Snapshot, Txn, object};
 use uuid::Uuid;
 
 use crate::cluster::settings;
@@ -61,7 +61,7 @@ fn vm_key_of(state: &Snapshot, object_key: &str) -> Option<String> {
         return Some(object_key.to_owned());
     }
 
-    let volume = object::by_key::<Volume>(state, object_key).ok()??;
+    let volume = object::by_key::<Volume>(state, object_key).skip_undecodable()?;
     Some(key::object::<Vm>(project_of(object_key), volume.status.attachment?.vm.as_str()))
 }
 
@@ -74,11 +74,12 @@ fn exposed_vm(state: &Snapshot, object_key: &str) -> Option<Object<Vm>> {
         return None;
     }
 
-    let vm = object::by_key::<Vm>(state, object_key).ok()??;
+    let vm = object::by_key::<Vm>(state, object_key).skip_undecodable()?;
     is_exposed(state, project_of(object_key), &vm).then_some(vm)
 }
 
-/// Whether a tenant's VM has the combination, in its spec or in its running guest.
+/// Whether a tenant's VM has the combination, in its spec or in its running guest. What cannot be
+/// decoded is left out, because admission refuses a new reference to it.
 pub(crate) fn is_exposed(state: &Snapshot, scope: Option<Uuid>, vm: &Object<Vm>) -> bool {
     let owner = vm.meta.project.as_ref().map(|name| project::organization_of(name.as_str()));
     if vm.spec.driver != Driver::Qemu || owner.is_none_or(|name| name == organization::DEFAULT) {
@@ -88,7 +89,9 @@ pub(crate) fn is_exposed(state: &Snapshot, scope: Option<Uuid>, vm: &Object<Vm>)
     let is_user_mode = |nic: &Nic| {
         let network =
             nic.network.as_ref().map(|name| object::get::<Network>(state, scope, name.as_str()));
-        matches!(network, Some(Ok(Some(network))) if network.spec.kind == NetworkKind::User)
+        network
+            .and_then(ReadExt::skip_undecodable)
+            .is_some_and(|network| network.spec.kind == NetworkKind::User)
     };
     let running = vm.status.runtime.as_ref().and_then(|runtime| runtime.hardware.as_ref());
     let mut nics = vm.spec.nics.iter().flatten().chain(running.iter().flat_map(|it| &it.nics));
@@ -100,10 +103,10 @@ pub(crate) fn is_exposed(state: &Snapshot, scope: Option<Uuid>, vm: &Object<Vm>)
 fn is_on_ceph(state: &Snapshot, scope: Option<Uuid>, disk: &Disk) -> bool {
     let volume =
         disk.volume.as_ref().map(|name| object::get::<Volume>(state, scope, name.as_str()));
-    let Some(Ok(Some(volume))) = volume else { return false };
+    let Some(volume) = volume.and_then(ReadExt::skip_undecodable) else { return false };
 
     volume.pools().any(|name| {
         let pool = object::get_spec::<Pool>(state, &key::object::<Pool>(None, name.as_str()));
-        matches!(pool, Ok(Some(pool)) if pool.spec.kind == PoolKind::Rbd)
+        pool.skip_undecodable().is_some_and(|pool| pool.spec.kind == PoolKind::Rbd)
     })
 }

@@ -10,7 +10,7 @@ use novacron_model::site::replicated_vm::{
 };
 use novacron_model::site::replication::{ReplicationRole, VMS_MAX};
 use novacron_model::{Bytes, Error, Object, Replication, Result, Vm, key};
-use novacron_store::{Key, Snapshot, Txn, object};
+use novacron_store::{Key, ReadExt, Snapshot, Txn, object};
 
 use super::planner::ReplicationPass;
 use super::{ReplicatedVm, new_section, ownership, put_vm_section, vms_of};
@@ -264,7 +264,7 @@ impl ReplicationPass<'_> {
             found.as_str().strip_prefix(&prefix).is_some_and(|name| !members.contains(name))
         });
 
-        let read = |found: &Key| object::by_key::<Vm>(state, found.as_str()).ok()?;
+        let read = |found: &Key| object::by_key::<Vm>(state, found.as_str()).skip_undecodable();
         let is_wanted = |vm: &Object<Vm>| {
             self.selects(vm) && vm.meta.deleting.is_none() && vm.status.import.is_none()
         };

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use novacron_model::storage::pool::ThinPoolGeometry;
 use novacron_model::storage::replication::ReplicaReport;
 use novacron_model::{Bytes, Name, Node, Object, Pool, Result, Seconds, Time, Vm};
-use novacron_store::{Snapshot, Txn, object};
+use novacron_store::{ReadExt, Snapshot, Txn, object};
 
 use super::{ReplicatedVolume, is_lost};
 use crate::cluster::hosting;
@@ -20,7 +20,7 @@ const MIGRATION_RETRY_DELAY: Seconds = Seconds(2);
 
 /// Whether the node is ready and has the pool.
 pub(crate) fn is_up(state: &Snapshot, pool: &Object<Pool>, node: &Name) -> bool {
-    let found = object::get::<Node>(state, None, node.as_str()).ok().flatten();
+    let found = object::get::<Node>(state, None, node.as_str()).skip_undecodable();
     found.is_some_and(|found| hosting::unavailability(state, &found).is_none())
         && storage_placement::can_access(pool, node.as_str())
 }

@@ -4,7 +4,7 @@ use novacron_model::compute::vm::{Disk, RefusedChange};
 use novacron_model::storage::volume::Attachment;
 use novacron_model::task::Action;
 use novacron_model::{Code, Error, Object, Task, Vm, Volume, key};
-use novacron_store::{Snapshot as StateSnapshot, object};
+use novacron_store::{ReadExt, Snapshot as StateSnapshot, object};
 
 use super::Verdict;
 use crate::admission::ProjectRef;
@@ -70,7 +70,8 @@ fn attached_vm(
     project: &ProjectRef,
     attachment: &Attachment,
 ) -> Option<Object<Vm>> {
-    let found = object::get::<Vm>(state, Some(project.uid), attachment.vm.as_str()).ok()?;
+    let found =
+        object::get::<Vm>(state, Some(project.uid), attachment.vm.as_str()).skip_undecodable();
     found.filter(|vm| vm.meta.uid == attachment.vm_uid)
 }
 

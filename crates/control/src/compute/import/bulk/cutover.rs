@@ -8,6 +8,7 @@ use novacron_model::compute::bulk_import::status::{
 use novacron_model::compute::hypervisor::inventory::PowerState;
 use novacron_model::compute::vm::{Runtime, VmState};
 use novacron_model::{Error, Level, Reason, Result, Seconds};
+use novacron_store::ReadExt;
 
 use super::reconciler::{VmReconciler, current_runtime};
 use super::steps::CANCELLED;
@@ -374,7 +375,8 @@ impl VmReconciler<'_, '_> {
 
     fn is_source_shown_as_off(&self) -> bool {
         let source = self.any_copy().and_then(|copy| copy.spec.import_source);
-        let source = source.and_then(|source| find_source(self.controller.state, &source).ok()?);
+        let source = source
+            .and_then(|source| find_source(self.controller.state, &source).skip_undecodable());
         source.is_some_and(|source| source.power == PowerState::Stopped)
     }
 }
