@@ -68,6 +68,7 @@ mod templates;
 mod thin_pools;
 mod tiering;
 mod tokens;
+mod undecodable;
 mod unreachable_nodes;
 mod unused_volumes;
 mod uplinks;
