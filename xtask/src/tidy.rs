@@ -8,6 +8,7 @@ mod flags;
 mod layers;
 mod modules;
 mod sources;
+mod store_reads;
 mod words;
 
 use std::path::PathBuf;
@@ -22,6 +23,7 @@ pub fn run() -> Result<()> {
     violations.extend(dependencies::violations(&root, &packages, &sources)?);
     violations.extend(sources::violations(&sources));
     violations.extend(modules::violations(&sources));
+    violations.extend(store_reads::violations(&sources));
     violations.extend(words::violations(&sources));
     violations.extend(flags::violations(&sources));
     violations.extend(docs::violations(&root, &sources)?);
