@@ -16,6 +16,7 @@ mod convergence;
 mod faults;
 mod history;
 mod oracle;
+mod outages;
 mod replication;
 mod users;
 mod watches;

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use novacron_control::cluster::settings;
-use novacron_control::monitoring::built_in::{self, Check};
 use novacron_model::cluster::settings::ClusterSettingsPatch;
 use novacron_model::compute::vm::{Ha, VmSpec};
 use novacron_model::{Name, Seconds};
@@ -15,7 +14,7 @@ use uuid::Uuid;
 
 use crate::failover::{self, MACHINES, get, is_up, launch_as};
 use crate::fixture;
-use crate::test_cluster::{PartialFault, SHARED, TestCluster, name, run_simulated};
+use crate::test_cluster::{PartialFault, SHARED, TestCluster, alerts, name, run_simulated};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A fault must be named within this time.
@@ -32,9 +31,7 @@ async fn cluster_with_guests(seed: u64) -> TestCluster {
     set_evacuation(&cluster, true).await;
 
     for host in 1..=MACHINES {
-        let mut disks = fixture::spec().disks;
-        disks[0].pool = Some(Name::new(SHARED).unwrap());
-        let spec = VmSpec { disks, initial_node: Some(name(host)), ..failover::spec(Ha::Restart) };
+        let spec = VmSpec { initial_node: Some(name(host)), ..vm_spec() };
         let uid = launch_as(&cluster, &vm_name(host), spec).await;
         assert_eq!(cluster.runs_on(uid), [host]);
     }
@@ -55,6 +52,12 @@ async fn set_evacuation(cluster: &TestCluster, is_on: bool) {
     cluster.user.admit(|request| Ok(settings::update(request, patch.clone())?.0)).await.unwrap();
 }
 
+fn vm_spec() -> VmSpec {
+    let mut disks = fixture::spec().disks;
+    disks[0].pool = Some(Name::new(SHARED).unwrap());
+    VmSpec { disks, ..failover::spec(Ha::Restart) }
+}
+
 fn vm_name(host: u64) -> String {
     format!("vm{host}")
 }
@@ -66,14 +69,8 @@ fn uid(cluster: &TestCluster, host: u64) -> Uuid {
 /// Whether the problem list and a built-in alert rule both name the host.
 fn is_named(cluster: &TestCluster, host: u64) -> bool {
     let quoted = format!("\"{}\"", name(host));
-    let (state, now) = (cluster.store.snapshot(), cluster.user.clock.now());
-    let mut findings = built_in::ALL.iter().flat_map(|rule| match rule.check {
-        Check::State(check) => check(&state, now),
-        Check::Query { .. } | Check::Source => Vec::new(),
-    });
-
-    cluster.problems().iter().any(|problem| problem.contains(&quoted))
-        && findings.any(|finding| finding.summary.contains(&quoted))
+    let alerts = alerts(&cluster.store.snapshot(), cluster.user.clock.now());
+    [cluster.problems(), alerts].iter().all(|texts| texts.iter().any(|it| it.contains(&quoted)))
 }
 
 /// Waits until `holds`, and fails if the guest of any host but `victim` stops even for a moment.
@@ -133,7 +130,7 @@ async fn fail_and_repair(cluster: &mut TestCluster, fault: PartialFault, victim:
     assert!(keeps_guests || cluster.runs_on(own) != [victim]);
     assert!(is_named(cluster, victim));
 
-    let new = launch_as(cluster, "new", failover::spec(Ha::Restart)).await;
+    let new = launch_as(cluster, "new", vm_spec()).await;
     assert_ne!(cluster.runs_on(new), [victim]);
 
     cluster.heal().await;

@@ -40,7 +40,7 @@ use daemon::Daemon;
 
 pub use clock::SkewedClock;
 pub use guest_monitor::GuestMonitor;
-pub use impairments::PartialFault;
+pub use impairments::{PartialFault, alerts, problems};
 pub use injected_bugs::InjectedBug;
 pub use overview::ClusterStore;
 

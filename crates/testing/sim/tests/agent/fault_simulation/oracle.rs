@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, Once};
 use std::time::Duration;
 
+use novacron_agent::Clock;
 use novacron_control::compute::capacity;
 use novacron_model::monitoring::chain::Hash;
 use novacron_model::monitoring::event;
@@ -15,6 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use super::clients::{self, ORDER};
 use super::history::History;
+use super::outages::Outages;
 use crate::test_cluster::{ClusterStore, GuestMonitor, TestCluster};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -39,6 +41,8 @@ pub enum Property {
     Counters,
     /// The cluster converges once the faults stop.
     Converges,
+    /// A problem and an alert name each VM that should run and does not.
+    NeverSilent,
     /// No task panics, as Raft's does instead of overwriting a committed entry.
     NoPanics,
 }
@@ -53,6 +57,7 @@ pub struct Oracle {
     network: SimNetwork,
     store: Arc<ClusterStore>,
     guest_monitor: GuestMonitor,
+    clock: Arc<dyn Clock>,
     begun: Instant,
     history: Mutex<History>,
     /// Each entry as first observed.
@@ -87,6 +92,7 @@ impl Oracle {
             network: cluster.network.clone(),
             store: cluster.store.clone(),
             guest_monitor: cluster.guest_monitor.clone(),
+            clock: cluster.user.clock.clone(),
             begun: Instant::now(),
             history: Mutex::default(),
             entries: Mutex::default(),
@@ -115,6 +121,7 @@ impl Oracle {
     /// Checks the invariants continuously, until the given property is violated.
     pub async fn watch(&self, until: Option<Property>) {
         let mut next_event = 0;
+        let mut outages = Outages::default();
         while !until.is_some_and(|property| self.is_broken(property)) {
             sleep(POLL_INTERVAL).await;
             let state = self.store.snapshot();
@@ -123,6 +130,9 @@ impl Oracle {
             }
             next_event = state.stream_next(event::STREAM);
             self.check_invariants(1);
+
+            let named = outages.check(&state, &self.guest_monitor, self.clock.now());
+            self.record(Property::NeverSilent, named);
         }
     }
 

@@ -72,6 +72,11 @@ impl GuestMonitor {
         self.needless_kills.lock().unwrap().clone()
     }
 
+    pub fn is_running(&self, uid: Uuid) -> bool {
+        let seen = self.seen.lock().unwrap();
+        seen.worlds.values().flat_map(SimWorld::running).any(|(running, _)| running == uid)
+    }
+
     pub fn check_kill(&self, member_id: u64, guest: &Handle) {
         let is_owner = self.placement(guest.uid).is_some_and(|placement| {
             placement.node == Some(name(member_id)) && placement.owns_epoch(guest.epoch)

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use novacron_control::monitoring::built_in::{self, Check};
 use novacron_control::monitoring::problems::{self, ReadAccess};
-use novacron_model::KindId;
-use novacron_store::{Key, Put, Store, Txn};
+use novacron_model::{KindId, Time};
+use novacron_store::{Key, Put, Snapshot, Store, Txn};
 
 use super::TestCluster;
 
@@ -67,10 +68,22 @@ impl TestCluster {
         tokio::spawn(async move { store.commit(txn).await });
     }
 
-    /// The messages of the problem list.
     pub fn problems(&self) -> Vec<String> {
-        let (state, now) = (self.store.snapshot(), self.user.clock.now());
-        let problems = problems::list(&state, &Administrator, &BTreeSet::new(), now);
-        problems.into_iter().map(|problem| problem.message).collect()
+        problems(&self.store.snapshot(), self.user.clock.now())
     }
+}
+
+/// The messages of the problem list.
+pub fn problems(state: &Snapshot, now: Time) -> Vec<String> {
+    let listed = problems::list(state, &Administrator, &BTreeSet::new(), now);
+    listed.into_iter().map(|problem| problem.message).collect()
+}
+
+/// The summaries of the alerts that the built-in rules would raise without metrics.
+pub fn alerts(state: &Snapshot, now: Time) -> Vec<String> {
+    let findings = built_in::ALL.iter().flat_map(|rule| match rule.check {
+        Check::State(check) => check(state, now),
+        Check::Query { .. } | Check::Source => Vec::new(),
+    });
+    findings.map(|finding| finding.summary).collect()
 }
