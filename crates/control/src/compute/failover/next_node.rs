@@ -124,12 +124,8 @@ fn move_on(subject: Subject<'_>, failover: Failover, cache: &mut NodeCache) -> R
         return Err(Error::conflict("the VM stays while HA is suspended"));
     }
 
-    // The node may be working on the disks of a VM that it has had for longer.
-    let no_conflict = if is_untried_failover(vm) {
-        Txn::new()
-    } else {
-        conflict::admit_vm(state, Operation::MigrateOffline, vm)?
-    };
+    // A node restores and takes snapshots before it announces a start, so it may be writing.
+    let no_conflict = conflict::admit_vm(state, Operation::MigrateOffline, vm)?;
     let mut txn = fail_over(state, vm, failover, now, cache)?;
     txn.merge(no_conflict);
     Ok(txn)
