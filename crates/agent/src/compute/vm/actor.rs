@@ -316,6 +316,15 @@ impl Actor {
         let view = View { runtime: context.runtime, now: context.node.now(), ..*view };
         (self.runtime, self.local_state) = outcome::after(&view, effect, error);
         self.runtime.awaits_lock &= context.node.has_version(version::NODE_CONDITIONS);
+
+        // The leader moves a VM that has failed to start, so its process must be gone by then.
+        if error.is_some() && effect.starts_guest() && self.runtime.state == VmState::Failed {
+            let process = context.node.driver(view.vm).find(view.vm.meta.uid).await;
+            if matches!(process, Ok(Some(_))) {
+                self.runtime.state = VmState::Starting;
+            }
+        }
+
         if let Ok(EffectOutput::Saved(saved)) = &result {
             suspend::record_saved(&mut self.runtime, &view, saved.clone());
         }

@@ -44,6 +44,12 @@ pub fn decide(view: &View<'_>, handle: &Handle) -> Decision {
     }
 
     let mut runtime = view.runtime.clone();
+
+    // A failed start can leave a process that hangs on its storage. The leader must not take the VM
+    // for one without a guest, and move it.
+    if !is_reported && matches!(runtime.state, VmState::Failed | VmState::Stopped) {
+        enter(&mut runtime, VmState::Starting, None, view.now);
+    }
     runtime.reason = Some(format!("{REASON}; {HINT}"));
     let Some(why) = stop_wanted(view) else { return Decision { runtime, then: ASK_AGAIN } };
 
