@@ -9,7 +9,7 @@
 //! address) and `any:PORT/PROTOCOL`, so two VMs can never commit the same port. Ports are unique
 //! across the cluster.
 
-use novacron_model::compute::vm::{Run, VmState, firmware_state};
+use novacron_model::compute::vm::{Placement, Run, VmState, firmware_state};
 use novacron_model::request::{DeletePreview, Draft};
 use novacron_model::{Object, Result, Time, Vm};
 use novacron_store::{Snapshot, Txn, object};
@@ -272,10 +272,20 @@ pub(crate) fn put_placement_reason(
     }
 
     placement.reason = reason;
+    replace_placement(txn, state, vm_key, &placement)
+}
+
+/// Rewrites a VM's placement with its index rows as they are, provided that it is unchanged.
+pub(crate) fn replace_placement(
+    txn: &mut Txn,
+    state: &Snapshot,
+    vm_key: &str,
+    placement: &Placement,
+) -> Result<()> {
     let section = novacron_model::key::section(vm_key, PLACEMENT);
     let rows = state.get(&section).map(|record| record.index.to_vec()).unwrap_or_default();
     crate::admission::require_unchanged_record(txn, state, &section);
-    object::put_section(txn, state, vm_key, PLACEMENT, &placement, rows)?;
+    object::put_section(txn, state, vm_key, PLACEMENT, placement, rows)?;
     Ok(())
 }
 

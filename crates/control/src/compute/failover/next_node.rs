@@ -4,15 +4,16 @@
 //! move requires that last report to be unchanged, so no attempt on the old node can still write.
 
 use novacron_model::cluster::condition::{ConditionId, ConditionType, NodeCondition};
-use novacron_model::compute::vm::{FailoverAttempts, Ha, Run, Runtime, VmState};
-use novacron_model::{Error, Name, Object, Result, Vm};
-use novacron_store::Txn;
+use novacron_model::compute::vm::{FailoverAttempts, Ha, Placement, Run, Runtime, VmState};
+use novacron_model::{Error, Name, Object, Result, Vm, key};
+use novacron_store::{Snapshot, Txn};
 
 use super::responding_node::{Step, Subject};
 use super::{Failover, fail_over, stays_stopped};
+use crate::admission::ProjectRef;
 use crate::cluster::{ha_suspension, settings};
 use crate::compute::scheduler::NodeCache;
-use crate::compute::vm::is_live;
+use crate::compute::vm::{is_live, replace_placement};
 use crate::conflict::{self, Operation};
 
 /// A VM that fails on this many nodes is at fault itself.
@@ -35,6 +36,23 @@ fn is_untried_failover(vm: &Object<Vm>) -> bool {
 fn attempts(vm: &Object<Vm>) -> Option<&FailoverAttempts> {
     let attempts = vm.status.placement.as_ref()?.failover.as_ref()?;
     (attempts.generation == vm.meta.generation).then_some(attempts)
+}
+
+/// Ends a failover whose guest runs, so that a later fault is judged by the VM's own HA policy.
+pub(super) fn end_failover(state: &Snapshot, vm: &Object<Vm>) -> Result<Option<Txn>> {
+    let (Some(placement), Some(runtime)) = (&vm.status.placement, &vm.status.runtime) else {
+        return Ok(None);
+    };
+    let is_running = runtime.state == VmState::Running && placement.owns_epoch(runtime.epoch);
+    if placement.failover.is_none() || !is_running {
+        return Ok(None);
+    }
+
+    let vm_key = key::object::<Vm>(Some(ProjectRef::of(state, vm)?.uid), vm.name());
+    let mut txn = Txn::new();
+    let ended = Placement { failover: None, ..placement.clone() };
+    replace_placement(&mut txn, state, &vm_key, &ended)?;
+    Ok(Some(txn))
 }
 
 /// Whether the node has tried to start the guest, and waiting would not help.

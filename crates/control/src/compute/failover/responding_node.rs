@@ -121,6 +121,10 @@ fn step(
         return Ok(Step::Done);
     }
 
+    if let Some(txn) = next_node::end_failover(state, vm)? {
+        return Ok(Step::Commit(txn));
+    }
+
     let needs = needs(state, vm)?;
     let subject = Subject { state, node, vm, needs: &needs, now };
     if next_node::has_no_guest(vm) {

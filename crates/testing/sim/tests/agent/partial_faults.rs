@@ -169,6 +169,10 @@ async fn a_failover_ends_on_the_host_that_can_start_the_guest() {
 
         let healthy = 5 - broken;
         cluster.wait_until("vm1", |cluster| cluster.runs_on(uid(cluster, 1)) == [healthy]).await;
+        let has_ended = |cluster: &TestCluster| {
+            get(cluster, "vm1").status.placement.is_some_and(|it| it.failover.is_none())
+        };
+        cluster.wait_until("the end of the failover", has_ended).await;
         assert_eq!(cluster.guest_monitor.violations(), BTreeSet::new());
     }
 }
