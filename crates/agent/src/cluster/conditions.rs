@@ -73,6 +73,7 @@ pub(crate) struct Conditions {
 struct Tracked {
     observation: Observation,
     changed_at: Time,
+    observed_at: Instant,
     stable_at: Instant,
     /// When the condition was last seen to have failed.
     failed_at: Option<Instant>,
@@ -91,7 +92,7 @@ impl Tracked {
         let failed_at =
             before.filter(has_failed).map(|_| now).or(before.and_then(|it| it.failed_at));
         if let Some(before) = before.filter(|it| it.observation.status == observation.status) {
-            return Self { observation, failed_at, ..*before };
+            return Self { observation, observed_at: now, failed_at, ..*before };
         }
 
         let stable_at = match observation.status {
@@ -99,12 +100,17 @@ impl Tracked {
             ConditionStatus::Ok => failed_at.map_or(now, |failed_at| failed_at + RECOVERY_DELAY),
             ConditionStatus::Unknown => now,
         };
-        Self { observation, changed_at: time, stable_at, failed_at }
+        Self { observation, changed_at: time, observed_at: now, stable_at, failed_at }
     }
 
     fn condition(&self, kind: ConditionType, now: Instant) -> NodeCondition {
         let Observation { name, status, reason } = self.observation.clone();
-        let is_stable = now >= self.stable_at;
+
+        // The kernel reports each change of a link, but a pool is only known to have failed when it
+        // was last queried. One error must not restart guests because the next query is late.
+        let is_polled_failure = kind == ConditionType::Pool && status == ConditionStatus::Failed;
+        let confirmed_until = if is_polled_failure { self.observed_at } else { now };
+        let is_stable = confirmed_until >= self.stable_at;
         NodeCondition { kind, name, status, reason, changed_at: self.changed_at, is_stable }
     }
 
@@ -133,6 +139,8 @@ impl Conditions {
         let is_unchanged = before.as_ref().is_some_and(|before| {
             before.iter().map(|tracked| &tracked.observation).eq(&observations)
         });
+        // A failure that is observed again may have become stable.
+        let has_failure = observations.iter().any(|it| it.status == ConditionStatus::Failed);
 
         let track = |observation: Observation| {
             let id = id_of(kind, &observation);
@@ -140,7 +148,7 @@ impl Conditions {
             Tracked::new(kind, observation, before, time)
         };
         all.insert(kind, observations.into_iter().map(track).collect());
-        if !is_unchanged {
+        if !is_unchanged || has_failure {
             self.changed.notify_one();
         }
     }
@@ -306,6 +314,21 @@ mod tests {
         }
         assert!(is_stable_after(&conditions, Observation::ok(), 20).await);
         assert!(is_stable_after(&conditions, Observation::failed("down"), 10).await);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_failed_query_of_a_pool_is_never_stable() {
+        let conditions = Conditions::default();
+        let fail =
+            || conditions.set(ConditionType::Pool, vec![Observation::failed("EIO")], Time(0));
+        let is_stable = || conditions.current(&[]).0[0].is_stable;
+
+        fail();
+        sleep(POOL_FAILURE_DELAY * 10).await;
+        assert!(!is_stable());
+
+        fail();
+        assert!(is_stable());
     }
 
     #[tokio::test(start_paused = true)]

@@ -39,7 +39,6 @@ impl PoolProbe {
                 Err(_) => {}
             }
         }
-        node.conditions.set(ConditionType::Pool, observations, node.now());
 
         // The query can fail while guests still reach their disks, for example if only Ceph's
         // monitors are cut off. Such a pool is not lost, and its guests must not be restarted.
@@ -53,6 +52,9 @@ impl PoolProbe {
                 self.transferred.insert(vm, bytes);
             }
         }
+
+        // This comes last, because it may make a failure stable.
+        node.conditions.set(ConditionType::Pool, observations, node.now());
     }
 }
 
