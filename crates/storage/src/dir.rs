@@ -68,6 +68,8 @@ struct Inner {
     incoming: PathBuf,
     qemu_img: QemuImg,
     share: Option<SharedPoolMember>,
+    /// Held during [`DirPool::test_write`].
+    write_test: std::sync::Mutex<()>,
     /// Holds a shared lock on the marker of a node-local pool. `None` for a shared pool, because an
     /// open file would prevent unmounting.
     _marker: Option<File>,
@@ -98,8 +100,14 @@ impl DirPool {
             }
             marker.lock_shared().map_err(io_error::at(&path, "lock"))?;
 
-            let inner =
-                Arc::new(Inner { path, incoming, qemu_img, share: None, _marker: Some(marker) });
+            let inner = Arc::new(Inner {
+                path,
+                incoming,
+                qemu_img,
+                share: None,
+                write_test: std::sync::Mutex::default(),
+                _marker: Some(marker),
+            });
             Ok(Self { inner, uid: None })
         })
         .await
@@ -160,7 +168,14 @@ impl DirPool {
             remove_leftovers(&incoming)?;
 
             let share = Some(share);
-            let inner = Arc::new(Inner { path, incoming, qemu_img, share, _marker: None });
+            let inner = Arc::new(Inner {
+                path,
+                incoming,
+                qemu_img,
+                share,
+                write_test: std::sync::Mutex::default(),
+                _marker: None,
+            });
             Ok(Self { inner, uid: None })
         })
         .await
@@ -390,8 +405,14 @@ impl DirPool {
         // An empty mount point would accept the file too.
         self.usage().await?;
 
-        let work_dir = self.create_work_dir(Uuid::nil()).await?;
+        let inner = self.inner.clone();
         blocking(move || {
+            // A write that hangs keeps its thread, so no further one is begun.
+            let Ok(_only_test) = inner.write_test.try_lock() else {
+                return Err(Error::unavailable("an earlier write has not finished"));
+            };
+
+            let work_dir = WorkDir::new(inner.incoming.join(Uuid::now_v7().to_string()))?;
             let path = work_dir.file();
             let written = File::create(&path).and_then(|mut file| {
                 file.write_all(&[0xff; 4096])?;

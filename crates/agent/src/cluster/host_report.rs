@@ -24,7 +24,7 @@ use novacron_store::version::{
     REPORTED_BRIDGES, THIN_POOL_GEOMETRY, UPLINKS, ZFS_REPORTS,
 };
 use novacron_store::{Key, Selection, Snapshot, Watch, object};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument;
 use uuid::Uuid;
@@ -38,6 +38,7 @@ use crate::storage::volume_usage;
 const FREE_SPACE_DIVISOR: u64 = 100;
 /// How long a pool may take to respond. A pool on a mount whose server is gone never does.
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// From the start of the query, so that a slow write cannot make that time out.
 const WRITE_TEST_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// Reading the node's addresses runs a program, and every node's changes wake this loop.
@@ -417,12 +418,13 @@ fn start_query(node: &Arc<Node>, pool: &Object<PoolKind>) -> UsageQuery {
     let mut passed_write_test = pool.status.on(node.name()).and_then(|old| old.passed_write_test);
 
     let query = async move {
+        let write_deadline = Instant::now() + WRITE_TEST_TIMEOUT;
         let pool = node.pool(&node.store.snapshot(), &name).await?;
         let usage = pool.usage().await?;
 
         // A pool that takes no writes, such as a full one, is not lost. Nor is one that is slow to.
         if passed_write_test != write_test {
-            match timeout(WRITE_TEST_TIMEOUT, pool.test_write()).await {
+            match timeout_at(write_deadline, pool.test_write()).await {
                 Ok(Ok(())) => passed_write_test = write_test,
                 Ok(Err(error)) => tracing::warn!(pool = name, %error, "cannot write to the pool"),
                 Err(_) => tracing::warn!(pool = name, "a write to the pool has timed out"),
