@@ -11,7 +11,7 @@ use novacron_model::compute::vm::{Run, requirements};
 use novacron_model::network::uplink::UplinkLink;
 use novacron_model::storage::replication::{Replica, ReplicaState};
 use novacron_model::{
-    ClusterView, LoadBalancer, Node, Object, Pool, Result, Time, Uplink, Vm, Volume,
+    ClusterView, LoadBalancer, Member, Node, Object, Pool, Result, Time, Uplink, Vm, Volume,
 };
 use novacron_store::{ReadExt, Snapshot, object};
 
@@ -178,12 +178,19 @@ fn has_own_report(condition: &NodeCondition) -> bool {
     matches!(condition.kind, ConditionType::Pool | ConditionType::Uplink)
 }
 
-/// What is observed to work on the node. A bridge is left out, because its networks may be deleted.
-pub(super) fn working(node: &Object<Node>) -> Vec<String> {
+/// What is observed to work on the node, and will be again before its VMs return. A bridge is left
+/// out, because its networks may be deleted. A worker has no overlay peers without its VMs.
+pub(super) fn working(state: &Snapshot, node: &Object<Node>) -> Vec<String> {
+    let member = object::get::<Member>(state, None, node.name()).skip_undecodable();
+    let is_worker = member.is_some_and(|member| !member.spec.replica);
+
     let conditions = node.status.conditions.iter().filter(|condition| {
-        condition.status == ConditionStatus::Ok
-            && condition.kind != ConditionType::Bridge
-            && !has_own_report(condition)
+        let is_lasting = match condition.kind {
+            ConditionType::Bridge => false,
+            ConditionType::Overlay => !is_worker,
+            _ => !has_own_report(condition),
+        };
+        is_lasting && condition.status == ConditionStatus::Ok
     });
     conditions.map(NodeCondition::subject).collect()
 }

@@ -217,7 +217,7 @@ impl Updater<'_> {
         entry.is_drained = self.was_drained_by_update(node);
         if !entry.is_drained {
             entry.preexisting_faults = checks::faults(self.state, node);
-            entry.working_before = checks::working(node);
+            entry.working_before = checks::working(self.state, node);
         }
 
         let drains_first = self.update.request.reboot == RebootPolicy::Always;
@@ -359,7 +359,7 @@ impl Updater<'_> {
         faults.retain(|fault| !entry.preexisting_faults.contains(fault));
 
         // After a reboot, a condition is unknown until it has been observed again.
-        let working = checks::working(node);
+        let working = checks::working(self.state, node);
         let unconfirmed = entry.working_before.iter().filter(|part| !working.contains(part));
         faults.extend(unconfirmed.map(|part| format!("{part} is not known to work")));
 
