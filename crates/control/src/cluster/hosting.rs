@@ -149,7 +149,7 @@ impl Needs {
     }
 
     /// Leaves out the conditions that have failed on all of these nodes. Such a fault is no reason
-    /// to prefer one of them, and may be one of the probe.
+    /// to prefer one of them, and may be a fault of the probe.
     pub fn without_common_faults<'a>(
         &self,
         nodes: &(impl Iterator<Item = &'a Object<Node>> + Clone),

@@ -17,7 +17,7 @@ use crate::events::{self, CONTROL, EventDraft};
 
 /// After an outage, a node has its lease a moment before it has the state.
 const CONFIRMATION_TIME: Duration = Duration::from_secs(3);
-const REASON: &str = "it renews its lease, so a firewall, a wrong MTU or its disk may be at fault";
+const REASON: &str = "check its firewall, its MTU and its disk";
 
 /// What a node has said about the cluster's state.
 #[derive(Debug, Clone, Copy)]

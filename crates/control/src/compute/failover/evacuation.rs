@@ -51,7 +51,7 @@ pub(super) fn admit(subject: Subject<'_>, fault: &NodeCondition) -> Result<Txn> 
         return wait("the VM stays while HA is suspended");
     }
     if !fault.is_stable {
-        return wait("the VM moves if that lasts");
+        return wait("the VM moves if the failure persists");
     }
     if hosting::is_widespread(state, fault) {
         return wait("the VM stays, because most nodes have that fault");

@@ -49,9 +49,9 @@ pub(super) fn restart(
         let reason = if let Err(obstacle) = needs.check(state, &candidate.node) {
             obstacle.to_string()
         } else if !needs.is_better(state, &candidate.node, node) {
-            "it is not known to be better".to_owned()
+            format!("{} is not known to work there", fault.subject())
         } else if report.is_none_or(|report| report.passed_write_test != Some(test)) {
-            format!("it has not written to pool \"{}\" since", pool.name())
+            format!("it has not written to pool \"{}\" since the failure", pool.name())
         } else {
             continue;
         };

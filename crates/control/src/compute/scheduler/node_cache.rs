@@ -161,8 +161,8 @@ impl NodeCache {
         })
     }
 
-    /// Those of `needs` that some node may meet. One in maintenance counts, so that its drain moves
-    /// no guest to a node that is worse.
+    /// The needs that at least one node may meet. A node in maintenance counts, so that its drain
+    /// moves no guest to a node that is worse.
     pub fn deciding_needs(&self, needs: &Needs) -> Needs {
         if !self.has_faults {
             return Needs::default();
