@@ -1,8 +1,9 @@
-//! A Ceph cluster from Debian's packages on loopback: one monitor, one manager and one OSD that
+//! A Ceph cluster from Debian's packages: one monitor, one manager and one OSD that
 //! keeps its data in memory. Authentication is on.
 
 use std::fs::{self, File};
 use std::io::Result;
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
@@ -13,8 +14,6 @@ use crate::process::{self, run_checked};
 
 const FSID: &str = "6e6f7661-6372-4f6e-8000-000000000001";
 const SETTINGS: &str = "
-public_addr = 127.0.0.1
-cluster_addr = 127.0.0.1
 admin_socket =
 client_mount_timeout = 60
 osd_objectstore = memstore
@@ -42,7 +41,7 @@ const ENTITIES: [(&str, [&str; 3]); 5] = [
 #[derive(Debug)]
 pub struct Ceph {
     daemons: Vec<Child>,
-    port: u16,
+    monitor: SocketAddrV4,
     dir: TempDir,
 }
 
@@ -52,9 +51,14 @@ impl Ceph {
     /// A user with Ceph's usual capabilities for RBD clients on that pool.
     pub const USER: &str = "novacron";
 
-    /// Starts the cluster with its monitor on this port, and waits until the pool is writable.
+    /// Starts the cluster on loopback, with its monitor on this port.
     pub fn start(port: u16) -> Result<Self> {
-        let mut ceph = Self { daemons: Vec::new(), port, dir: tempfile::tempdir()? };
+        Self::start_at(SocketAddrV4::new(Ipv4Addr::LOCALHOST, port))
+    }
+
+    /// Starts the cluster on the monitor's IP address, and waits until the pool is writable.
+    pub fn start_at(monitor: SocketAddrV4) -> Result<Self> {
+        let mut ceph = Self { daemons: Vec::new(), monitor, dir: tempfile::tempdir()? };
         ceph.write_configuration()?;
         let address = format!("v2:{}", ceph.monitor());
         let addresses = format!("[{address}]");
@@ -76,9 +80,10 @@ impl Ceph {
         for name in ["mon", "osd", "mgr"] {
             fs::create_dir(self.dir.path().join(name))?;
         }
-        let (dir, monitor) = (self.dir.path().display(), self.monitor());
+        let (dir, monitor, ip) = (self.dir.path().display(), self.monitor, self.monitor.ip());
         let text = format!(
             "[global]\nfsid = {FSID}\nmon_host = v2:{monitor}\nkeyring = {dir}/keyring\n\
+             public_addr = {ip}\ncluster_addr = {ip}\n\
              run_dir = {dir}\ncrash_dir = {dir}\nlog_file = {dir}/$name.log\n\
              mon_cluster_log_file = {dir}/cluster.log\nmon_data = {dir}/mon\n\
              osd_data = {dir}/osd\nmgr_data = {dir}/mgr\nmgr_module_path = {dir}/mgr{SETTINGS}"
@@ -111,7 +116,7 @@ impl Ceph {
     }
 
     pub fn monitor(&self) -> String {
-        format!("127.0.0.1:{}", self.port)
+        self.monitor.to_string()
     }
 
     /// The cephx key of [`Self::USER`].

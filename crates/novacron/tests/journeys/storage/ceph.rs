@@ -1,5 +1,7 @@
 //! RBD pools on a real Ceph cluster with authentication.
 
+use std::time::Duration;
+
 use novacron_lab::Ceph;
 use novacron_model::Secret;
 use novacron_model::storage::pool::{PoolKind, PoolSpec, RbdPool};
@@ -12,9 +14,10 @@ use crate::backup::fixture::{assert_same, back_up, create_repository, volume_con
 use crate::backup::recovery::create_vm;
 use crate::cluster::membership::three_voters;
 use crate::migration::live::node_of;
+use crate::network::fixture::{OUTSIDE, Site};
 use crate::support::boot_sector::disk_that_prints;
 use crate::support::daemon::{
-    Daemon, eventually, free_port, is_running, pid_of, processes, signal,
+    Daemon, alive, eventually, free_port, is_running, pid_of, processes, signal,
 };
 use crate::support::qmp::Qmp;
 
@@ -223,4 +226,36 @@ fn a_frozen_guest_outlives_its_watch_and_is_still_blocklisted() {
     assert!(ceph.run("ceph", &["osd", "blocklist", "ls"]).unwrap().contains(address));
     writer::wait_for_writes(client);
     writer::verify(client);
+}
+
+#[test]
+fn a_writing_guest_restarts_behind_the_blocklist_when_its_node_loses_ceph() {
+    let mut site = Site::start();
+    let monitor = "10.89.0.4:3301".parse().unwrap();
+    let ceph = site.lab().enter(OUTSIDE, || Ceph::start_at(monitor)).unwrap();
+    site.run("cluster set --restrict-egress false");
+    add_pool(&site.api, &ceph);
+    writer::start(&site.api, "ceph", &["--ha", "restart", "--node", "c"]);
+    let pid = pid_of(&site.api.vm("web"));
+
+    // The node keeps its lease.
+    let cut = "nft 'table inet fault { chain output { type filter hook output priority -500; \
+        ip daddr 10.89.0.4 drop; }; }'";
+    site.lab().shell("c", cut).unwrap();
+    site.api.vm_until("web", "the cause", |vm| {
+        vm["status"]["reason"].as_str().is_some_and(|it| it.contains("has lost pool \"ceph\""))
+    });
+    let written = *writer::boots(&site.api).concat().last().unwrap();
+
+    site.api.until_within(Duration::from_mins(3), &["show", "web"], "running elsewhere", |vm| {
+        vm["status"]["state"] == "running" && vm["status"]["placement"]["node"] != "c"
+    });
+    assert!(!alive(pid), "the old guest outlives the new one's start");
+    let blocklist = site.lab().enter(OUTSIDE, || ceph.run("ceph", &["osd", "blocklist", "ls"]));
+    assert!(blocklist.unwrap().contains("10.89.0.3:"));
+
+    site.lab().shell("c", "nft delete table inet fault").unwrap();
+    writer::wait_for_writes(&site.api);
+    assert!(writer::boots(&site.api).last().unwrap()[0] > written);
+    writer::verify(&site.api);
 }
