@@ -37,7 +37,7 @@ impl Control for QemuHypervisor {
                 guest.stop_nbd_server().await?;
 
                 let _lock = guest.run_state_lock.lock().await;
-                guest.await_scans().await?;
+                guest.await_jobs().await?;
                 guest.call("cont", Value::Null).await.map(drop)
             }
             phase => Err(guest.wrong_phase("cannot be resumed", phase)),

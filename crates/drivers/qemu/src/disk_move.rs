@@ -111,6 +111,10 @@ impl DiskMoves for QemuHypervisor {
         let deadline = Instant::now() + STEP_TIMEOUT;
         let mut is_requested = false;
 
+        // The task of an earlier attempt still keeps the guest paused if the job is held already.
+        let job = guest.move_job(plan.id).await?.ok_or_else(job_ended_error)?;
+        let _pause = if job["status"] == "ready" { guest.pause_for_switch().await? } else { None };
+
         loop {
             let job = guest.move_job(plan.id).await?.ok_or_else(job_ended_error)?;
             match job["status"].as_str() {

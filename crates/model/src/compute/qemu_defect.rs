@@ -134,6 +134,18 @@ pub const MIRROR_ZERO_CRASH: QemuDefect = QemuDefect {
     fixed_in: &[[10, 1, 5], [10, 2, 2], [11, 0, 0]],
 };
 
+/// The switch lets the queued writes reach the target before that has the permission to write.
+pub const MIRROR_SWITCH_CRASH: QemuDefect = QemuDefect {
+    id: "mirror-switch-crash",
+    description: "a guest that writes crashes at the end of a live volume move",
+    workaround: Some("the guest is paused while it switches to the copy"),
+    source: "block: Don't poll in bdrv_replace_child_noperm()",
+    is_likely: true,
+    ends_with_migration: true,
+    since: ALWAYS,
+    fixed_in: &[[8, 1, 0]],
+};
+
 /// The defaults of a rare defect for which the driver has no workaround.
 const WITHOUT_WORKAROUND: QemuDefect = QemuDefect {
     id: "",
@@ -225,6 +237,7 @@ pub const ALL: &[&QemuDefect] = &[
     &IO_URING_STALL,
     &MIRROR_LOST_WRITE,
     &MIRROR_ZERO_CRASH,
+    &MIRROR_SWITCH_CRASH,
     &REBOOT_DURING_JOB,
     &CDROM_READ_DEADLOCK,
     &SATA_READ_ERROR_CRASH,

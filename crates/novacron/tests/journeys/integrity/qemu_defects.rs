@@ -41,3 +41,14 @@ fn a_guest_that_writes_to_ceph_survives_its_backups() {
     let on_ceph = Configuration { pool: Pool::Ceph, layout: Layout::Raw, ..DEFAULTS };
     repeat_under_load(on_ceph, 15, "backup create web --name");
 }
+
+#[test]
+fn a_guest_that_writes_survives_the_switch_of_a_volume_move() {
+    let configuration = Configuration { layout: Layout::Raw, qemu: Qemu::Bookworm, ..DEFAULTS };
+    let fixture = Fixture::start(configuration);
+    let load = Load::start(&fixture);
+    for pool in ["default", fixture.pool()].repeat(3) {
+        load.during(&format!("volume move data --pool {pool} --format raw"));
+    }
+    load.stop();
+}
