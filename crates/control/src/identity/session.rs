@@ -228,7 +228,17 @@ pub(crate) fn end_all(
     let user_key = key::object::<User>(None, user.name());
     require_unchanged_record(txn, state, &key::section(&user_key, SIGN_IN));
 
-    for token in tokens(state, user).into_iter().filter(matches) {
-        object::remove(txn, state, None, &token);
+    let prefix = key::prefix::<Token>(None);
+    let object_keys = state.indexed(index::USER, &user.meta.uid.to_string(), "");
+    for token_key in object_keys.iter().filter(|key| key.as_str().starts_with(&prefix)) {
+        match object::by_key::<Token>(state, token_key.as_str()) {
+            Ok(Some(token)) if matches(&token) => object::remove(txn, state, None, &token),
+            Ok(_) => {}
+            // Another version may accept a token that this one cannot decode.
+            Err(_) => {
+                let records = state.object_records(token_key.as_str());
+                txn.deletes.extend(records.into_iter().map(|record| record.key.clone()));
+            }
+        }
     }
 }

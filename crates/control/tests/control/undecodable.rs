@@ -1,9 +1,11 @@
 //! A record that cannot be decoded fails the decisions that depend on it, and no others.
 
 use novacron_control::cluster::{maintenance, settings};
+use novacron_control::identity::token;
+use novacron_control::identity::user::account;
 use novacron_model::cluster::settings::{ClusterSettingsPatch, KEY as SETTINGS};
-use novacron_model::request::DrainRequest;
-use novacron_model::{Bytes, Node, Result, Snapshot, Vm, Volume};
+use novacron_model::request::{Draft, DraftMeta, DrainRequest};
+use novacron_model::{Bytes, Node, Result, Snapshot, Token, User, Vm, Volume};
 use novacron_store::{Key, Put, Txn, object};
 use serde_json::{Value, json};
 
@@ -105,4 +107,22 @@ fn undecodable_settings_are_not_overwritten_and_lift_no_restriction() {
     let task = world.create::<Vm>("cache", json!({"run": "running", "nics": []})).unwrap();
     world.run();
     assert_eq!(world.outcome(task), "succeeded");
+}
+
+#[test]
+fn a_revocation_includes_a_token_that_cannot_be_decoded() {
+    let mut world = World::single();
+    world.create::<User>("eve", json!({})).unwrap();
+    let user = json!({"name": "eve", "uid": world.get::<User>("eve").meta.uid});
+    let draft = Draft::<Token> {
+        meta: DraftMeta { name: "ci".into(), ..DraftMeta::default() },
+        spec: serde_json::from_value(json!({"user": user})).unwrap(),
+    };
+    world.submit(|request| token::issue(request, draft, "aa")).unwrap();
+    let damaged = world.key::<Token>("ci");
+    damage(&mut world, &damaged);
+
+    world.submit(|request| account::reset_second_factor(request, "eve")).unwrap();
+
+    assert!(world.snapshot().get(&damaged).is_none());
 }
