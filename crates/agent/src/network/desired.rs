@@ -202,7 +202,9 @@ impl Builder<'_> {
             desired.peers.extend(others.filter_map(address_of));
         }
 
-        let ports = ports_on(state, network.meta.uid);
+        // The driver would disconnect the guest of a port that is left out.
+        let uid = network.meta.uid.to_string();
+        let ports = object::try_indexed::<Port>(state, ATTACHED_INDEX, &uid)?;
         let routed = self.routed_networks(&network)?;
         let mut routed_ports: Vec<_> =
             routed.iter().flat_map(|other| ports_on(state, other.uid)).collect();
