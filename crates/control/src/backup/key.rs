@@ -16,7 +16,7 @@ pub(super) const KEYS_MAX: usize = 64;
 impl Resource for BackupKey {
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
         let mut spec = draft.spec;
-        let keys = object::list::<Self>(request.state, Some(request.project_ref()?.uid));
+        let keys = object::try_list::<Self>(request.state, Some(request.project_ref()?.uid))?;
         if let Some(same) = keys.iter().find(|key| key.spec.fingerprint == spec.fingerprint) {
             let message = format!("the project has this key already, as \"{}\"", same.name());
             return Err(Error::conflict(message).at("spec.key"));

@@ -31,7 +31,7 @@ pub fn set(request: &mut Request<'_>, backup: &Object<Backup>, pinned: bool) -> 
     let scope = request.scope::<Backup>();
     let mut watched = Vec::new();
     // The copies include `backup` itself.
-    for copy in copies(request.state, &request.project_ref()?, backup) {
+    for copy in copies(request.state, &request.project_ref()?, backup)? {
         let mut new = copy.clone();
         new.spec.pinned = pinned;
         request.put_changed(&mut txn, &copy, &new, None)?;
@@ -56,15 +56,19 @@ pub fn set(request: &mut Request<'_>, backup: &Object<Backup>, pinned: bool) -> 
 }
 
 /// The project's backups with the same id, including this one.
-fn copies(state: &Snapshot, project: &ProjectRef, backup: &Object<Backup>) -> Vec<Object<Backup>> {
-    let Some(data) = &backup.status.data else { return vec![backup.clone()] };
-    let mut all = object::indexed::<Backup>(state, index::BACKUP_OF, &data.vm_uid.to_string());
+fn copies(
+    state: &Snapshot,
+    project: &ProjectRef,
+    backup: &Object<Backup>,
+) -> Result<Vec<Object<Backup>>> {
+    let Some(data) = &backup.status.data else { return Ok(vec![backup.clone()]) };
+    let mut all = object::try_indexed::<Backup>(state, index::BACKUP_OF, &data.vm_uid.to_string())?;
     all.retain(|other| {
         other.meta.project.as_ref() == Some(&project.name)
             && other.meta.deleting.is_none()
             && other.status.stored_id() == Some(data.id)
     });
-    all
+    Ok(all)
 }
 
 /// Whether the repository does not agree with `spec.pinned` yet.
@@ -107,8 +111,13 @@ pub(super) fn cancel_deletion(
 }
 
 pub(super) fn verdict(state: &Snapshot, project: &ProjectRef, backup: &Object<Backup>) -> Verdict {
+    let copies = match copies(state, project, backup) {
+        Ok(copies) => copies,
+        Err(error) => return Verdict::Failed(error),
+    };
+
     let mut verdict = Verdict::Done;
-    for copy in copies(state, project, backup).into_iter().filter(is_pending) {
+    for copy in copies.into_iter().filter(is_pending) {
         let Some(error) = copy.status.pin.and_then(|pin| pin.error) else {
             verdict = Verdict::Wait;
             continue;

@@ -258,7 +258,7 @@ fn check_location_unused(state: &Snapshot, spec: &RepositorySpec, name: &str) ->
         parts.filter(|part| !part.is_empty()).map(str::to_owned).collect()
     };
 
-    let mut all = object::list::<Repository>(state, None);
+    let mut all = object::try_list::<Repository>(state, None)?;
     all.retain(|other| other.name() != name);
     let Some(other) = all.iter().find(|other| segments(&other.spec) == segments(spec)) else {
         return Ok(());

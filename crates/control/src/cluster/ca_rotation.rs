@@ -67,7 +67,9 @@ pub fn begin(request: &Request<'_>, seen: u64) -> Result<(Admitted, Rotation)> {
     let mut txn = Txn::new();
     numbers::touch(&mut txn, request.state)?;
     write(&mut txn, request.state, &RotationRecord { serial, rotating: true, ..old })?;
-    Ok((Admitted::done(txn), Rotation { serial, members: object::list(request.state, None) }))
+
+    let members = object::try_list(request.state, None)?;
+    Ok((Admitted::done(txn), Rotation { serial, members }))
 }
 
 /// Ends a rotation, and deletes the join tokens, which name the old CA.
@@ -79,7 +81,7 @@ pub fn finish(request: &Request<'_>, serial: u64, fingerprint: &str) -> Result<A
     let mut txn = Txn::new();
     let record = RotationRecord { serial, rotating: false, rotated_at: Some(request.now) };
     write(&mut txn, request.state, &record)?;
-    for token in object::list::<JoinToken>(request.state, None) {
+    for token in object::try_list::<JoinToken>(request.state, None)? {
         object::remove(&mut txn, request.state, None, &token);
     }
 

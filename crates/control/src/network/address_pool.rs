@@ -134,7 +134,7 @@ fn check_node_addresses(
 
     // A member's cluster address is always refused. Pools hold only IPv4 addresses, so host names
     // and IPv6 addresses are skipped.
-    for member in object::list::<Member>(state, None) {
+    for member in object::try_list::<Member>(state, None)? {
         if let Some((host, _port)) = member.spec.address.rsplit_once(':')
             && let Ok(address) = host.parse::<Ipv4Addr>()
         {
@@ -164,7 +164,7 @@ fn check_forwards(
         IpAddr::V6(_) => false,
     };
 
-    for vm in object::list::<Vm>(state, None) {
+    for vm in object::try_list::<Vm>(state, None)? {
         let forwards = vm.spec.nics.iter().flatten().flat_map(|nic| &nic.ports);
         if let Some(address) = forwards.map(|forward| forward.address).find(is_added) {
             let owner = display_ref(&vm.reference());

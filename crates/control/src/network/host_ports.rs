@@ -21,7 +21,7 @@ const HINT: &str = "use a floating IP, or ask an administrator to change";
 
 /// Checks a port that its VM or load balancer does not have yet.
 pub(crate) fn check(state: &Snapshot, owner: &ProjectRef, port: &PortForward) -> Result<()> {
-    let nodes = object::list::<Node>(state, None).into_iter();
+    let nodes = object::try_list::<Node>(state, None)?.into_iter();
     let policies: Vec<_> = nodes.filter_map(|node| policy_of(state, node)).collect();
 
     let is_reserved = |policy: &HostPortPolicy| match port.protocol {
@@ -30,7 +30,9 @@ pub(crate) fn check(state: &Snapshot, owner: &ProjectRef, port: &PortForward) ->
     };
     let is_for_replication = port.protocol == Protocol::Tcp
         && replication::PORTS.contains(&port.host)
-        && object::list::<Pool>(state, None).iter().any(|pool| pool.spec.replication.is_some());
+        && object::try_list::<Pool>(state, None)?
+            .iter()
+            .any(|pool| pool.spec.replication.is_some());
     let is_for_targets = FORWARD_PORTS.contains(&port.host);
     if policies.iter().any(is_reserved) || is_for_replication || is_for_targets {
         let message = format!("host port {} is reserved for NovaCron", port.host);

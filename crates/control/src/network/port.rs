@@ -339,7 +339,7 @@ impl PortWriter<'_> {
         // request, nor the virtual addresses that guests share.
         let requested: Vec<_> =
             self.vm.spec.nics.iter().flatten().map(Nic::requested_ipv4).collect();
-        let reserved = self.virtual_addresses(network, subnet);
+        let reserved = self.virtual_addresses(network, subnet)?;
         let is_free = |ip: &Ipv4Addr| {
             let claim = address_row(network.meta.uid, *ip);
             allocate::is_free(self.state, &claim)
@@ -369,9 +369,9 @@ impl PortWriter<'_> {
 
     /// The parts of the subnet that guests use in addition to their own addresses, as with VRRP. A
     /// router's block, which covers the whole subnet, is not one.
-    fn virtual_addresses(&self, network: &Object<Network>, subnet: Cidr) -> Vec<Cidr> {
+    fn virtual_addresses(&self, network: &Object<Network>, subnet: Cidr) -> Result<Vec<Cidr>> {
         let ports =
-            object::indexed::<Port>(self.state, ATTACHED_INDEX, &network.meta.uid.to_string());
+            object::try_indexed::<Port>(self.state, ATTACHED_INDEX, &network.meta.uid.to_string())?;
         let others = ports.iter().flat_map(|port| &port.spec.allowed_addresses);
 
         // The VM's own ports may not be stored yet.
@@ -380,12 +380,12 @@ impl PortWriter<'_> {
             .filter(|nic| nic.network.as_ref().is_some_and(|name| name.as_str() == network.name()))
             .flat_map(|nic| &nic.allowed_addresses);
 
-        let floating = virtual_address::on_network(self.state, network.meta.uid);
+        let floating = virtual_address::on_network(self.state, network.meta.uid)?;
         let floating = floating.into_iter().map(Cidr::host);
 
         let is_part =
             |block: &Cidr| subnet.contains(block.address()) && block.prefix() > subnet.prefix();
-        others.chain(own).copied().chain(floating).filter(is_part).collect()
+        Ok(others.chain(own).copied().chain(floating).filter(is_part).collect())
     }
 }
 

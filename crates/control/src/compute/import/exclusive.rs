@@ -8,6 +8,7 @@ use novacron_model::compute::hypervisor::source::ImportSource;
 use novacron_model::compute::vm::{Run, VmSpec};
 use novacron_model::{DiscoveredVm, Error, Object, Result, Vm, key};
 use novacron_store::{ReadExt, Snapshot, object};
+use serde_json::Value;
 
 use super::bulk::is_changing_over;
 use crate::admission::ProjectRef;
@@ -23,10 +24,16 @@ pub(super) fn find_source(state: &Snapshot, source: &ImportSource) -> Result<Opt
 }
 
 /// The VMs of all projects that were imported from the VM with this UUID.
-pub(super) fn copies_of(state: &Snapshot, uuid: &str) -> Vec<Object<Vm>> {
-    let mut vms = object::list::<Vm>(state, None);
-    vms.retain(|vm| vm.spec.import_source.as_ref().is_some_and(|source| source.uuid == uuid));
-    vms
+fn copies_of(state: &Snapshot, uuid: &str) -> Result<Vec<Object<Vm>>> {
+    let mut copies = Vec::new();
+    for vm_key in object::keys::<Vm>(state, None) {
+        // Only a copy has to be decodable.
+        let Some(record) = state.read::<Value>(vm_key.as_str())? else { continue };
+        if record["spec"]["import_source"]["uuid"] == uuid {
+            copies.extend(object::by_key::<Vm>(state, vm_key.as_str())?);
+        }
+    }
+    Ok(copies)
 }
 
 fn has_connected_nic(spec: &VmSpec) -> bool {
@@ -61,7 +68,7 @@ pub(crate) fn check_start(state: &Snapshot, vm: &Object<Vm>) -> Result<()> {
 
 /// Refuses to start a source while one of its copies is, or is about to be, on a network.
 fn check_copies_stopped(state: &Snapshot, source: &Object<Vm>, info: &VmInfo) -> Result<()> {
-    let copies = copies_of(state, &info.uuid);
+    let copies = copies_of(state, &info.uuid)?;
     for copy in &copies {
         if is_changing_over(state, copy)? {
             let message = format!("VM \"{}\" is being cut over or rolled back", source.name());

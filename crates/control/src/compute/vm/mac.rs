@@ -57,7 +57,7 @@ pub(super) fn claim(
     // Generated addresses have no rows. Only a new claim searches them, so that a VM keeps an
     // address that it has.
     if other_vms.is_empty() && address.may_be_derived() {
-        other_vms = vms_with_generated(state, txn, project, name, address);
+        other_vms = vms_with_generated(state, txn, project, name, address)?;
     }
     other_vms.retain(|owner| Some(owner.as_str()) != vm_key);
     if rows.contains(&claimed) || !other_vms.is_empty() {
@@ -134,25 +134,28 @@ fn vms_with_generated(
     project: &ProjectRef,
     network: &str,
     address: MacAddress,
-) -> Vec<Key> {
+) -> Result<Vec<Key>> {
     let project_key = key::object::<Project>(None, project.name.as_str());
     require_unchanged_record(txn, state, &key::section(&project_key, LAST_MOVED_VM));
 
     let mut owners = Vec::new();
-    for vm in object::iter::<Vm>(state, Some(project.uid)) {
-        if (0..NICS_MAX).all(|index| MacAddress::derived(vm.meta.uid, index) != address) {
+    for vm_key in object::keys::<Vm>(state, Some(project.uid)) {
+        let Some(uid) = object::uid(state, vm_key.as_str())? else { continue };
+        if (0..NICS_MAX).all(|index| MacAddress::derived(uid, index) != address) {
             continue;
         }
+
+        let Some(vm) = object::by_key::<Vm>(state, vm_key.as_str())? else { continue };
         require_unchanged(txn, Some(project.uid), &vm);
 
         let has_address = |nics: &[Nic]| count_uses(&vm, nics, network, address) > 0;
         if vm.spec.nics.as_deref().is_some_and(has_address)
             || super::hardware::running_hardware(&vm).is_some_and(|guest| has_address(&guest.nics))
         {
-            owners.push(Key::from(key::object::<Vm>(Some(project.uid), vm.name())));
+            owners.push(vm_key);
         }
     }
-    owners
+    Ok(owners)
 }
 
 /// How many of these NICs of `vm` have the address on the network.

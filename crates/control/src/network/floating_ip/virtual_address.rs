@@ -88,7 +88,7 @@ pub(super) fn problem(state: &Snapshot, floating: &Object<FloatingIp>) -> Option
 }
 
 /// The virtual addresses of a network's floating IPs.
-pub(in crate::network) fn on_network(state: &Snapshot, network: Uuid) -> Vec<Ipv4Addr> {
-    let floating = object::indexed::<FloatingIp>(state, ATTACHED_INDEX, &network.to_string());
-    floating.iter().filter_map(|ip| Some(ip.spec.virtual_address.as_ref()?.address)).collect()
+pub(in crate::network) fn on_network(state: &Snapshot, network: Uuid) -> Result<Vec<Ipv4Addr>> {
+    let floating = object::try_indexed::<FloatingIp>(state, ATTACHED_INDEX, &network.to_string())?;
+    Ok(floating.iter().filter_map(|ip| Some(ip.spec.virtual_address.as_ref()?.address)).collect())
 }
