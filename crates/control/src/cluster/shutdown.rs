@@ -176,7 +176,8 @@ pub(super) fn plan(state: &Snapshot, operation: HostOperation, now: Time) -> Res
 
     // Changed holds are committed first, so that every guest is told to stop before its host is.
     let are_holds_current = txn.is_empty();
-    if are_holds_current && (guests.is_empty() || now >= deadline) {
+    let are_guests_down = guests.is_empty() && !has_undecodable_vm(state, &nodes);
+    if are_holds_current && (are_guests_down || now >= deadline) {
         let task = operation.task.meta.uid;
         if announce_power_off(&mut txn, state, task, &nodes, now)? {
             "waiting for the hosts to confirm".clone_into(&mut shutdown.summary);
@@ -192,6 +193,7 @@ pub(super) fn plan(state: &Snapshot, operation: HostOperation, now: Time) -> Res
     }
 
     shutdown.summary = match guests.as_slice() {
+        [] if !are_guests_down => "waiting for a VM that this version cannot read".to_owned(),
         [only] => format!("{} has yet to shut down", display_ref(&only.reference())),
         all => format!("{} guests have yet to shut down", all.len()),
     };
@@ -260,6 +262,11 @@ fn guests_of(state: &Snapshot, node: &Object<Node>) -> Vec<Object<Vm>> {
         vm::is_live(vm) && vm::node(vm).is_some_and(|name| name.as_str() == node.name())
     });
     vms
+}
+
+/// Such a VM may be running, so it gets all the time that the shutdown allows.
+fn has_undecodable_vm(state: &Snapshot, nodes: &[Object<Node>]) -> bool {
+    nodes.iter().any(|node| object::try_indexed::<Vm>(state, index::NODE, node.name()).is_err())
 }
 
 /// Asks the hosts to confirm that they are ready to power off, and returns whether to wait for that.

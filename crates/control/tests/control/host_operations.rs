@@ -13,6 +13,7 @@ use serde_json::json;
 use uuid::Uuid;
 
 use super::fixture::{World, error_text};
+use super::undecodable::damage;
 
 const NODES: [&str; 3] = ["a", "b", "c"];
 
@@ -277,6 +278,23 @@ fn a_guest_that_does_not_stop_cannot_keep_the_hosts_on() {
     assert_eq!(site.journal, ["PowerOff a", "PowerOff b+web", "PowerOff c"]);
     let warnings = site.world.task(task).status.shutdown.unwrap().warnings;
     assert_eq!(warnings, ["VM \"web\" did not shut down"]);
+}
+
+#[test]
+fn a_shutdown_waits_for_a_vm_that_cannot_be_decoded() {
+    let mut site = Site::new(4);
+    let task = site.shut_down();
+    let web = site.world.key::<Vm>("web");
+    damage(&mut site.world, &web);
+    site.deaf = &NODES;
+    let summary = |site: &Site| site.world.task(task).status.shutdown.unwrap().summary;
+
+    site.run(5);
+    assert_eq!(summary(&site), "waiting for a VM that this version cannot read");
+
+    site.world.advance_clock(300);
+    site.run(3);
+    assert_eq!(summary(&site), "waiting for the hosts to confirm");
 }
 
 #[test]

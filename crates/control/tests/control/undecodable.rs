@@ -23,7 +23,7 @@ fn world() -> World {
 }
 
 /// Replaces an object's spec with one that cannot be decoded. Its meta and index rows stay.
-fn damage(world: &mut World, object_key: &str) {
+pub(super) fn damage(world: &mut World, object_key: &str) {
     let state = world.snapshot();
     let mut stored: Value = state.read(object_key).unwrap().unwrap();
     stored["spec"] = json!("of another version");
