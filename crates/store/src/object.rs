@@ -96,6 +96,12 @@ pub fn get_spec<K: Kind>(state: &Snapshot, object_key: &str) -> Result<Option<Ob
     assemble(state.get(object_key).as_slice())
 }
 
+/// An object's status sections as they are stored. Its spec need not be decodable.
+pub fn stored_status<K: Kind>(state: &Snapshot, object_key: &Key) -> Result<K::Status> {
+    let sections = joined_sections(&state.object_records(object_key.as_str()));
+    serde_json::from_str(&sections).map_err(|error| undecodable(object_key, &error))
+}
+
 /// An object's uid. It decodes nothing else, so it also identifies an object of a newer version.
 pub fn uid(state: &Snapshot, object_key: &str) -> Result<Option<Uuid>> {
     #[derive(Deserialize)]

@@ -4,6 +4,7 @@ use std::net::Ipv4Addr;
 
 use novacron_model::network::wireguard::PublicKey;
 use novacron_model::storage::replication::{INDEX, PORTS};
+use novacron_model::storage::volume::VolumeStatus;
 use novacron_model::{Member, Name, Volume};
 use novacron_network::driver::ReplicationPorts;
 use novacron_store::{ReadExt, Snapshot, object};
@@ -24,10 +25,9 @@ pub(super) struct ReplicaLink {
 
 /// The connections of this node's replicated volumes whose two ends have reported their ports.
 pub(super) fn links(state: &Snapshot, node: &Name) -> Vec<ReplicaLink> {
-    let link = |volume: &novacron_model::Object<Volume>| {
-        let port =
-            |node| volume.status.replica_report(node)?.port.filter(|port| PORTS.contains(port));
-        let (placement, _) = volume.status.replication()?;
+    let link = |volume: VolumeStatus| {
+        let port = |node| volume.replica_report(node)?.port.filter(|port| PORTS.contains(port));
+        let (placement, _) = volume.replication()?;
         let peer = placement.peer_of(node)?;
         let member = object::get::<Member>(state, None, peer.as_str()).skip_undecodable()?;
         Some(ReplicaLink {
@@ -40,7 +40,15 @@ pub(super) fn links(state: &Snapshot, node: &Name) -> Vec<ReplicaLink> {
         })
     };
 
-    object::indexed::<Volume>(state, INDEX, node.as_str()).iter().filter_map(link).collect()
+    replicated_volumes(state, node).filter_map(link).collect()
+}
+
+/// Reads only the status, so that a volume with a spec of another version keeps its firewall rules
+/// and its encryption.
+fn replicated_volumes(state: &Snapshot, node: &Name) -> impl Iterator<Item = VolumeStatus> {
+    let volume_keys = state.indexed(INDEX, node.as_str(), "").into_iter();
+    volume_keys
+        .filter_map(|key| object::stored_status::<Volume>(state, &key).map(Some).skip_undecodable())
 }
 
 pub(super) fn ports(
@@ -49,8 +57,8 @@ pub(super) fn ports(
     links: &[ReplicaLink],
     resolved: &Resolved,
 ) -> ReplicationPorts {
-    let volumes = object::indexed::<Volume>(state, INDEX, node.as_str());
-    let own = volumes.iter().filter_map(|volume| volume.status.replica_report(node)?.port);
+    let own =
+        replicated_volumes(state, node).filter_map(|volume| volume.replica_report(node)?.port);
     let own = own.filter(|port| PORTS.contains(port)).collect();
     let mut ports = ReplicationPorts { own, ..ReplicationPorts::default() };
 
