@@ -151,6 +151,8 @@ fn mapped_grants(provider: &Object<Provider>, user: &Object<User>) -> Result<Vec
     mappings_for(provider, groups).cloned().map(spec).collect()
 }
 
+/// Leaves out a grant that cannot be decoded, so that it cannot delay the revocation of the others.
+/// It grants nothing here, and the first sync of a version that reads it revokes it.
 fn provider_grants(state: &Snapshot, user: &Object<User>) -> Vec<Object<Grant>> {
     let all = object::indexed(state, GRANTEE_INDEX, &user.meta.uid.to_string());
     all.into_iter().filter(|grant: &Object<Grant>| is_owner(&grant.meta.owner)).collect()
