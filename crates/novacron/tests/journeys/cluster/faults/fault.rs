@@ -117,7 +117,7 @@ impl Fault {
             Self::HungTools(host) => hang_tools(site, host, protected),
             Self::HungMount(host) => partial::hang_mount(site, host, protected),
             Self::Firewall(host) => {
-                partial::filter_packets(site, host, "tcp dport 7601", protected)
+                partial::filter_packets(site, host, "tcp dport 7601", protected);
             }
             Self::DroppedJumboFrames(host) => {
                 partial::filter_packets(site, host, "meta length gt 1000", protected);
