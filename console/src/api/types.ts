@@ -138,7 +138,9 @@ export type DiscoveredVm = Obj<Sent<S['DiscoveredVmSpec']>, Sent<S['DiscoveredVm
 type PoolSpec = Omit<Sent<S['PoolSpec']>, 'encrypt_volumes'> &
   Pick<S['PoolSpec'], 'encrypt_volumes'>
 export type Pool = Obj<PoolSpec, Sent<S['PoolStatus']>>
-export type Node = Obj<Sent<S['NodeSpec']>, Sent<S['NodeStatus']>>
+/** The server omits `conditions` while there are none. */
+type NodeStatus = Omit<Sent<S['NodeStatus']>, 'conditions'> & Pick<S['NodeStatus'], 'conditions'>
+export type Node = Obj<Sent<S['NodeSpec']>, NodeStatus>
 export type NodePatch = S['NodePatch']
 export type HostNic = S['HostNic']
 export type Token = Obj<Sent<S['TokenSpec']>>
