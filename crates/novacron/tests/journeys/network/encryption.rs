@@ -126,6 +126,13 @@ fn encryption_is_turned_on_and_off_under_open_connections_and_full_packets_pass(
     assert!(contains(&capture.finish(), MARKER), "the capture misses plain text");
 
     encrypt(&site);
+    // wireguard-go loses packets while a peer is added.
+    let lab = &*site.lab();
+    for node in ["a", "b"] {
+        let peers =
+            "for link in $(ip -o link | grep -o 'ncw[0-9a-f]*'); do wg show $link peers; done";
+        eventually("both peers", || lab.shell(node, peers).unwrap().lines().count() == 2);
+    }
     eventually("an encrypted datagram", || passes(&first, &second));
     let members = site.run("cluster members");
     assert!(members.contains("\n  WireGuard: ready"), "{members}");
