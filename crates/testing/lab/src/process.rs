@@ -63,7 +63,9 @@ pub fn kill_guests(data: &Path) {
         let Ok(pid) = name.parse() else { continue };
         let line = command_line(&name);
         let program = line.split('\0').next().unwrap_or_default();
-        let is_guests = program.contains("qemu-system") || line.contains("\0keeper\0");
+        // An unpacked QEMU runs through its own loader, and RHEL's has another name.
+        let is_qemu = program.contains("qemu-system") || line.contains("\0-name\0guest=");
+        let is_guests = is_qemu || line.contains("\0keeper\0");
         let is_network = line.ends_with("/namespace-holder\0") || line.starts_with("dnsmasq\0");
         let is_proxy = line.starts_with("novacron-proxy\0")
             && fs::read_link(entry.path().join("cwd")).is_ok_and(|cwd| cwd.starts_with(&*data));
