@@ -88,16 +88,17 @@ pub const IO_THREAD_BACKUP_CRASH: QemuDefect = QemuDefect {
 };
 
 /// Several races between an I/O thread and the main loop, when that drains a disk or changes the
-/// block graph.
+/// block graph. The 10.0 series has the single fixes, but still drains while it holds the graph lock.
 pub const IO_THREAD_RACES: QemuDefect = QemuDefect {
     id: "io-thread-races",
     description: "a backup, snapshot or hot-plug can hang or crash a guest that has an I/O thread",
     workaround: Some(NO_IO_THREADS),
-    source: "e3082ab3b3, 8eeaa706ba, 9c8430f5d6, e554413bd2",
+    source: "e3082ab3b3, 8eeaa706ba, 9c8430f5d6, e554413bd2, \
+             block: do not drain while holding the graph lock",
     is_likely: false,
     ends_with_migration: true,
     since: ALWAYS,
-    fixed_in: &[[10, 0, 10], [11, 1, 0]],
+    fixed_in: &[[11, 1, 0]],
 };
 
 pub const IO_URING_STALL: QemuDefect = QemuDefect {

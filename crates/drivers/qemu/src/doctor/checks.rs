@@ -300,8 +300,8 @@ mod tests {
     #[test]
     fn the_defects_of_a_build_are_warnings() {
         let findings = qemu_defects("QEMU emulator version 10.0.10 (Debian 1:10.0.10+ds-1)");
-        let avoided = "guests need workarounds for subcluster-zero-write, partial-zero-write";
-        assert_eq!((findings[0].sentence.as_str(), findings.len()), (avoided, 4));
+        let avoided = "guests need workarounds for subcluster-zero-write, partial-zero-write, io-thread-races";
+        assert_eq!((findings[0].sentence.as_str(), findings.len()), (avoided, 3));
         assert!(findings.iter().all(|finding| finding.verdict == Verdict::Warn));
 
         assert_eq!(qemu_defects("QEMU emulator version 11.1.4 (Debian 1:11.1.4+ds-1)"), []);

@@ -150,11 +150,11 @@ impl Fixture {
         self.run("start web");
         self.node.sh("web", &wait_for_device(self.device()));
 
-        // Only the newest build can have an I/O thread without crashing its guest.
-        if self.configuration.qemu == Qemu::Trixie {
+        // With an I/O thread, each of the three builds can hang or crash its guest.
+        if self.configuration.qemu != Qemu::Installed {
             let pid = pid_of(&self.node.vm("web"));
             let arguments = fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap();
-            assert_eq!(arguments.contains("\"iothread\""), profile == "balanced", "{arguments}");
+            assert!(!arguments.contains("\"iothread\""), "{arguments}");
         }
     }
 }

@@ -81,7 +81,8 @@ fn pairs_of(configuration: Configuration) -> Vec<String> {
         pairs.extend(values[index + 1..].iter().map(|second| format!("{first:?} with {second:?}")));
     }
 
-    // The other builds get no I/O thread. Their rows that ask for one test only that workaround.
+    // No build gets an I/O thread, so the rows that ask for one test that workaround. One build is
+    // enough to pair the request with every other value.
     if thread == Thread::IoThread && qemu != Qemu::Trixie {
         pairs.retain(|pair| !pair.ends_with("IoThread"));
     }
