@@ -1,7 +1,7 @@
 //! A node `a` with the QEMU, the pool and the volume `data` of a configuration, and the VM `web`.
 
 use std::fs::{self, File};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::path::Path;
 
 use novacron_lab::Ceph;
@@ -16,6 +16,7 @@ use crate::support::daemon::{Daemon, checkout, free_port, guest, pid_of, run_on_
 
 /// A VM's further virtio disks are on a SCSI controller.
 const VIRTIO_BLK_DISKS: usize = 12;
+const MEMORY_KIB: u64 = 512 << 10;
 
 pub struct Fixture {
     pub configuration: Configuration,
@@ -134,7 +135,7 @@ impl Fixture {
             Thread::MainLoop => "dense",
         };
         self.run(&format!(
-            "vm create web --image fio --cpus 1 --memory 512MiB --profile {profile} \
+            "vm create web --image fio --cpus 1 --memory {MEMORY_KIB}KiB --profile {profile} \
              --restart never --no-ssh-key --label app=shop"
         ));
 
@@ -192,9 +193,35 @@ fn start_node(configuration: Configuration, dir: &Path, name: &str, args: &[&str
     if let Some(suite) = configuration.qemu.suite() {
         let script = checkout().join("setup/unpack-qemu");
         let programs = run_on_host(script.to_str().unwrap(), &[suite]);
-        node = node.env("PATH", &format!("{}:{}", programs.trim(), std::env::var("PATH").unwrap()));
+        let mut path = format!("{}:{}", programs.trim(), std::env::var("PATH").unwrap());
+        if configuration.qemu == Qemu::Bookworm {
+            let bin = dir.join(format!("{name}-bin"));
+            write_unaligned_memory_wrapper(&bin, programs.trim());
+            path = format!("{}:{path}", bin.display());
+        }
+        node = node.env("PATH", &path);
     }
 
     node.up();
     node
+}
+
+/// Before QEMU 9.0, the migration of an emulated guest can miss writes to its memory, which KVM
+/// does not. Only the tracking of a multiple of 256 KiB has this defect, so the wrapper takes 8 KiB
+/// from the guest.
+fn write_unaligned_memory_wrapper(bin: &Path, programs: &str) {
+    let (asked, given) = (MEMORY_KIB, MEMORY_KIB - 8);
+    let (asked_bytes, given_bytes) = (asked << 10, given << 10);
+    let script = format!(
+        r#"#!/bin/bash
+set -- "${{@/#size={asked}k/size={given}k}}"
+set -- "${{@/'ram","size":{asked_bytes}'/'ram","size":{given_bytes}'}}"
+exec {programs}/qemu-system-x86_64 "$@"
+"#
+    );
+
+    let wrapper = bin.join("qemu-system-x86_64");
+    fs::create_dir(bin).unwrap();
+    fs::write(&wrapper, script).unwrap();
+    fs::set_permissions(&wrapper, fs::Permissions::from_mode(0o755)).unwrap();
 }
