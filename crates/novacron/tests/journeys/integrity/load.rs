@@ -132,3 +132,20 @@ impl<'a> Load<'a> {
         self.fixture.node.run(&[&["--project", project][..], &exec].concat()).trim().to_owned()
     }
 }
+
+impl Drop for Load<'_> {
+    /// Shows whether a writer that has stopped waits for its disk, or for something else.
+    fn drop(&mut self) {
+        if !std::thread::panicking() {
+            return;
+        }
+
+        let script = "dmesg | tail -40; load status; grep . /sys/block/*/inflight; \
+                      grep -a . /proc/[0-9]*/task/*/wchan";
+        for args in [&["logs", "web"][..], &["exec", "web", "-n", "--", "sh", "-c", script]] {
+            if let Ok(output) = self.fixture.node.command().args(args).output() {
+                eprintln!("--- {}\n{}", args[0], String::from_utf8_lossy(&output.stdout));
+            }
+        }
+    }
+}
