@@ -1,13 +1,18 @@
 //! HA with the locks of a real NFS server, on two nested test hosts.
 
+use std::fs;
 use std::path::Path;
 use std::time::Instant;
 
+use novacron_lab::writer::{boot_sector, sectors};
 use novacron_lab::{RootFs, TestHost, TestHostConfig};
 
 use crate::support::daemon::guest;
 use crate::support::debs;
 use crate::support::site::optimized_binary;
+
+/// The guest writes about once a second.
+const TICKS_PER_WRITE: u8 = 18;
 
 const WAIT_FOR_FREEZE: &str =
     "until pgrep --runstates T -f 'guest=[w]eb'; do [ $SECONDS -lt 60 ]; sleep 1; done";
@@ -75,7 +80,7 @@ fn kill_daemon(host: &mut TestHost) {
     host.run("kill -KILL $(cat /run/daemon.pid)").unwrap();
 }
 
-/// Returns the file server, which is also the only voter, and a worker with an HA guest.
+/// Returns the file server, which is also the only voter, and a worker with an HA guest that writes.
 fn start_cluster(dir: &Path) -> (TestHost, TestHost) {
     let link = dir.join("link");
     let mut survivor = linked_host(1, &link);
@@ -84,12 +89,17 @@ fn start_cluster(dir: &Path) -> (TestHost, TestHost) {
     let token = survivor.run("novacron cluster token create --role worker").unwrap();
     let mut victim = linked_host(2, &link);
     start_node(&mut victim, 2, &format!("--join {}", token.trim()));
+
+    fs::write(survivor.shared_dir().join("writer.raw"), boot_sector(TICKS_PER_WRITE)).unwrap();
     survivor
         .run(
             "novacron node set host2 --zone first
             novacron pool create nfs --path /mnt/vms --shared
             until [ $(novacron -o json pool show nfs | grep -c '\"nfs4\"') = 2 ]; do sleep 2; done
-            novacron volume create disk --size 1MiB --pool nfs
+            cp /shared/writer.raw /run/
+            truncate --size 4M /run/writer.raw
+            novacron image import /run/writer.raw --name writer
+            novacron volume create disk --image writer --format raw --pool nfs
             novacron vm create web --volume disk --memory 32MiB --cpus 1 --ha restart \\
                 --restart never --zone first --prefer
             novacron start web",
@@ -111,6 +121,19 @@ fn wait_for_failover(survivor: &mut TestHost) -> String {
             novacron -o json events",
         )
         .unwrap()
+}
+
+/// The sectors of the writes that the guest has completed since its last boot, once it has any.
+fn completed_writes(server: &mut TestHost) -> Vec<u32> {
+    let started = Instant::now();
+    loop {
+        let log = server.run("sleep 2; novacron logs web").unwrap().replace('\r', "");
+        let written = log.rsplit_once("\nB\n").map(|(_, boot)| sectors(boot)).unwrap_or_default();
+        if !written.is_empty() {
+            return written;
+        }
+        assert!(started.elapsed().as_secs() < 120, "the guest does not write:\n{log}");
+    }
 }
 
 #[test]
@@ -150,4 +173,31 @@ fn a_frozen_guest_continues_only_with_its_locks_and_gives_them_up_for_a_failover
     // The worker's kernel keeps the locks alive, so only a kill releases them.
     kill_daemon(&mut worker);
     wait_for_failover(&mut server);
+}
+
+#[test]
+fn a_writing_guest_restarts_behind_the_locks_when_its_host_loses_nfs() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut server, mut worker) = start_cluster(dir.path());
+    completed_writes(&mut server);
+
+    // The worker keeps its lease.
+    worker.run("ip rule add ipproto tcp dport 2049 blackhole").unwrap();
+    let cut = Instant::now();
+    server
+        .run("until novacron status | grep -F 'has lost pool'; do [ $SECONDS -lt 120 ]; sleep 2; done")
+        .unwrap();
+    println!("the cause was named after {:.0?}", cut.elapsed());
+    let last_write = *completed_writes(&mut server).last().unwrap();
+
+    wait_for_failover(&mut server);
+    println!("the VM ran again after {:.0?}", cut.elapsed());
+    worker.run("if pgrep --runstates R,S,T -f 'guest=[w]eb'; then exit 1; fi").unwrap();
+
+    // A boot continues after the last record that it finds, so it would repeat a lost write.
+    worker.run("ip rule delete ipproto tcp dport 2049 blackhole").unwrap();
+    assert!(completed_writes(&mut server)[0] > last_write);
+    server
+        .run("while novacron status | grep -F 'has lost pool'; do [ $SECONDS -lt 240 ]; sleep 2; done")
+        .unwrap();
 }
