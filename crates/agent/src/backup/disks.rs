@@ -98,21 +98,34 @@ impl Exports {
     pub async fn connect(self) -> novacron_backup::Result<CapturedDisk> {
         let Self { view, bitmap, changes, current } = self;
         let view_bitmap = bitmap.as_deref().filter(|_| changes.is_none());
-        let view = NbdClient::connect(view.stream, &view.name, view_bitmap).await?;
+        let view = open_client(view, view_bitmap).await?;
         let current = match current {
-            Some(export) => Some(NbdClient::connect(export.stream, &export.name, None).await?),
+            Some(export) => Some(open_client(export, None).await?),
             None => None,
         };
 
         let dirty = match (&bitmap, changes) {
-            (Some(bitmap), Some(export)) => {
-                Some(NbdClient::read_bitmap(export.stream, &export.name, bitmap).await?)
-            }
+            (Some(bitmap), Some(export)) => Some(read_bitmap(export, bitmap).await?),
             (Some(_), None) => Some(view.dirty_ranges().await?),
             (None, _) => None,
         };
         Ok(CapturedDisk { source: Arc::new(View { view, current }), dirty })
     }
+}
+
+async fn open_client(
+    export: NbdExport,
+    bitmap: Option<&str>,
+) -> novacron_backup::Result<NbdClient> {
+    let opened =
+        export.open(|stream, name| async move { NbdClient::connect(stream, &name, bitmap).await });
+    opened.await.map_err(|error| novacron_backup::Error::Disk(error.message))?
+}
+
+async fn read_bitmap(export: NbdExport, bitmap: &str) -> novacron_backup::Result<Vec<Range<u64>>> {
+    let read = export
+        .open(|stream, name| async move { NbdClient::read_bitmap(stream, &name, bitmap).await });
+    read.await.map_err(|error| novacron_backup::Error::Disk(error.message))?
 }
 
 /// Connects to a disk's exports as the input of a backup.

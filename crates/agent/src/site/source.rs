@@ -320,7 +320,7 @@ impl Cycle<'_> {
         exports: Vec<Exports>,
         archive: Option<Archive>,
     ) -> Result<Transferred> {
-        // All disks connect at once, because QEMU drops a client that is slow to begin.
+        // All disks connect at once, because `qemu-nbd` drops a client that is slow to begin.
         let captured = try_join_all(exports.into_iter().map(Exports::connect)).await;
         let captured = captured.map_err(|error| Error::unavailable(engine_error(error).message))?;
         let disks =

@@ -14,6 +14,7 @@ use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::{Bytes, Result};
 use uuid::Uuid;
 
+pub use crate::nbd_export::{NbdExport, NbdServer};
 use crate::{Duplex, Handle};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,12 +52,6 @@ pub struct CaptureDisk {
     pub base_bitmap: Option<String>,
     /// The name of the bitmap to create on the disk.
     pub new_bitmap: Option<String>,
-}
-
-/// A connection to an NBD server, before the handshake.
-pub struct NbdExport {
-    pub stream: Box<dyn Duplex>,
-    pub name: String,
 }
 
 pub struct DiskExport {

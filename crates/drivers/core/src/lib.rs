@@ -22,6 +22,7 @@ mod guest;
 mod machine;
 pub mod migration;
 mod missing;
+mod nbd_export;
 pub mod offline;
 mod passthrough;
 pub mod remote;

@@ -79,7 +79,7 @@ impl Backups for SimHypervisor {
             let (local, remote) = tokio::io::duplex(PIPE);
             let server = spawn(serve(remote, "", Arc::new(Content { number, size: disk.size.0 })));
             DiskExport {
-                view: NbdExport { stream: Box::new(local), name: String::new() },
+                view: NbdExport::Stream(Box::new(local)),
                 bitmap: None,
                 changes: None,
                 current: None,

@@ -166,8 +166,8 @@ impl Attempt<'_> {
         }
 
         let upload = async {
-            // All disks connect at once, because QEMU drops a client that takes over ten seconds to
-            // begin its handshake.
+            // All disks connect at once, because `qemu-nbd` drops a client that takes over ten
+            // seconds to begin its handshake.
             let mut connections = Vec::new();
             for ((disk, base), exports) in disks.iter().zip(&bases).zip(streams) {
                 connections.push(disks::connect(&disk.name, *base, exports));

@@ -6,6 +6,7 @@
 
 use std::num::NonZeroU64;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use novacron_backup::nbd::NbdClient;
@@ -33,11 +34,11 @@ const FILL_PREFIX: &str = "fill-";
 
 impl Guest {
     /// Exports a block node for [`copy_backing`].
-    pub(super) async fn export_for_fill(&self, node: &str) -> Result<NbdExport> {
+    pub(super) async fn export_for_fill(self: &Arc<Self>, node: &str) -> Result<NbdExport> {
         let id = fill_id(node);
         let exports = self.export_ids().await?;
         if exports.contains(&id) {
-            return self.connect_export(id).await;
+            return Ok(self.existing_export(id));
         }
 
         // A daemon may have died while it started the server.
@@ -131,7 +132,7 @@ pub(super) async fn fill_stopped(qemu_img: &Path, disk: &DiskLayers) -> Result<(
     let (child, stream) =
         offline::start_server(qemu_img, &directory, &socket, disk, &image, &options).await?;
 
-    let export = NbdExport { stream: Box::new(stream), name: String::new() };
+    let export = NbdExport::Stream(Box::new(stream));
     copy_backing(export, &disk.source, None).await?;
     offline::wait(child, &disk.source).await
 }
@@ -143,7 +144,12 @@ pub(super) async fn copy_backing(
     bandwidth: Option<Bytes>,
 ) -> Result<()> {
     let throttle = Throttle::new(bandwidth.and_then(|limit| NonZeroU64::new(limit.0)));
-    copy_windows(export, throttle).await.map_err(|error| match (error, disk.path()) {
+    let dirty_bitmap = None;
+    let opened = export
+        .open(|stream, name| async move { NbdClient::connect(stream, &name, dirty_bitmap).await });
+    let client = opened.await?.map_err(|error| copy_error(&error))?;
+
+    copy_windows(&client, throttle).await.map_err(|error| match (error, disk.path()) {
         (novacron_backup::Error::Full(_), Some(path)) => io_error::full(path),
         (error, _) => copy_error(&error),
     })
@@ -157,9 +163,7 @@ fn copy_error(reason: &dyn std::fmt::Display) -> Error {
 /// Makes QEMU copy into the exported disk the data that only its backing image has. Each window of
 /// [`WINDOW_BYTES`] is checked and flushed before the next one starts. Data that the disk already
 /// has is skipped, so an interrupted copy resumes where it stopped.
-async fn copy_windows(export: NbdExport, mut throttle: Throttle) -> novacron_backup::Result<()> {
-    let dirty_bitmap = None;
-    let client = NbdClient::connect(export.stream, &export.name, dirty_bitmap).await?;
+async fn copy_windows(client: &NbdClient, mut throttle: Throttle) -> novacron_backup::Result<()> {
     for start in (0..client.size()).step_by(WINDOW_BYTES) {
         let window = start..client.size().min(start + WINDOW_BYTES as u64);
         let missing = client.backing_ranges(window.clone()).await?;

@@ -19,6 +19,8 @@
 //!  device ─▶ replication's switch ─▶ filter ─▶ backup's switch ─▶ filter ─▶ disk
 //! ```
 
+use std::sync::Arc;
+
 use futures::FutureExt;
 use novacron_driver::backup::CapturePurpose::{self, Backup, Replication};
 use novacron_driver::backup::{CaptureDisk, DiskExport};
@@ -132,7 +134,7 @@ impl Guest {
     /// `release` removes the exports and helper nodes, also after an error, so the returned `close`
     /// has nothing to do.
     pub(super) async fn export_capture(
-        &self,
+        self: &Arc<Self>,
         node: &str,
         purpose: CapturePurpose,
         disk: &CaptureDisk,
@@ -158,10 +160,7 @@ impl Guest {
         // NBD trims only a writable export, but the view itself refuses writes.
         let options = json!({"bitmaps": bitmaps, "writable": true});
         let view = self.export_node(&view_name, view_name.clone(), options).await?;
-        let changes = match disk.base_bitmap {
-            Some(_) => Some(self.connect_export(view_name).await?),
-            None => None,
-        };
+        let changes = disk.base_bitmap.is_some().then(|| self.existing_export(view_name));
         let current = self.export_node(node, helper(purpose, "current", node), json!({})).await?;
 
         Ok(DiskExport {

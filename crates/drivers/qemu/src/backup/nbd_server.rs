@@ -1,9 +1,12 @@
 //! A guest's NBD server, which its captures and the fills of its disks share.
 
 use std::os::fd::AsFd;
+use std::sync::Arc;
 use std::time::Duration;
 
-use novacron_driver::backup::NbdExport;
+use async_trait::async_trait;
+use novacron_driver::Duplex;
+use novacron_driver::backup::{NbdExport, NbdServer};
 use novacron_model::Result;
 use serde_json::{Value, json};
 
@@ -15,10 +18,24 @@ use crate::run_dir::io_failed;
 pub(super) const SOCKET: &str = "backup.sock";
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
+#[async_trait]
+impl NbdServer for Guest {
+    async fn connect(&self) -> Result<Box<dyn Duplex>> {
+        let stream = self.run.connect(SOCKET).await;
+        let stream = stream.map_err(|error| io_failed("connect in", self.run.path(), &error))?;
+        Ok(Box::new(stream))
+    }
+
+    async fn ping(&self) -> Result<()> {
+        // Only the main loop dispatches commands, and it does not run during a drain.
+        self.call("query-status", Value::Null).await.map(drop)
+    }
+}
+
 impl Guest {
-    /// Exports a block node over NBD, and connects to it. `options` are those of `block-export-add`.
+    /// Exports a block node over NBD. `options` are those of `block-export-add`.
     pub(super) async fn export_node(
-        &self,
+        self: &Arc<Self>,
         node: &str,
         name: String,
         mut options: Value,
@@ -46,13 +63,11 @@ impl Guest {
             block_node = node,
             "added an NBD export"
         );
-        self.connect_export(name).await
+        Ok(self.existing_export(name))
     }
 
-    pub(super) async fn connect_export(&self, name: String) -> Result<NbdExport> {
-        let stream = self.run.connect(SOCKET).await;
-        let stream = stream.map_err(|error| io_failed("connect in", self.run.path(), &error))?;
-        Ok(NbdExport { stream: Box::new(stream), name })
+    pub(super) fn existing_export(self: &Arc<Self>, name: String) -> NbdExport {
+        NbdExport::Guest { server: self.clone(), name }
     }
 
     pub(super) async fn stop_backup_server(&self) -> Result<()> {

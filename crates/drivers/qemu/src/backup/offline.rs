@@ -40,7 +40,7 @@ pub(super) async fn export(
     let (mut child, stream) =
         start_server(qemu_img, run, SOCKET, &disk.layers, &image, &options).await?;
     Ok(DiskExport {
-        view: NbdExport { stream: Box::new(stream), name: String::new() },
+        view: NbdExport::Stream(Box::new(stream)),
         bitmap: disk.base_bitmap.clone(),
         changes: None,
         current: None,

@@ -6,13 +6,15 @@ use std::time::Duration;
 
 use novacron_backup::BlockSource;
 use novacron_backup::nbd::NbdClient;
-use novacron_driver::backup::{Capture, CaptureDisk, CapturePurpose, DiskLayers, Fill};
+use novacron_driver::backup::{Capture, CaptureDisk, CapturePurpose, DiskLayers, Fill, NbdExport};
 use novacron_driver::contract::{self, Fixture};
-use novacron_driver::{Drive, Handle};
+use novacron_driver::{Drive, Duplex, Handle};
 use novacron_model::Bytes;
 use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::volume::DiskFormat;
 use serde_json::json;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::time::timeout;
 
 use crate::monitor::Monitor;
 use crate::qemu::Qemu;
@@ -54,6 +56,80 @@ fn capture_of(
         disks: vec![disk],
         scratch_limit: None,
     }
+}
+
+async fn connect(stream: Box<dyn Duplex>, name: String) -> novacron_backup::Result<NbdClient> {
+    NbdClient::connect(stream, &name, None).await
+}
+
+/// Asks for more data than the socket holds. No drain ends until the returned stream is dropped.
+async fn begin_endless_read(export: NbdExport) -> Box<dyn Duplex> {
+    let NbdExport::Guest { server, name } = export else { panic!("the guest has the disk open") };
+    let mut stream = server.connect().await.unwrap();
+    stream.read_exact(&mut [0; 18]).await.unwrap();
+
+    // The flags `FIXED_NEWSTYLE` and `NO_ZEROES`, and the option `EXPORT_NAME`.
+    stream.write_all(b"\0\0\0\x03IHAVEOPT\0\0\0\x01").await.unwrap();
+    stream.write_u32(name.len().try_into().unwrap()).await.unwrap();
+    stream.write_all(name.as_bytes()).await.unwrap();
+    stream.read_exact(&mut [0; 10]).await.unwrap();
+
+    // A request whose command, cookie and offset are zero is a read.
+    stream.write_u32(0x2560_9513).await.unwrap();
+    stream.write_all(&[0; 20]).await.unwrap();
+    stream.write_u32(SIZE.0.try_into().unwrap()).await.unwrap();
+    stream.read_u8().await.unwrap();
+    stream
+}
+
+#[tokio::test]
+async fn a_client_that_connects_during_a_drain_does_not_hang_the_guest() {
+    let qemu = Qemu::new();
+    let disk = empty_disk(&qemu, "data");
+    let mut machine = qemu.machine();
+    let first = machine.drives[0].clone();
+    let source = disk.source.clone();
+    machine.drives.push(Drive { serial: "data".into(), boot_index: 2, source, ..first });
+    let driver = qemu.driver().await;
+    let handle = contract::start(&*driver, &machine).await;
+
+    let backups = driver.backups().unwrap();
+    let capture = capture_of(&handle, CapturePurpose::Backup, &disk, None, "new");
+    backups.prepare(&capture).await.unwrap();
+    backups.capture(&capture).await.unwrap();
+    let export = backups.export(&capture).await.unwrap().remove(0);
+    let mut endless_read = Some(begin_endless_read(export.current.unwrap()).await);
+
+    let (control, handle) = (driver.control().unwrap(), &handle);
+    let opened = export.view.open(|stream, name| {
+        let endless_read = endless_read.take();
+        async move {
+            let mut stream = BufReader::new(stream);
+            if endless_read.is_some() {
+                // QEMU accepts no connection during the drain, so its greeting must come first.
+                stream.fill_buf().await.unwrap();
+                let pause = control.pause(handle);
+                assert!(timeout(Duration::from_secs(1), pause).await.is_err(), "nothing drains");
+            }
+
+            // QEMU 7.2 answers only after the drain.
+            let mut handshake = Box::pin(connect(Box::new(stream), name));
+            let during_drain = timeout(Duration::from_secs(1), &mut handshake).await;
+            drop(endless_read);
+            match during_drain {
+                Ok(result) => result,
+                Err(_) => handshake.await,
+            }
+        }
+    });
+    let view = opened.await.unwrap().unwrap();
+
+    let resumed = control.resume(handle).await;
+    let data = view.read_at(0, 4096).await;
+    drop(view);
+    contract::cleanup(&*driver, handle).await;
+    resumed.unwrap();
+    assert_eq!(data.unwrap(), vec![0; 4096]);
 }
 
 #[tokio::test]
@@ -133,7 +209,7 @@ async fn a_backup_and_a_replication_capture_one_disk_in_any_order() {
             backups.prepare(&capture).await.unwrap();
             backups.capture(&capture).await.unwrap();
             let view = backups.export(&capture).await.unwrap().remove(0).view;
-            let view = NbdClient::connect(view.stream, &view.name, None).await.unwrap();
+            let view = view.open(connect).await.unwrap().unwrap();
             views.push((purpose, view, byte));
             drop(driver);
 
