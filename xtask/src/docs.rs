@@ -132,7 +132,7 @@ fn qemu_defects() -> Result<String> {
     for defect in qemu_defect::ALL {
         let name = format!("`{}`", defect.id);
         let since = defect.first_version().unwrap_or_default();
-        let fixed = defect.fixed_versions();
+        let fixed = if defect.has_fix() { defect.fixed_versions() } else { "none".into() };
         let workaround = defect.workaround.unwrap_or("none");
         let cells = [&name, defect.description, &since, &fixed, workaround, defect.source];
         writeln!(text, "| {} |", cells.join(" | "))?;

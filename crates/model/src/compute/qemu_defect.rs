@@ -29,7 +29,7 @@ pub struct QemuDefect {
     pub ends_with_migration: bool,
     since: Version,
     /// The first fixed version of each stable series that got the fix. The last entry is the
-    /// release from which all later series have it.
+    /// release from which all later series have it. The list is empty if no fix is known.
     fixed_in: &'static [Version],
 }
 
@@ -147,6 +147,18 @@ pub const MIRROR_SWITCH_CRASH: QemuDefect = QemuDefect {
     fixed_in: &[[8, 1, 0]],
 };
 
+/// The drain does not quiesce the new client, and waits until it disconnects.
+const NBD_CONNECT_DEADLOCK: QemuDefect = QemuDefect {
+    id: "nbd-connect-deadlock",
+    description: "a backup that connects during a snapshot, pause or replication hangs the guest",
+    workaround: Some("the backup connects again if QEMU stops responding"),
+    source: "",
+    is_likely: false,
+    ends_with_migration: true,
+    since: [8, 2, 0],
+    fixed_in: &[],
+};
+
 /// The defaults of a rare defect for which the driver has no workaround.
 const WITHOUT_WORKAROUND: QemuDefect = QemuDefect {
     id: "",
@@ -239,6 +251,7 @@ pub const ALL: &[&QemuDefect] = &[
     &MIRROR_LOST_WRITE,
     &MIRROR_ZERO_CRASH,
     &MIRROR_SWITCH_CRASH,
+    &NBD_CONNECT_DEADLOCK,
     &REBOOT_DURING_JOB,
     &CDROM_READ_DEADLOCK,
     &SATA_READ_ERROR_CRASH,
@@ -269,6 +282,10 @@ impl QemuDefect {
     /// The first affected version; `None` if it is older than every supported one.
     pub fn first_version(&self) -> Option<String> {
         (self.since != ALWAYS).then(|| format_version(self.since))
+    }
+
+    pub fn has_fix(&self) -> bool {
+        !self.fixed_in.is_empty()
     }
 
     /// The first fixed version of each series: `10.0.7, 10.1.3, 10.2.0`.
@@ -320,7 +337,7 @@ mod tests {
 
     #[test]
     fn the_last_fix_of_each_defect_is_a_main_release() {
-        for defect in ALL {
+        for defect in ALL.iter().filter(|defect| defect.has_fix()) {
             assert!(defect.fixed_in.is_sorted(), "{}", defect.id);
             assert_eq!(defect.fixed_in.last().map(|release| release[2]), Some(0), "{}", defect.id);
         }

@@ -49,7 +49,9 @@ pub fn qemu_defects(version_line: &str) -> Vec<Finding> {
 
     let mut findings = Vec::new();
     let mut avoided = Vec::new();
-    for defect in qemu_defect::ALL.iter().filter(|defect| defect.affects(version)) {
+    // An operator can do nothing about a defect that no version fixes.
+    let fixable = qemu_defect::ALL.iter().filter(|defect| defect.has_fix());
+    for defect in fixable.filter(|defect| defect.affects(version)) {
         if defect.workaround.is_some() {
             avoided.push(defect.id);
         } else if has_io_threads || *defect != &qemu_defect::REBOOT_DURING_JOB {
