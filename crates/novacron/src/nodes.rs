@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use novacron_agent::cluster::lease::{LeaseClient, LeaseConfig};
@@ -13,7 +14,7 @@ use novacron_driver::remote::RemoteConnector;
 use novacron_host::hardware::Hardware;
 use novacron_host::metrics::HostLoad;
 use novacron_host::watchdog::ProcessWatchdog;
-use novacron_model::Keyring;
+use novacron_model::{Keyring, Node, key};
 use novacron_sim::Options as SimOptions;
 use novacron_storage::QemuImg;
 use novacron_storage::image::Limits;
@@ -22,6 +23,9 @@ use novacron_store::Store;
 use crate::config::Config;
 use crate::data_dir::DataDir;
 use crate::watchdog;
+
+const FIRST_REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+const REPORT_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Starts the agent for this host.
 pub async fn start_agent(
@@ -79,6 +83,23 @@ pub async fn start_agent(
         work_runtime: Some(work_runtime()?),
     };
     Ok(Agent::start(agent, store.clone()))
+}
+
+/// Waits until each agent's node has a report. A new node fits no VM before its first one.
+pub async fn wait_for_reports(store: &dyn Store, agents: &[AgentHandle]) {
+    // A node that cannot report still needs its API, which tells the operator why.
+    let deadline = Instant::now() + FIRST_REPORT_TIMEOUT;
+
+    for agent in agents {
+        let report_key = key::section(&key::object::<Node>(None, agent.node()), "report");
+        while store.snapshot().get(&report_key).is_none() {
+            if Instant::now() >= deadline {
+                tracing::warn!(node = agent.node(), "the node has not reported its capacity yet");
+                return;
+            }
+            tokio::time::sleep(REPORT_POLL_INTERVAL).await;
+        }
+    }
 }
 
 /// Also frees the space of the caches that are no longer used.

@@ -209,6 +209,7 @@ impl Node {
         services::start(Stage::Synced, self, supervisor)?;
         self.agents = self.start_agents().await?;
         services::start(Stage::AgentsStarted, self, supervisor)?;
+        nodes::wait_for_reports(&*self.role.store(), &self.agents).await;
 
         // The standby API holds the addresses that the real one needs.
         if let Some(standby) = standby {

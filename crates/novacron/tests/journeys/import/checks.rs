@@ -16,7 +16,6 @@ fn write(dir: &Path, name: &str, text: &str) -> String {
 #[test]
 fn a_dry_run_fails_as_the_import_would() {
     let (daemon, dir) = (Daemon::start(), tempfile::tempdir().unwrap());
-    daemon.wait_for_report();
     let too_large = write(dir.path(), "1.conf", "name: big\nmemory: 128\ncores: 200\n");
     let exit_code =
         |flags: &[&str]| daemon.cli(&[&["import", &too_large], flags].concat()).status.code();
@@ -35,7 +34,6 @@ fn a_dry_run_fails_as_the_import_would() {
 #[test]
 fn a_second_import_after_a_deletion_has_the_new_data() {
     let (daemon, dir) = (Daemon::start(), tempfile::tempdir().unwrap());
-    daemon.wait_for_report();
     let conf = write(dir.path(), "100.conf", "name: db\nmemory: 64\nscsi0: local:d.raw\n");
     fs::write(dir.path().join("d.raw"), disk_that_prints("rehearsal")).unwrap();
     daemon.run(&["import", &conf]);
@@ -51,7 +49,6 @@ fn a_second_import_after_a_deletion_has_the_new_data() {
 fn the_uuid_and_interface_names_are_kept_or_reported() {
     const UUID: &str = "11111111-2222-4333-8444-555555555555";
     let (daemon, dir) = (Daemon::start(), tempfile::tempdir().unwrap());
-    daemon.wait_for_report();
     let conf =
         format!("name: dc\nmemory: 64\nsmbios1: uuid={UUID}\nvmgenid: {UUID}\nnet0: virtio\n");
     let conf = write(dir.path(), "100.conf", &conf);

@@ -22,11 +22,6 @@ impl Daemon {
         });
     }
 
-    /// Waits until the only node has reported its capacity. Before that, a dry run finds no node.
-    pub fn wait_for_report(&self) {
-        self.until(&["node", "list"], "the report", |list| list[0]["status"]["report"].is_object());
-    }
-
     /// Waits until the leader has stored a built-in alert rule.
     pub fn wait_for_alert_rule(&self, rule: &str) {
         self.until(&["alert-rule", "list"], rule, |list| find(list, rule).is_some());
