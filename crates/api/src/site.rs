@@ -77,7 +77,8 @@ async fn wait_for_gateway(api: &Api, uid: Uuid) -> Result<String> {
 
         if Instant::now() >= deadline {
             let cause = status.reason.unwrap_or_else(|| "none has answered".to_owned());
-            return Err(Error::unavailable(format!("no node listens for other sites: {cause}")));
+            // Not `unavailable`, which clients retry: the site exists, and its secret is lost.
+            return Err(Error::conflict(format!("no node listens for other sites: {cause}")));
         }
         sleep(POLL_INTERVAL).await;
     }

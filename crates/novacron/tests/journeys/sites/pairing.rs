@@ -1,10 +1,12 @@
 //! What a site lets its peer do, and how the trust ends.
 
+use std::net::TcpListener;
+
 use serde_json::Value;
 
 use super::fixture::{Pair, Site, fail_over};
 use crate::backup::boot_tests::names;
-use crate::support::daemon::{free_port, state_of};
+use crate::support::daemon::{Daemon, free_port, state_of};
 
 fn wait_for_reason(site: &Site, text: &str) {
     site.until(&["replication", "show", "shop"], text, |replication| {
@@ -46,6 +48,18 @@ fn a_token_pairs_one_cluster_and_either_side_revokes_it() {
     // The standby keeps what it has, and can still start it.
     fail_over(west, "");
     assert!(west.recovered("db", 0) > 0);
+}
+
+#[test]
+fn a_token_is_refused_with_the_cause_if_the_port_for_sites_is_taken() {
+    let other_program = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = other_program.local_addr().unwrap().to_string();
+    let daemon = Daemon::start_with(&["--site-listen", &address]);
+
+    let output = daemon.cli(&["site", "token", "create"]);
+
+    let message = String::from_utf8_lossy(&output.stderr);
+    assert!(message.contains(&format!("cannot listen on {address}")), "{message}");
 }
 
 #[test]
