@@ -2,8 +2,10 @@
 
 use std::fs::File;
 use std::io::Read;
+use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
@@ -16,6 +18,9 @@ pub const TIMEOUT: Duration = Duration::from_mins(2);
 /// The library that changes the clock of a process.
 pub const FAKETIME: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1";
 const SHARED_HOST_SETTINGS: &str = "crates/novacron/tests/data/shared-host.toml";
+/// The tests' ports lie below those that the kernel assigns.
+const FIRST_PORT: u32 = 10_000;
+const PORTS_PER_TEST: u32 = 200;
 
 pub struct Daemon {
     data: PathBuf,
@@ -419,8 +424,23 @@ pub fn eventually(what: &str, condition: impl Fn() -> bool) {
     }
 }
 
+/// A port that nothing else takes before the test binds it. The kernel's choice for port 0 would not
+/// do, because it may choose the same port again. Each running test has a range of its own.
 pub fn free_port() -> u16 {
-    std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
+    static USED: AtomicU32 = AtomicU32::new(0);
+    let slot: u32 = std::env::var("NEXTEST_TEST_GLOBAL_SLOT").map_or(0, |it| it.parse().unwrap());
+
+    loop {
+        let used = USED.fetch_add(1, Ordering::Relaxed);
+        assert!(used < PORTS_PER_TEST, "the test's ports are used up");
+
+        // The previous test of this slot may have left connections on its ports.
+        let offset = (std::process::id() + used) % PORTS_PER_TEST;
+        let port = u16::try_from(FIRST_PORT + slot * PORTS_PER_TEST + offset).unwrap();
+        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
+            return port;
+        }
+    }
 }
 
 /// The sorted entry names of a directory; empty if it does not exist.
