@@ -56,7 +56,7 @@ pub fn register(
     // Avoid listing all members for a known one: a thousand may reconnect when a voter fails.
     let members = match object::get::<Member>(state, None, name.as_str())? {
         Some(member) if member.spec.number == number => vec![member],
-        _ => object::list::<Member>(state, None),
+        _ => object::try_list::<Member>(state, None)?,
     };
     if members.is_empty() {
         return create_first_member(state, now, uid, name, number, address);

@@ -22,6 +22,7 @@ use serde_json::json;
 
 use super::failover::set_health;
 use super::fixture::{World, error_text};
+use super::undecodable::damage;
 
 /// Node `n1` with its member.
 fn one_member() -> World {
@@ -545,6 +546,28 @@ fn objects_of_a_removed_node_can_be_deleted() {
     assert_eq!((world.list::<Vm>().len(), world.list::<Volume>().len()), (0, 0));
     assert!(world.counters().iter().all(|(name, _)| name.starts_with("tasks/")));
     join(&mut world, "cc", node.as_str()).unwrap();
+}
+
+#[test]
+fn recovery_awaits_a_member_that_cannot_be_decoded() {
+    let mut world = three_members();
+    let damaged = world.key::<Member>("n3");
+    damage(&mut world, &damaged);
+
+    let txn = member::recover(&world.snapshot(), world.now, "n2").unwrap();
+    world.commit(&txn).unwrap();
+
+    assert!(world.snapshot().get(&format!("{damaged}#awaited")).is_some());
+}
+
+#[test]
+fn a_stranger_does_not_become_the_first_member_because_the_others_cannot_be_decoded() {
+    let mut world = one_member();
+    let damaged = world.key::<Member>("n1");
+    damage(&mut world, &damaged);
+
+    let refusal = error_text(register(&mut world, "n2", 2, "10.0.0.2:7601"));
+    assert!(refusal.contains("cannot be read"), "{refusal}");
 }
 
 #[test]

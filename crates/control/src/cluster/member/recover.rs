@@ -5,7 +5,7 @@
 //! either returned and killed the guests it no longer owns, or been fenced or removed by an
 //! operator who knows that it is off.
 
-use novacron_model::cluster::member::{Awaited, MemberRole};
+use novacron_model::cluster::member::Awaited;
 use novacron_model::compute::vm::{Placement, start_era};
 use novacron_model::{Kind, Level, Member, Result, Time, Vm, Volume, key};
 use novacron_store::{Snapshot, Txn, object, version};
@@ -14,6 +14,7 @@ use super::{numbers, unfinished};
 use crate::compute::migration;
 use crate::compute::vm::PLACEMENT;
 use crate::events::{self, EventDraft};
+use crate::storage::storage_placement::is_witness;
 use crate::storage::unused_volume::UNUSED;
 
 /// Status section of a member that has not come back yet.
@@ -27,12 +28,15 @@ pub fn recover(state: &Snapshot, now: Time, survivor: &str) -> Result<Txn> {
     numbers::skip_ahead(&mut txn, state)?;
 
     // The others may still run guests, so no VM starts until each is back, fenced or removed.
-    for member in object::list::<Member>(state, None) {
-        // A witness runs no VMs.
-        if member.name() != survivor && member.spec.role != MemberRole::Witness {
-            let member_key = key::object::<Member>(None, member.name());
+    let prefix = key::prefix::<Member>(None);
+    for member_key in object::keys::<Member>(state, None) {
+        let member_key = member_key.as_str();
+        let name = member_key.trim_start_matches(&prefix);
+
+        // A witness runs no VMs, but a member that cannot be decoded may.
+        if name != survivor && !is_witness(state, name) {
             let awaited = Awaited { since: now };
-            object::put_section(&mut txn, state, &member_key, AWAITED, &awaited, Vec::new())?;
+            object::put_section(&mut txn, state, member_key, AWAITED, &awaited, Vec::new())?;
         }
     }
 
