@@ -70,3 +70,34 @@ pub(super) fn ports(
     }
     ports
 }
+
+#[cfg(test)]
+mod tests {
+    use novacron_model::key;
+    use novacron_model::storage::replication::REPORTS;
+    use novacron_store::{Key, MemStore, Put, Store, Txn};
+    use serde_json::json;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_port_of_a_volume_whose_spec_cannot_be_decoded_stays_closed() {
+        let (node, port) = (Name::new("a").unwrap(), *PORTS.start());
+        let volume_key = key::object::<Volume>(Some(uuid::Uuid::nil()), "data");
+        let mut spec = Put::json(Key::new(&volume_key), &json!("of another version")).unwrap();
+        spec.index = vec![(INDEX.to_owned(), node.to_string())];
+        let report = json!({
+            "node": node, "boot_id": "1", "set_generation": 1, "disk": "consistent",
+            "was_created": true, "size": 1 << 30, "is_primary": true,
+            "allows_two_primaries": false, "has_peer_failed": false, "port": port,
+        });
+        let report_key = key::section(&volume_key, &format!("{REPORTS}/{node}"));
+        let report = Put::json(Key::new(report_key), &report).unwrap();
+
+        let store = MemStore::new();
+        store.commit(Txn { puts: vec![spec, report], ..Txn::new() }).await.unwrap();
+
+        let ports = ports(&store.snapshot(), &node, &[], &Resolved::new());
+        assert!(ports.own.contains(&port) && ports.inbound.is_empty());
+    }
+}
