@@ -27,7 +27,7 @@ const FENCE: &str = "fence";
 /// node that is known only from a restored state.
 pub fn fence(request: &mut Request<'_>, node: &Object<Node>) -> Result<Admitted> {
     // A fence from before a state restore does not count: the machine may have returned since.
-    let has_member = object::get::<Member>(request.state, None, node.name())?.is_some();
+    let has_member = request.state.get(&key::object::<Member>(None, node.name())).is_some();
     if node.status.is_off() || (node.status.is_fenced_in_advance() && has_member) {
         return Ok(Admitted::done(Txn::new()));
     }

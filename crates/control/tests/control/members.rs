@@ -2,8 +2,8 @@
 
 use expect_test::expect;
 use novacron_control::Admitted;
-use novacron_control::cluster::join_token;
 use novacron_control::cluster::member::{self, Joining, version};
+use novacron_control::cluster::{fence, join_token};
 use novacron_control::compute::vm;
 use novacron_control::storage::volume_move;
 use novacron_model::cluster::join_token::JoinTokenSpec;
@@ -556,8 +556,13 @@ fn recovery_awaits_a_member_that_cannot_be_decoded() {
 
     let txn = member::recover(&world.snapshot(), world.now, "n2").unwrap();
     world.commit(&txn).unwrap();
+    let awaited = format!("{damaged}#awaited");
+    assert!(world.snapshot().get(&awaited).is_some());
 
-    assert!(world.snapshot().get(&format!("{damaged}#awaited")).is_some());
+    set_health(&mut world, "n3", NodeState::Lost);
+    let node = world.get::<Node>("n3");
+    world.submit(|request| fence::fence(request, &node)).unwrap();
+    assert!(world.snapshot().get(&awaited).is_none());
 }
 
 #[test]
