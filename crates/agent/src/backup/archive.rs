@@ -359,10 +359,10 @@ async fn upload(
     let store = async {
         // `Rescan` reads the whole disk. Its text tells users why, but an archive does not store
         // it.
-        let input = disks::connect(&Name::new(DISK)?, Base::Rescan(""), streams).await;
+        let input = disks::connect(&Name::new(DISK)?, Base::Rescan(""), streams).await?;
         let mut request =
             BackupRequest::new(&archive.id.to_string(), &uid.to_string(), volume.name());
-        request.disks.push(input.map_err(engine_error)?);
+        request.disks.push(input);
         request.metadata = serde_json::json!({
             MARKER: volume.name(), FORMAT: volume.spec.format,
             ENCRYPTED: volume.spec.is_encrypted(),

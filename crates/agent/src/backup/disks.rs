@@ -14,6 +14,7 @@ use novacron_store::{Key, Snapshot};
 use uuid::Uuid;
 
 use super::bitmaps::Base;
+use super::engine_error;
 use crate::compute::vm::machine;
 use crate::node::Node;
 use crate::storage::volume::backing;
@@ -95,7 +96,7 @@ impl Exports {
     }
 
     /// Connects to the exports and reads the dirty bitmap.
-    pub async fn connect(self) -> novacron_backup::Result<CapturedDisk> {
+    pub async fn connect(self) -> Result<CapturedDisk> {
         let Self { view, bitmap, changes, current } = self;
         let view_bitmap = bitmap.as_deref().filter(|_| changes.is_none());
         let view = open_client(view, view_bitmap).await?;
@@ -106,34 +107,29 @@ impl Exports {
 
         let dirty = match (&bitmap, changes) {
             (Some(bitmap), Some(export)) => Some(read_bitmap(export, bitmap).await?),
-            (Some(_), None) => Some(view.dirty_ranges().await?),
+            (Some(_), None) => Some(view.dirty_ranges().await.map_err(engine_error)?),
             (None, _) => None,
         };
         Ok(CapturedDisk { source: Arc::new(View { view, current }), dirty })
     }
 }
 
-async fn open_client(
-    export: NbdExport,
-    bitmap: Option<&str>,
-) -> novacron_backup::Result<NbdClient> {
-    let opened =
-        export.open(|stream, name| async move { NbdClient::connect(stream, &name, bitmap).await });
-    opened.await.map_err(|error| novacron_backup::Error::Disk(error.message))?
+async fn open_client(export: NbdExport, bitmap: Option<&str>) -> Result<NbdClient> {
+    let client = export.open(|stream, name| async move {
+        NbdClient::connect(stream, &name, bitmap).await.map_err(engine_error)
+    });
+    client.await
 }
 
-async fn read_bitmap(export: NbdExport, bitmap: &str) -> novacron_backup::Result<Vec<Range<u64>>> {
-    let read = export
-        .open(|stream, name| async move { NbdClient::read_bitmap(stream, &name, bitmap).await });
-    read.await.map_err(|error| novacron_backup::Error::Disk(error.message))?
+async fn read_bitmap(export: NbdExport, bitmap: &str) -> Result<Vec<Range<u64>>> {
+    let client = export.open(|stream, name| async move {
+        NbdClient::connect_for_bitmap(stream, &name, bitmap).await.map_err(engine_error)
+    });
+    client.await?.dirty_ranges().await.map_err(engine_error)
 }
 
 /// Connects to a disk's exports as the input of a backup.
-pub(super) async fn connect(
-    name: &Name,
-    base: Base,
-    exports: Exports,
-) -> novacron_backup::Result<DiskInput> {
+pub(super) async fn connect(name: &Name, base: Base, exports: Exports) -> Result<DiskInput> {
     let CapturedDisk { source, dirty } = exports.connect().await?;
     let incremental = match (base, dirty) {
         (Base::Bitmap(name), Some(dirty)) => {

@@ -16,7 +16,7 @@ use uuid::Uuid;
 
 use super::{LOCK_INTERVAL, Work, bitmaps, streams};
 use crate::backup::disks::Exports;
-use crate::backup::{driver, engine_error};
+use crate::backup::driver;
 use crate::compute::vm::firmware;
 use crate::storage::volume_lock::VolumeLockGuard;
 
@@ -322,7 +322,7 @@ impl Cycle<'_> {
     ) -> Result<Transferred> {
         // All disks connect at once, because `qemu-nbd` drops a client that is slow to begin.
         let captured = try_join_all(exports.into_iter().map(Exports::connect)).await;
-        let captured = captured.map_err(|error| Error::unavailable(engine_error(error).message))?;
+        let captured = captured.map_err(|error| Error::unavailable(error.message))?;
         let disks =
             captured.into_iter().map(|disk| SourceDisk { source: disk.source, dirty: disk.dirty });
 

@@ -56,15 +56,15 @@ impl NbdClient {
         Self::open(stream, export, &[BASE_ALLOCATION, ALLOCATION_DEPTH], bitmap).await
     }
 
-    /// Returns the byte ranges that are set in a dirty bitmap of an export.
+    /// Opens an export only for [`Self::dirty_ranges`].
     ///
     /// A server answers each query for all of the connection's contexts. This one has no others,
     /// so the time does not depend on how much of the disk is allocated.
-    pub async fn read_bitmap<S>(stream: S, export: &str, bitmap: &str) -> Result<Vec<Range<u64>>>
+    pub async fn connect_for_bitmap<S>(stream: S, export: &str, bitmap: &str) -> Result<Self>
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        Self::open(stream, export, &[], Some(bitmap)).await?.dirty_ranges().await
+        Self::open(stream, export, &[], Some(bitmap)).await
     }
 
     async fn open<S>(

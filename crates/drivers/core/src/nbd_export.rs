@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::Duplex;
 
-/// How long a new client may hold up its guest.
+/// How long the first client may hold up its guest.
 const FIRST_PING_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The NBD server in a guest's process.
@@ -36,30 +36,29 @@ pub enum NbdExport {
 }
 
 impl NbdExport {
-    /// Calls `handshake` with a connection and the export's name, and returns its result. It may be
-    /// called again. Dropping a client that it has returned must close the connection.
-    pub async fn open<Client, E, F>(
+    /// Returns the client that `handshake` makes from a connection and the export's name.
+    ///
+    /// `handshake` may be called several times, and must send no request, because the guest may
+    /// hang until it returns. Dropping its client must close the connection.
+    pub async fn open<Client, F>(
         self,
         mut handshake: impl FnMut(Box<dyn Duplex>, String) -> F,
-    ) -> Result<Result<Client, E>>
+    ) -> Result<Client>
     where
-        F: Future<Output = Result<Client, E>>,
+        F: Future<Output = Result<Client>>,
     {
         let (server, name) = match self {
-            Self::Stream(stream) => return Ok(handshake(stream, String::new()).await),
+            Self::Stream(stream) => return handshake(stream, String::new()).await,
             Self::Guest { server, name } => (server, name),
         };
 
         let mut ping_timeout = FIRST_PING_TIMEOUT;
         loop {
-            let client = match handshake(server.connect().await?, name.clone()).await {
-                Ok(client) => client,
-                Err(error) => return Ok(Err(error)),
-            };
+            let client = handshake(server.connect().await?, name.clone()).await?;
 
             let mut ping = server.ping();
             if let Ok(answer) = timeout(ping_timeout, &mut ping).await {
-                return answer.map(|()| Ok(client));
+                return answer.map(|()| client);
             }
 
             drop(client);
@@ -68,10 +67,10 @@ impl NbdExport {
             tracing::info!(
                 export = name,
                 answered_after = ?closed_at.elapsed(),
-                "QEMU stopped responding after an NBD handshake; connecting again"
+                "QEMU did not respond within {ping_timeout:?} of an NBD handshake; connecting again"
             );
 
-            // The process may also have been just slow.
+            // A process that is only slow must get a client in the end.
             ping_timeout *= 2;
         }
     }

@@ -147,7 +147,8 @@ pub const MIRROR_SWITCH_CRASH: QemuDefect = QemuDefect {
     fixed_in: &[[8, 1, 0]],
 };
 
-/// The drain does not quiesce the new client, and waits until it disconnects.
+/// An NBD client that finishes its handshake during a drain is not quiesced, so the drain waits until
+/// it disconnects.
 const NBD_CONNECT_DEADLOCK: QemuDefect = QemuDefect {
     id: "nbd-connect-deadlock",
     description: "a backup that connects during a snapshot, pause or replication hangs the guest",

@@ -172,8 +172,7 @@ impl Attempt<'_> {
             for ((disk, base), exports) in disks.iter().zip(&bases).zip(streams) {
                 connections.push(disks::connect(&disk.name, *base, exports));
             }
-            let inputs =
-                try_join_all(connections).await.map_err(|error| self.upload_error(error))?;
+            let inputs = try_join_all(connections).await?;
 
             self.upload(bitmaps.new.attempt, &captured, disks, bases, inputs).await
         };

@@ -145,9 +145,10 @@ pub(super) async fn copy_backing(
 ) -> Result<()> {
     let throttle = Throttle::new(bandwidth.and_then(|limit| NonZeroU64::new(limit.0)));
     let dirty_bitmap = None;
-    let opened = export
-        .open(|stream, name| async move { NbdClient::connect(stream, &name, dirty_bitmap).await });
-    let client = opened.await?.map_err(|error| copy_error(&error))?;
+    let client = export.open(|stream, name| async move {
+        NbdClient::connect(stream, &name, dirty_bitmap).await.map_err(|error| copy_error(&error))
+    });
+    let client = client.await?;
 
     copy_windows(&client, throttle).await.map_err(|error| match (error, disk.path()) {
         (novacron_backup::Error::Full(_), Some(path)) => io_error::full(path),

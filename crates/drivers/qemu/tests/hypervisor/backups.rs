@@ -9,9 +9,9 @@ use novacron_backup::nbd::NbdClient;
 use novacron_driver::backup::{Capture, CaptureDisk, CapturePurpose, DiskLayers, Fill, NbdExport};
 use novacron_driver::contract::{self, Fixture};
 use novacron_driver::{Drive, Duplex, Handle};
-use novacron_model::Bytes;
 use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::volume::DiskFormat;
+use novacron_model::{Bytes, Result};
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::time::timeout;
@@ -58,8 +58,8 @@ fn capture_of(
     }
 }
 
-async fn connect(stream: Box<dyn Duplex>, name: String) -> novacron_backup::Result<NbdClient> {
-    NbdClient::connect(stream, &name, None).await
+async fn connect(stream: Box<dyn Duplex>, name: String) -> Result<NbdClient> {
+    Ok(NbdClient::connect(stream, &name, None).await.unwrap())
 }
 
 /// Asks for more data than the socket holds. No drain ends until the returned stream is dropped.
@@ -122,7 +122,7 @@ async fn a_client_that_connects_during_a_drain_does_not_hang_the_guest() {
             }
         }
     });
-    let view = opened.await.unwrap().unwrap();
+    let view = opened.await.unwrap();
 
     let resumed = control.resume(handle).await;
     let data = view.read_at(0, 4096).await;
@@ -209,7 +209,7 @@ async fn a_backup_and_a_replication_capture_one_disk_in_any_order() {
             backups.prepare(&capture).await.unwrap();
             backups.capture(&capture).await.unwrap();
             let view = backups.export(&capture).await.unwrap().remove(0).view;
-            let view = view.open(connect).await.unwrap().unwrap();
+            let view = view.open(connect).await.unwrap();
             views.push((purpose, view, byte));
             drop(driver);
 
