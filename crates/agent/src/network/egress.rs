@@ -134,9 +134,12 @@ impl EgressState {
         self.is_routing_current = false;
         let mut routing = node.config.network.routing().await?;
 
-        // A default route that is lost for a while must not open the cluster's link instead.
+        // A default route that is lost for a while must not open the cluster's link instead, or
+        // that of the other address family. So only a route through a new link changes anything.
         let known = &mut self.known;
-        if routing.default_links != LinkNames::default() {
+        if is_new(&routing.default_links.ipv4, &known.ipv4_links)
+            || is_new(&routing.default_links.ipv6, &known.ipv6_links)
+        {
             known.ipv4_links = routing.default_links.ipv4;
             known.ipv6_links = routing.default_links.ipv6;
         }
@@ -188,6 +191,10 @@ impl EgressState {
             Err(_) => self.known.resolved.get(&host).cloned().unwrap_or_default(),
         }
     }
+}
+
+fn is_new(default_links: &BTreeSet<String>, known: &BTreeSet<String>) -> bool {
+    !default_links.is_empty() && default_links != known
 }
 
 async fn look_up(name: String) -> Vec<IpAddr> {

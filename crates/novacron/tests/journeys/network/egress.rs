@@ -101,10 +101,9 @@ fn guests_leave_by_the_allowed_links() {
     wait_for(true, false);
     site.shell("a", "ip route delete default via 10.89.0.2");
     wait_for(false, true);
-    site.shell(
-        "a",
-        "ip route delete default; ip -6 route delete default; ip route add 192.0.2.0/24 dev eth0",
-    );
+
+    // IPv6 still has its default route through the other link.
+    site.shell("a", "ip route delete default; ip route add 192.0.2.0/24 dev eth0");
     site.api.until(&words("cluster members"), "the new routes", |members| {
         members[0]["status"]["egress"]["routes"].to_string().contains("192.0.2.0/24")
     });
@@ -112,13 +111,14 @@ fn guests_leave_by_the_allowed_links() {
 
     // Nor does a restart without a default route.
     site.cluster.lab().kill("a").unwrap();
-    site.shell("a", "ip route add 192.0.3.0/24 dev eth0");
+    site.shell("a", "ip -6 route delete default; ip route add 192.0.3.0/24 dev eth0");
     site.cluster.lab().start("a").unwrap();
     site.cluster.lab().ready("a").unwrap();
     site.api.until(&words("cluster members"), "the report of the new daemon", |members| {
         members[0]["status"]["egress"]["routes"].to_string().contains("192.0.3.0/24")
     });
-    site.wait_for_links("a", &["eth1"]);
+    site.wait_for_links("a", &["eth0", "eth1"]);
+    wait_for(false, true);
 }
 
 #[test]
