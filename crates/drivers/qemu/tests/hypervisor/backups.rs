@@ -8,7 +8,7 @@ use novacron_backup::BlockSource;
 use novacron_backup::nbd::NbdClient;
 use novacron_driver::backup::{Capture, CaptureDisk, CapturePurpose, DiskLayers, Fill, NbdExport};
 use novacron_driver::contract::{self, Fixture};
-use novacron_driver::{Drive, Duplex, Handle};
+use novacron_driver::{Drive, Duplex, Handle, Machine};
 use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::{Bytes, Result};
@@ -33,6 +33,15 @@ fn empty_disk(qemu: &Qemu, name: &str) -> DiskLayers {
         backing: None,
         key: None,
     }
+}
+
+fn machine_with_data_disk(qemu: &Qemu) -> (Machine, DiskLayers) {
+    let disk = empty_disk(qemu, "data");
+    let mut machine = qemu.machine();
+    let first = machine.drives[0].clone();
+    let source = disk.source.clone();
+    machine.drives.push(Drive { serial: "data".into(), boot_index: 2, source, ..first });
+    (machine, disk)
 }
 
 fn capture_of(
@@ -85,11 +94,7 @@ async fn begin_endless_read(export: NbdExport) -> Box<dyn Duplex> {
 #[tokio::test]
 async fn a_client_that_connects_during_a_drain_does_not_hang_the_guest() {
     let qemu = Qemu::new();
-    let disk = empty_disk(&qemu, "data");
-    let mut machine = qemu.machine();
-    let first = machine.drives[0].clone();
-    let source = disk.source.clone();
-    machine.drives.push(Drive { serial: "data".into(), boot_index: 2, source, ..first });
+    let (machine, disk) = machine_with_data_disk(&qemu);
     let driver = qemu.driver().await;
     let handle = contract::start(&*driver, &machine).await;
 
@@ -189,11 +194,7 @@ async fn a_backup_and_a_replication_capture_one_disk_in_any_order() {
     use CapturePurpose::{Backup, Replication};
 
     let qemu = Qemu::new();
-    let disk = empty_disk(&qemu, "data");
-    let mut machine = qemu.machine();
-    let first = machine.drives[0].clone();
-    let source = disk.source.clone();
-    machine.drives.push(Drive { serial: "data".into(), boot_index: 2, source, ..first });
+    let (machine, disk) = machine_with_data_disk(&qemu);
     let handle = contract::start(&*qemu.driver().await, &machine).await;
 
     let mut byte = 1;
