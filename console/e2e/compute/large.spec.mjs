@@ -22,7 +22,7 @@ test('a terabyte volume with small clusters has a warning', async () => {
   await saveScreenshot(page, 'cluster-size')
   await dialog.getByRole('button', { name: 'Create' }).click()
 
-  await page.getByText('pauses its guest for about 16 s').waitFor()
+  await page.getByText('pauses its guest for about 5 s').waitFor()
   await saveScreenshot(page, 'volume-warning')
 })
 
