@@ -127,7 +127,7 @@ fn an_interrupted_export_leaves_nothing() {
     daemon.kill();
     assert_eq!(client.wait().unwrap().code(), Some(6));
     daemon.up();
-    assert!(incoming(&daemon).is_empty());
+    eventually("cleanup", || incoming(&daemon).is_empty());
     assert!(list_dir(&target).is_empty());
 }
 

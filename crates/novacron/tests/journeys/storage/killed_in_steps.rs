@@ -112,7 +112,7 @@ fn an_export_of_a_vm_whose_daemon_dies_leaves_nothing() {
     fs::create_dir(&target).unwrap();
     let tar = target.join("web.tar").to_str().unwrap().to_owned();
     let assert_unchanged = |fixture: &Fixture| {
-        assert_eq!(fixture.incoming(), Vec::<String>::new());
+        eventually("cleanup", || fixture.incoming().is_empty());
         assert_eq!(list_dir(&target), Vec::<String>::new());
         assert_eq!(state_of(&fixture.daemon.vm("web")), "stopped");
         fixture.assert_same(&fixture.volume("web-root"), "one");
