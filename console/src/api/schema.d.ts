@@ -6763,7 +6763,7 @@ export interface components {
             is_archive?: boolean;
             /** @description In an immutable repository, it cannot be deleted before this time. */
             locked_until?: components["schemas"]["Time"] | null;
-            /** @description The ids of up to 8 earlier backups of the VM, those with the latest times. They order backups whose times come from a wrong clock. */
+            /** @description The ids of earlier backups of the VM: the last 8, and the 8 with the latest times. They order backups whose times come from a wrong clock. */
             predecessors?: string[];
             /** @description Read from the disks. */
             read: components["schemas"]["Bytes"];

@@ -289,8 +289,8 @@ pub struct BackupData {
     pub stored: Bytes,
     /// How long the backup took, in milliseconds.
     pub duration_ms: u64,
-    /// The ids of up to 8 earlier backups of the VM, those with the latest times. They order
-    /// backups whose times come from a wrong clock.
+    /// The ids of earlier backups of the VM: the last 8, and the 8 with the latest times. They
+    /// order backups whose times come from a wrong clock.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub predecessors: Vec<Uuid>,
     /// It is the archive of a volume that the project does not have, or a copy of an archive.

@@ -1,5 +1,6 @@
 //! The order of a VM's backups, also if some were taken under a wrong clock.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use uuid::Uuid;
@@ -9,19 +10,33 @@ use crate::units::{Seconds, Time};
 
 /// How far a node's clock may be ahead before the time of its backups is not believed.
 pub const CLOCK_SKEW_MAX: Seconds = Seconds(300);
-const PREDECESSORS_MAX: usize = 8;
+/// How many predecessors are chosen by each of the two rules in [`predecessors`].
+const PREDECESSORS_PER_RULE: usize = 8;
 
 /// Whether a time cannot be right, because it is in the future.
 pub fn is_future(time: Time, now: Time) -> bool {
     time > now.plus(CLOCK_SKEW_MAX)
 }
 
-/// The [`BackupData::predecessors`] of a new backup, given the VM's existing ones.
+/// The [`BackupData::predecessors`] of a new backup, given the VM's existing ones: those with the
+/// latest times, and those that were taken last. They differ only after a wrong clock.
+///
+/// [`newest`] needs both, because it starts from the latest time that it believes.
 pub fn predecessors<'a>(existing: impl Iterator<Item = &'a BackupData>) -> Vec<Uuid> {
-    let mut by_time: Vec<(Time, Uuid)> = existing.map(|data| (data.taken, data.id)).collect();
-    by_time.sort_unstable();
-    by_time.dedup();
-    by_time.into_iter().rev().take(PREDECESSORS_MAX).map(|(_, id)| id).collect()
+    let mut by_time: Vec<&BackupData> = existing.collect();
+    by_time.sort_unstable_by_key(|data| Reverse((data.taken, data.id)));
+    by_time.dedup_by_key(|data| data.id);
+    let Some(latest_time) = by_time.first().map(|data| data.taken) else { return Vec::new() };
+
+    let mut ids: Vec<Uuid> =
+        by_time.iter().take(PREDECESSORS_PER_RULE).map(|data| data.id).collect();
+    // The present clock may be wrong too, so no time counts as being in the future.
+    for data in taken_last(by_time, latest_time).take(PREDECESSORS_PER_RULE) {
+        if !ids.contains(&data.id) {
+            ids.push(data.id);
+        }
+    }
+    ids
 }
 
 /// The backup that was taken last. That is the one with the latest time that is not in the future,
@@ -39,10 +54,19 @@ pub fn newest<'a>(
     Some(newest)
 }
 
+/// The backups in the reverse of the order in which they were taken.
+fn taken_last(mut backups: Vec<&BackupData>, now: Time) -> impl Iterator<Item = &BackupData> {
+    std::iter::from_fn(move || {
+        let next = newest(backups.iter().copied(), now)?;
+        backups.retain(|data| data.id != next.id);
+        Some(next)
+    })
+}
+
 /// Those of the last `count` backups that come after one with a later time. A comparison of times
 /// would take them for older than they are.
 pub fn last_with_earlier_time(
-    mut backups: Vec<&BackupData>,
+    backups: Vec<&BackupData>,
     count: u32,
     now: Time,
 ) -> Vec<&BackupData> {
@@ -53,14 +77,7 @@ pub fn last_with_earlier_time(
         return Vec::new();
     }
 
-    let mut last = Vec::new();
-    for _ in 0..count {
-        let Some(next) = newest(backups.iter().copied(), now) else { break };
-        backups.retain(|data| data.id != next.id);
-        last.push(next);
-    }
-    last.retain(follows_later_time);
-    last
+    taken_last(backups, now).take(count as usize).filter(follows_later_time).collect()
 }
 
 #[cfg(test)]
@@ -100,6 +117,25 @@ mod tests {
             let all = series(hours);
             for now in [10, 1000] {
                 assert_eq!(newest(all.iter(), Time(now * HOUR)), all.last(), "{hours:?} at {now}");
+            }
+        }
+    }
+
+    #[test]
+    fn the_last_backup_is_the_newest_after_many_under_a_wrong_clock() {
+        let mut hours: Vec<i64> = (900..920).collect();
+        hours.extend([2, 920, 3]);
+        hours.extend(921..940);
+        let all = series(&hours);
+
+        for count in 1..=all.len() {
+            let taken = &all[..count];
+            for now in [10, 1000] {
+                assert_eq!(
+                    newest(taken.iter(), Time(now * HOUR)),
+                    taken.last(),
+                    "{count} at {now}"
+                );
             }
         }
     }
