@@ -17,7 +17,9 @@ use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
-use crate::resignation::{resign_if_unreachable, resign_if_witness};
+use crate::resignation::{
+    resign_if_large_packets_are_lost, resign_if_unreachable, resign_if_witness,
+};
 
 /// How often the leader checks for nodes that have stopped renewing.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -356,6 +358,7 @@ async fn monitor_leases(leases: &Leases, store: &RaftStore) {
         watch_health,
         watch_conditions,
         resign_if_unreachable(leases, store),
+        resign_if_large_packets_are_lost(store),
         resign_if_witness(leases, store)
     );
 }

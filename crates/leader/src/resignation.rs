@@ -17,6 +17,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const CONFIRMATION_TIME: Duration = Duration::from_secs(2);
 /// Nothing commits during an attempt, and the voters need entries in between.
 const RETRY_DELAY: Duration = Duration::from_secs(15);
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// A witness can lead, so its attempts are rare.
 const WITNESS_RETRY_DELAY: Duration = Duration::from_mins(10);
 
@@ -66,6 +67,26 @@ async fn is_reachable(
     let voters: Vec<String> =
         voters.keys().filter_map(|number| names.get(number)).cloned().collect();
     leases.check_reachability(&state, &voters)
+}
+
+/// Resigns while this leader receives only small packets, as with a wrong MTU. Never returns.
+///
+/// Acknowledgements and lease renewals still arrive, so no voter starts an election. But a node's
+/// first large commit gets stuck, and with it all later messages on that connection.
+pub(crate) async fn resign_if_large_packets_are_lost(store: &RaftStore) {
+    loop {
+        sleep(PROBE_INTERVAL).await;
+        if !store.loses_large_messages().await {
+            continue;
+        }
+
+        warn!(
+            "this node receives the voters' small messages, but no large ones; handing leadership \
+             to another voter. Check the MTU of this host and of its switch port"
+        );
+        store.resign().await;
+        sleep(RETRY_DELAY).await;
+    }
 }
 
 /// Resigns if this member is a witness, which is often a small machine behind a slow link, and

@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
+use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use novacron_store::version;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -35,6 +36,8 @@ use crate::types::{LogId, Raft};
 const FULL_DISK_DELAY: u32 = 3;
 /// How long a leader that has resigned waits for a successor, in leader leases.
 const RESIGNATION_TIMEOUT: u32 = 4;
+/// Two such waits and an election must fit into a node's lease.
+const LARGE_MESSAGE_TIMEOUT: Duration = Duration::from_millis(1500);
 
 pub struct Elections {
     pub raft: Raft,
@@ -102,6 +105,33 @@ impl Elections {
         self.ask(peer, &Request::IsFull).await
     }
 
+    /// See [`crate::RaftStore::loses_large_messages`].
+    pub async fn loses_large_messages(&self) -> bool {
+        // With only one other voter, the fault may be at either end.
+        const VOTERS_MIN: usize = 2;
+
+        let voters = Voters::known_to(&self.raft).others;
+        if voters.len() < VOTERS_MIN
+            || version::active(&self.shared.state()) < version::LEADER_PROBE
+            || self.receives_large_message(&voters).await
+        {
+            return false;
+        }
+
+        // An outage loses small messages too. It may have ended just now, so the test is repeated.
+        let small_responses = join_all(voters.iter().map(|peer| self.is_full(peer))).await;
+        small_responses.iter().flatten().count() >= VOTERS_MIN
+            && !self.receives_large_message(&voters).await
+    }
+
+    async fn receives_large_message(&self, senders: &[Peer]) -> bool {
+        let request = encode(&Request::Padding, &[]).expect("the request has no fields");
+        let calls = senders
+            .iter()
+            .map(|peer| self.peers.call_separately(peer, request.clone(), LARGE_MESSAGE_TIMEOUT));
+        join_all(calls).await.iter().any(Result::is_ok)
+    }
+
     /// For this long after its last message, openraft refuses to vote against a leader.
     fn lease(&self) -> Duration {
         self.timeout + self.spread
@@ -151,7 +181,7 @@ impl Elections {
 
     async fn has_successor(&self, voters: &Voters) -> bool {
         let responses = voters.others.iter().map(|peer| self.is_full(peer));
-        futures::future::join_all(responses).await.contains(&Some(false))
+        join_all(responses).await.contains(&Some(false))
     }
 
     /// Returns whether another voter has taken over.

@@ -4,7 +4,7 @@
 //!  message := length of the head (u32, little endian) | head (JSON) | body
 //! ```
 //!
-//! Only snapshot parts have a body.
+//! Only snapshot parts and padding have a body.
 
 use std::io;
 
@@ -38,7 +38,12 @@ pub enum Request {
     PreVote(Option<LogId>),
     /// Asks whether the receiver's disk is full.
     IsFull,
+    /// Asks for a response that does not fit into one jumbo frame.
+    Padding,
 }
+
+/// The body of the response to [`Request::Padding`].
+pub const PADDING: &[u8] = &[0; 10_000];
 
 impl Request {
     /// The approximate size of the message's head, in bytes.

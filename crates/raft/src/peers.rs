@@ -37,6 +37,16 @@ pub trait Peers: Send + Sync + 'static {
         within: Duration,
     ) -> BoxFuture<'a, Result<Bytes, CallError>>;
 
+    /// Like [`Self::call`], but a message that gets stuck delays no other call.
+    fn call_separately<'a>(
+        &'a self,
+        to: &'a Peer,
+        request: Vec<u8>,
+        within: Duration,
+    ) -> BoxFuture<'a, Result<Bytes, CallError>> {
+        self.call(to, request, within)
+    }
+
     /// Returns once another member's process has certainly exited; a broken connection is no proof.
     fn exited<'a>(&'a self, peer: &'a Peer) -> BoxFuture<'a, ()>;
 }

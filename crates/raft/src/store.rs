@@ -252,6 +252,7 @@ impl RaftStore {
                 encode(&self.elections.grants_pre_vote(last_log_id), &[])
             }
             Request::IsFull => encode(&self.shared.space.is_full(), &[]),
+            Request::Padding => encode(&(), message::PADDING),
         }
     }
 
@@ -464,6 +465,12 @@ impl RaftStore {
     /// within a few seconds. Nothing commits here meanwhile.
     pub async fn resign(&self) -> bool {
         self.elections.resign().await
+    }
+
+    /// Whether the small messages of the other voters reach this member, and the large ones of
+    /// none. Finding that out takes a few seconds.
+    pub async fn loses_large_messages(&self) -> bool {
+        self.elections.loses_large_messages().await
     }
 
     /// How long ago this member accepted a message of another that leads, or started.

@@ -202,6 +202,8 @@ pub const QEMU_DEFECTS: u32 = 7;
 pub const NODE_CONDITIONS: u32 = 7;
 /// Added the nodes' reports on the rules of security groups.
 pub const RULE_REPORTS: u32 = 7;
+/// Added the request with which a leader tests that it receives large packets.
+pub const LEADER_PROBE: u32 = 7;
 
 /// Key of the record that holds the active version.
 pub const ACTIVE: &str = "version/active";

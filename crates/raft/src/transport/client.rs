@@ -63,6 +63,8 @@ pub struct PeerConnections {
     pipes: TlsConnector,
     http_connections: Mutex<BTreeMap<u64, CachedConnection<SendRequest<Body>>>>,
     rpc_connections: Mutex<BTreeMap<u64, CachedConnection<RpcConnection>>>,
+    /// The idle connections of [`Peers::call_separately`].
+    separate_connections: Mutex<BTreeMap<u64, CachedConnection<RpcConnection>>>,
     /// Per-member locks, held while the Raft connection is being opened.
     connecting: Mutex<BTreeMap<u64, Arc<tokio::sync::Mutex<()>>>>,
     redirects: Redirects,
@@ -93,6 +95,7 @@ impl PeerConnections {
             pipes,
             http_connections: Mutex::default(),
             rpc_connections: Mutex::default(),
+            separate_connections: Mutex::default(),
             connecting: Mutex::default(),
             redirects: Redirects::default(),
             fallback: Fallback::default(),
@@ -257,11 +260,15 @@ impl PeerConnections {
             return Ok(known);
         }
 
-        let address = self.redirects.address(to);
-        let stream = connect_tls(&self.calls, &address, member_name(to.number)).await?;
-        let connection = RpcConnection::new(stream);
+        let connection = self.connect_rpc(to).await?;
         cache(&self.rpc_connections, to, connection.clone());
         Ok(connection)
+    }
+
+    async fn connect_rpc(&self, to: &Peer) -> io::Result<RpcConnection> {
+        let address = self.redirects.address(to);
+        let stream = connect_tls(&self.calls, &address, member_name(to.number)).await?;
+        Ok(RpcConnection::new(stream))
     }
 }
 
@@ -275,19 +282,35 @@ impl Peers for PeerConnections {
         let call = async move {
             let to = &self.fallback.route_probe(to);
             let connection = self.rpc_connection(to).await.map_err(|error| not_sent(to, &error))?;
-            let response = connection.call(&request).await.map_err(|failure| match failure {
-                Failure::NotSent => not_sent(to, &"the connection is closed"),
-                Failure::NoResponse => CallError::NoResponse(format!("{to} has not responded")),
-            })?;
+            let response = call_on(&connection, to, &request).await?;
             self.fallback.record_response(to);
             Ok(response)
         };
+        limit_time(to, within, call).boxed()
+    }
 
-        async move {
-            let timed_out = |_| CallError::NoResponse(format!("{to} has not responded in time"));
-            tokio::time::timeout(within, call).await.map_err(timed_out)?
-        }
-        .boxed()
+    fn call_separately<'a>(
+        &'a self,
+        to: &'a Peer,
+        request: Vec<u8>,
+        within: Duration,
+    ) -> BoxFuture<'a, Result<Bytes, CallError>> {
+        let call = async move {
+            let to = &self.fallback.route(to);
+
+            // The connection returns to the cache only after a response, so a stuck one is closed.
+            let idle = find_cached(&self.separate_connections, to);
+            self.separate_connections.lock().remove(&to.number);
+            let connection = match idle.filter(|connection| !connection.closed.is_cancelled()) {
+                Some(connection) => connection,
+                None => self.connect_rpc(to).await.map_err(|error| not_sent(to, &error))?,
+            };
+
+            let response = call_on(&connection, to, &request).await?;
+            cache(&self.separate_connections, to, connection);
+            Ok(response)
+        };
+        limit_time(to, within, call).boxed()
     }
 
     /// Waits until a member's process has exited: its connection has closed, and its host now
@@ -369,6 +392,26 @@ impl AsyncWrite for Tunnel {
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_shutdown(cx)
     }
+}
+
+async fn call_on(
+    connection: &RpcConnection,
+    to: &Peer,
+    request: &[u8],
+) -> Result<Bytes, CallError> {
+    connection.call(request).await.map_err(|failure| match failure {
+        Failure::NotSent => not_sent(to, &"the connection is closed"),
+        Failure::NoResponse => CallError::NoResponse(format!("{to} has not responded")),
+    })
+}
+
+async fn limit_time(
+    to: &Peer,
+    within: Duration,
+    call: impl Future<Output = Result<Bytes, CallError>>,
+) -> Result<Bytes, CallError> {
+    let timed_out = |_| CallError::NoResponse(format!("{to} has not responded in time"));
+    tokio::time::timeout(within, call).await.map_err(timed_out)?
 }
 
 fn connect_request(to: &Peer, service: Service) -> Result<Request<Body>, BoxError> {
