@@ -149,8 +149,8 @@ impl SimNetwork {
         self.lock().firewalled.insert(number);
     }
 
-    /// Drops the large requests from and to a member, as a switch port without jumbo frames would.
-    pub fn drop_large_requests(&self, number: u64) {
+    /// Drops the large messages from and to a member, as a switch port without jumbo frames would.
+    pub fn drop_large_messages(&self, number: u64) {
         self.lock().small_frames.insert(number);
     }
 
@@ -222,7 +222,7 @@ impl SimNetwork {
         state.cut.contains(&(from, to)) || state.firewalled.contains(&to) || state.lost()
     }
 
-    pub(crate) fn request_is_too_large(&self, from: u64, to: u64, bytes: usize) -> bool {
+    pub(crate) fn is_too_large(&self, from: u64, to: u64, bytes: usize) -> bool {
         let small_frames = &self.lock().small_frames;
         bytes > FRAME_BYTES && (small_frames.contains(&from) || small_frames.contains(&to))
     }

@@ -102,7 +102,7 @@ impl Peers for SimTransport {
     ) -> BoxFuture<'a, Result<Bytes, CallError>> {
         let (from, access_check, grant_all) =
             (self.from, self.network.access_check(), self.network.grants_all_votes());
-        let is_too_large = self.network.request_is_too_large(from, to.number, request.len());
+        let is_too_large = self.network.is_too_large(from, to.number, request.len());
         let response = move |member: Arc<RaftStore>| async move {
             if !access_check(&member, from) {
                 return Err(io::Error::other("members only"));
@@ -117,7 +117,12 @@ impl Peers for SimTransport {
             }
 
             let response = self.call_member(to.number, within, response).await?;
-            response.map(Bytes::from).map_err(|error| CallError::NoResponse(error.to_string()))
+            let response = response.map_err(|error| CallError::NoResponse(error.to_string()))?;
+            if self.network.is_too_large(to.number, from, response.len()) {
+                sleep(within).await;
+                return Err(timed_out());
+            }
+            Ok(Bytes::from(response))
         }
         .boxed()
     }

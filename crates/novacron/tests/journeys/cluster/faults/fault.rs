@@ -79,9 +79,10 @@ impl Fault {
     fn inject_and_repair(self, site: &mut Site, protected: &[Guest]) {
         match self {
             Self::PowerCut(host) => {
+                let started = Instant::now();
                 site.hosts.cut_power(host);
                 wait_for_failover(site, host, protected);
-                partial::wait_until_named(site, host, protected);
+                partial::wait_until_named(site, host, started, protected);
                 site.hosts.power_on(host);
             }
             Self::DaemonCrash(host) => {

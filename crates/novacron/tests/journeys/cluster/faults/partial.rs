@@ -1,7 +1,7 @@
 //! Hosts that fail in part, and the checks that such trouble is never silent.
 
 use std::fs;
-use std::process::Command;
+use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
@@ -36,9 +36,8 @@ fn list(site: &Site, host: &str, command: &str) -> Option<Vec<Value>> {
     serde_json::from_slice(&output.stdout).ok()
 }
 
-/// Waits until a problem and an alert name the host.
-pub fn wait_until_named(site: &Site, host: &str, protected: &[Guest]) {
-    let started = Instant::now();
+/// Waits until a problem and an alert name the host, whose fault has `started` then.
+pub fn wait_until_named(site: &Site, host: &str, started: Instant, protected: &[Guest]) {
     let quoted = format!("node \\\"{host}\\\"");
     let names_host = |command: &str| {
         let items = list(site, host, command).unwrap_or_default();
@@ -49,7 +48,8 @@ pub fn wait_until_named(site: &Site, host: &str, protected: &[Guest]) {
         Err(format!("trouble is silent: `{command}` does not name {host}: {items:#?}"))
     };
 
-    wait_for(protected, DETECTION_TIME, || names_host("status").and(names_host("alert list -A")));
+    let time_left = DETECTION_TIME.saturating_sub(started.elapsed());
+    wait_for(protected, time_left, || names_host("status").and(names_host("alert list -A")));
     println!("  {host} was named in {:.1?}", started.elapsed());
 }
 
@@ -77,18 +77,25 @@ pub fn wait_for_no_new_problems(site: &Site, before: &[String], protected: &[Gue
 
 /// Drops some of the packets that a voter receives, until that is noticed and a lease has passed.
 pub fn filter_packets(site: &mut Site, host: &str, selector: &str, protected: &[Guest]) {
+    let started = Instant::now();
     drop_packets(site, &[host], &format!("iifname eth0 {selector}"));
 
-    // An idle cluster sends only small messages.
+    // This change may be lost, if the host is the leader.
+    let mut first_change = start_large_change(site, host);
+    site.watch_for(protected, 20);
+    let is_committed = start_large_change(site, host).wait().unwrap().success();
+
+    wait_until_named(site, host, started, protected);
+    assert!(is_committed, "the other voters accept no change");
+    pass_packets(site, &[host]);
+    first_change.wait().unwrap();
+}
+
+/// Labels the host through another voter. An idle cluster sends only small messages.
+fn start_large_change(site: &Site, host: &str) -> Child {
     let value = format!("{}{}", novacron_cluster::clock::now().0, "x".repeat(40));
     let labels = (0..30).flat_map(|number| ["--label".to_owned(), format!("l{number}={value}")]);
-    let mut command = site.api_without(host).command();
-    let mut writer = command.args(["node", "set", host]).args(labels).spawn().unwrap();
-
-    site.watch_for(protected, 20);
-    wait_until_named(site, host, protected);
-    pass_packets(site, &[host]);
-    writer.wait().unwrap();
+    site.api_without(host).command().args(["node", "set", host]).args(labels).spawn().unwrap()
 }
 
 /// The host's guest crashes, and its QEMU cannot start another.
@@ -98,7 +105,7 @@ pub fn break_qemu(site: &Site, host: &str, protected: &[Guest]) {
     let guest = site.running_guests().into_iter().find(|guest| guest.host == host).unwrap();
     signal(guest.pid, Signal::KILL);
 
-    wait_until_named(site, host, protected);
+    wait_until_named(site, host, Instant::now(), protected);
     wait_for_failover(site, host, protected);
     fs::remove_file(marker).unwrap();
 }
@@ -108,7 +115,7 @@ pub fn pull_front_cable(site: &mut Site, host: &str, protected: &[Guest]) {
     let api = site.api_without(host);
     site.hosts.lab().shell(host, "ip link set front-port down").unwrap();
 
-    wait_until_named(site, host, protected);
+    wait_until_named(site, host, Instant::now(), protected);
     wait_for(protected, DETECTION_TIME, || {
         let vm = api.vm(host);
         let has_left = node_of(&vm) != host && vm["status"]["migration"].is_null();
@@ -135,7 +142,7 @@ pub fn hang_mount(site: &mut Site, host: &str, protected: &[Guest]) {
     mount.args(["--target", &daemon, "--mount", "sh", "-ec", script]).arg(site.pool());
     let mut mounted = mount.arg(&marker).spawn().unwrap();
 
-    wait_until_named(site, host, protected);
+    wait_until_named(site, host, Instant::now(), protected);
     fs::remove_file(marker).unwrap();
     assert!(mounted.wait().unwrap().success());
 }
@@ -144,6 +151,14 @@ pub fn hang_mount(site: &mut Site, host: &str, protected: &[Guest]) {
 fn a_firewall_on_the_leader_stops_no_guest() {
     let mut site = Site::start();
     Fault::Firewall(site.leader()).run(&mut site);
+}
+
+#[test]
+fn a_leader_that_receives_no_large_packets_hands_over() {
+    let mut site = Site::start();
+    let leader = site.leader();
+    Fault::DroppedJumboFrames(leader).run(&mut site);
+    assert_ne!(site.leader(), leader);
 }
 
 #[test]

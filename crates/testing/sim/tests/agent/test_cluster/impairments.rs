@@ -43,7 +43,7 @@ impl TestCluster {
         let node = &self.machines[&member_id].node;
         match fault {
             PartialFault::Firewall => self.network.block_inbound(member_id),
-            PartialFault::DroppedJumboFrames => self.network.drop_large_requests(member_id),
+            PartialFault::DroppedJumboFrames => self.network.drop_large_messages(member_id),
             PartialFault::BrokenDriver => node.world.break_driver(true),
             PartialFault::LostPool => {
                 node.pools.unmount(true);
