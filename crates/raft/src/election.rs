@@ -36,7 +36,7 @@ use crate::types::{LogId, Raft};
 const FULL_DISK_DELAY: u32 = 3;
 /// How long a leader that has resigned waits for a successor, in leader leases.
 const RESIGNATION_TIMEOUT: u32 = 4;
-/// Two such waits and an election must fit into a node's lease.
+/// This wait, a failed attempt to connect and an election must fit into a node's lease.
 const LARGE_MESSAGE_TIMEOUT: Duration = Duration::from_millis(1500);
 
 pub struct Elections {

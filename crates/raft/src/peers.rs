@@ -37,7 +37,8 @@ pub trait Peers: Send + Sync + 'static {
         within: Duration,
     ) -> BoxFuture<'a, Result<Bytes, CallError>>;
 
-    /// Like [`Self::call`], but a message that gets stuck delays no other call.
+    /// Like [`Self::call`], but a message that gets stuck delays no other call. The time to
+    /// connect does not count, since a handshake can take seconds on a busy host.
     fn call_separately<'a>(
         &'a self,
         to: &'a Peer,

@@ -295,7 +295,7 @@ impl Peers for PeerConnections {
         request: Vec<u8>,
         within: Duration,
     ) -> BoxFuture<'a, Result<Bytes, CallError>> {
-        let call = async move {
+        async move {
             let to = &self.fallback.route(to);
 
             // The connection returns to the cache only after a response, so a stuck one is closed.
@@ -306,11 +306,11 @@ impl Peers for PeerConnections {
                 None => self.connect_rpc(to).await.map_err(|error| not_sent(to, &error))?,
             };
 
-            let response = call_on(&connection, to, &request).await?;
+            let response = limit_time(to, within, call_on(&connection, to, &request)).await?;
             cache(&self.separate_connections, to, connection);
             Ok(response)
-        };
-        limit_time(to, within, call).boxed()
+        }
+        .boxed()
     }
 
     /// Waits until a member's process has exited: its connection has closed, and its host now
