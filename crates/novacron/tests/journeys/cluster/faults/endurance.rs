@@ -60,25 +60,24 @@ fn no_healthy_guest_stops_and_no_trouble_is_silent() {
     endure(&mut Site::start(), seed);
 }
 
-/// That release kills a guest when its lease expires.
+/// That release kills a guest when its lease expires. It has no problem list to check.
 #[test]
 fn the_checks_fail_on_release_0_3() {
-    fails_on(V0_3);
+    let failure = failure_on(V0_3, |site| drop(Fault::SwitchOutage(30).check_guests(site)));
+    assert!(failure.contains("the outage has restarted a guest"), "{failure}");
 }
 
 /// That release takes a node that renews its lease for healthy.
 #[test]
 fn the_checks_fail_on_release_0_4() {
-    fails_on(V0_4);
+    let failure = failure_on(V0_4, |site| endure(site, 1));
+    let expected = ["a healthy guest was stopped", "trouble is silent"];
+    assert!(expected.iter().any(|text| failure.contains(text)), "{failure}");
 }
 
-fn fails_on(release: Release) {
+/// The message with which `check` fails on a cluster of that release.
+fn failure_on(release: Release, check: impl FnOnce(&mut Site)) -> String {
     let mut site = Site::start_with(&binary_of(release));
-    let run = std::panic::AssertUnwindSafe(|| endure(&mut site, 1));
-
-    let failure = std::panic::catch_unwind(run).unwrap_err();
-    let message = failure.downcast_ref::<String>().unwrap();
-    let expected =
-        ["a healthy guest was stopped", "the outage has restarted a guest", "trouble is silent"];
-    assert!(expected.iter().any(|text| message.contains(text)), "{message}");
+    let run = std::panic::AssertUnwindSafe(|| check(&mut site));
+    *std::panic::catch_unwind(run).unwrap_err().downcast().unwrap()
 }

@@ -61,19 +61,27 @@ impl Fault {
 
     /// Injects the fault, repairs it, and waits until the cluster is as it was.
     pub fn run(self, site: &mut Site) {
+        let old_problems = partial::problems(site).unwrap();
+        let protected = self.check_guests(site);
+
+        partial::wait_for_no_new_problems(site, &old_problems, &protected);
+        site.settle();
+    }
+
+    /// Injects the fault, repairs it, and waits until each VM runs. Returns the guests that the
+    /// fault was not allowed to stop.
+    pub fn check_guests(self, site: &mut Site) -> Vec<Guest> {
         let before = site.running_guests();
         let mut protected = before.clone();
         protected.retain(|guest| !self.affected_hosts().contains(&guest.host));
-        let old_problems = partial::problems(site).unwrap();
 
         self.inject_and_repair(site, &protected);
         site.wait_for_recovery(&protected);
-        partial::wait_for_no_new_problems(site, &old_problems, &protected);
 
         if let Self::SwitchOutage(_) = self {
             assert_eq!(site.running_guests(), before, "the outage has restarted a guest");
         }
-        site.settle();
+        protected
     }
 
     fn inject_and_repair(self, site: &mut Site, protected: &[Guest]) {
