@@ -2,13 +2,17 @@
 //! QEMU discards all unsynced writes.
 
 use std::path::Path;
+use std::time::Duration;
 
 use crate::support::daemon::{
-    Daemon, TIMEOUT, eventually, free_port, novacron, pid_of, run_on_host, signal, state_of,
+    Daemon, TIMEOUT, eventually, eventually_within, free_port, novacron, pid_of, run_on_host,
+    signal, state_of,
 };
 
 const NODES: [&str; 3] = ["a", "b", "c"];
 const ROUNDS: usize = 3;
+/// On the emulated CPUs, one command of the unoptimized binary can take 30 seconds.
+const EMULATED_TIMEOUT: Duration = TIMEOUT.saturating_mul(5);
 /// The mount point of the node's disk in the guest.
 const MOUNT_POINT: &str = "/srv/node";
 /// Runs the binary with its bundled libraries, which the guest lacks.
@@ -70,7 +74,11 @@ fn nova(daemon: &Daemon, name: &str, args: &str) -> String {
 
 /// Waits until the node serves requests, which it does once it has caught up with a leader.
 fn wait_for_api(daemon: &Daemon, name: &str) {
-    daemon.wait_in_guest_within(5 * TIMEOUT, name, &format!("{MOUNT_POINT}/nova project list"));
+    daemon.wait_in_guest_within(
+        EMULATED_TIMEOUT,
+        name,
+        &format!("{MOUNT_POINT}/nova project list"),
+    );
 }
 
 /// The projects whose creation was acknowledged to a node, read from its serial log.
@@ -108,7 +116,7 @@ fn acknowledged_writes_survive_a_power_cut() {
             let line = format!("n=0; while :; do n=$((n+1)); {create} >/dev/ttyS0; done");
             daemon.sh(name, &format!("({line}) </dev/null >/dev/null 2>&1 &"));
         }
-        eventually("writes on every node", || {
+        eventually_within(EMULATED_TIMEOUT, "writes on every node", || {
             let now = NODES.map(|name| acknowledged(&daemon, name).len());
             now.iter().zip(before).all(|(now, before)| *now > before + 3)
         });

@@ -417,7 +417,11 @@ pub fn guest(name: &str) -> PathBuf {
 
 /// Waits until the condition holds.
 pub fn eventually(what: &str, condition: impl Fn() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
+    eventually_within(TIMEOUT, what, condition);
+}
+
+pub fn eventually_within(limit: Duration, what: &str, condition: impl Fn() -> bool) {
+    let deadline = Instant::now() + limit;
     while !condition() {
         assert!(Instant::now() < deadline, "timed out waiting for {what}");
         std::thread::sleep(Duration::from_millis(50));
