@@ -107,8 +107,11 @@ function Tab({ tab, node }: { tab: string; node: Node }) {
 
 function Overview({ node }: { node: Node }) {
   const { allocated, health, report, remote } = node.status
+  // The reason for the state comes first, so that nobody has to scroll to it.
+  const isImpaired = nodeState(node) === 'impaired'
   return (
     <div className="grid gap-4 lg:grid-cols-2">
+      {isImpaired && <NodeConditions node={node} />}
       <MetricCharts
         path={`/v1/nodes/${node.meta.name}`}
         dashboard={`/p/default/dashboards/node?node=${node.meta.name}`}
@@ -155,7 +158,7 @@ function Overview({ node }: { node: Node }) {
           }
         />
       </Panel>
-      <NodeConditions node={node} />
+      {!isImpaired && <NodeConditions node={node} />}
       {report && report.remarks.length > 0 && (
         <Panel title="Notices" className="lg:col-span-2">
           <ul className="list-disc space-y-1 pl-5">
