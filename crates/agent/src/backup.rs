@@ -13,6 +13,7 @@ pub(crate) mod archive;
 pub(crate) mod bitmaps;
 pub(crate) mod boot_test;
 mod create;
+mod damage;
 mod delete;
 pub(crate) mod disks;
 pub(crate) mod files;
@@ -187,7 +188,6 @@ pub(crate) fn driver(node: &Node) -> Result<&dyn Backups> {
 }
 
 /// Converts an error of the engine. Only the codes `Unavailable` and `StorageFull` are retried.
-#[expect(clippy::needless_pass_by_value, reason = "it is passed to `map_err`")]
 pub(crate) fn engine_error(error: novacron_backup::Error) -> Error {
     use novacron_backup::Error as Engine;
     let code = match error {
@@ -205,5 +205,5 @@ pub(crate) fn engine_error(error: novacron_backup::Error) -> Error {
         | Engine::DamagedManifest(_) => Code::Conflict,
         _ => Code::Unavailable,
     };
-    Error::new(code, error.to_string())
+    Error::new(code, error.to_string()).with_source(error)
 }

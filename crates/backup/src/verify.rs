@@ -15,7 +15,7 @@ use crate::chunk::{ChunkId, Decoder};
 use crate::dedup::Deduplicator;
 use crate::error::readable;
 use crate::fetch::{ChunkReader, flag_damaged, flag_missing_chunks};
-use crate::index::{ChunkCopy, Index, PackScan, PackState};
+use crate::index::{ChunkCopy, Index, PackScan, PackState, list_names};
 use crate::key::Cipher;
 use crate::map::{MapNode, visit_nodes};
 use crate::pack::{PackRef, relative_path};
@@ -102,12 +102,9 @@ impl Namespace {
         Ok(VerifyReport { checked_backups: 1, ..verifier.report })
     }
 
-    /// Whether a backup is damaged. It is only read if some reader has flagged damage.
-    pub async fn confirm_damage(&self, id: &str) -> Result<bool> {
-        if self.list_objects(DAMAGED).await?.is_empty() {
-            return Ok(false);
-        }
-        Ok(self.verify(id, &Transfer::default()).await?.affected_backups.contains(id))
+    /// The names of the flags that readers have left where they met damage.
+    pub async fn damage_flags(&self) -> Result<BTreeSet<String>> {
+        list_names(self, DAMAGED).await
     }
 
     /// Like [`Self::verify`], for every backup and pack. Each pack is read once.

@@ -40,6 +40,8 @@ pub const DEFINITION: &str = "definition";
 pub const PIN: &str = "pin";
 /// The status section with [`BackupStatus::missing_at`].
 pub const MISSING_AT: &str = "missing_at";
+/// The status section with the [`BackupVerification`].
+pub const VERIFICATION: &str = "verification";
 /// The status section with [`BackupStatus::unreadable_id`].
 pub const UNREADABLE_ID: &str = "unreadable_id";
 
@@ -194,7 +196,7 @@ pub struct BackupStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delete_error: Option<Error>,
     /// The latest verification, or damage that other work has met. Writer: the controllers of backup
-    /// jobs and volumes.
+    /// jobs and volumes, and a node that meets damage while it reads the backup's files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verification: Option<BackupVerification>,
     /// The latest boot test that passed or failed. Writer: the boot test controller.

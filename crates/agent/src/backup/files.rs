@@ -7,13 +7,13 @@ use futures::TryStreamExt;
 use novacron_guestfs::protocol::Message;
 use novacron_model::backup::BackupData;
 use novacron_model::backup::files::{DOWNLOAD_FAILED, FileEntry, FileKind, FileListing};
-use novacron_model::{Backup, Bytes, Code, Error, Level, Object, Project, Result, key};
+use novacron_model::{Backup, Bytes, Code, Error, Level, Meta, Object, Project, Result, key};
 use novacron_store::{Key, Txn, object};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use uuid::Uuid;
 
-use super::{engine_error, repository};
+use super::{damage, engine_error, repository};
 use crate::node::Node;
 use crate::report;
 use crate::storage::file_reader::{Reader, reader_failed};
@@ -49,7 +49,7 @@ impl ReaderLimit {
 
 /// Lists a path in a backup. The root has one directory for each disk.
 pub(crate) async fn list(
-    node: &Node,
+    node: &Arc<Node>,
     backup: &Object<Backup>,
     path: &[String],
 ) -> Result<FileListing> {
@@ -132,7 +132,9 @@ enum Purpose {
 }
 
 struct BackupReader {
-    backup: String,
+    node: Arc<Node>,
+    key: Key,
+    backup: Meta,
     process: Reader,
     _permit: OwnedSemaphorePermit,
 }
@@ -141,7 +143,7 @@ impl BackupReader {
     /// Starts a process that parses the file systems of the backup's disk that the first part of
     /// `path` names. Fails at once if the project or the node has too many such readers.
     async fn start(
-        node: &Node,
+        node: &Arc<Node>,
         backup: &Object<Backup>,
         path: &[String],
         purpose: Purpose,
@@ -165,18 +167,26 @@ impl BackupReader {
         let spec = &backup.spec;
         let namespace = repository::open_namespace(node, &key, &spec.repository, &spec.key).await?;
         let disk = namespace.open_disk(&data.id.to_string(), disk.name.as_str()).await;
-        let disk = disk.map_err(engine_error)?;
+        let disk = disk.map_err(engine_error);
+        if let Err(error) = &disk {
+            damage::record_if_cause(node, &key, backup.meta.uid, error).await;
+        }
 
         let download = purpose == Purpose::Download;
-        let process = Reader::spawn(Arc::new(disk), path, download).await?;
-        Ok(Self { backup: backup.name().to_owned(), process, _permit: permit })
+        let process = Reader::spawn(Arc::new(disk?), path, download).await?;
+        Ok(Self { node: node.clone(), key, backup: backup.meta.clone(), process, _permit: permit })
     }
 
     async fn next(&mut self) -> Result<(Message, Vec<u8>)> {
-        self.process.next().await.map_err(|error| match error.code {
+        let message = self.process.next().await;
+        if let Err(error) = &message {
+            damage::record_if_cause(&self.node, &self.key, self.backup.uid, error).await;
+        }
+
+        message.map_err(|error| match error.code {
             Code::Conflict | Code::Timeout if error.hint.is_none() => error.hint(format!(
                 "`novacron backup attach {}` gives the disk to a VM, which can mount it",
-                self.backup
+                self.backup.name
             )),
             _ => error,
         })

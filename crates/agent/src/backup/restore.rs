@@ -10,9 +10,7 @@ use std::sync::{Arc, OnceLock};
 use async_trait::async_trait;
 use novacron_backup::nbd::serve;
 use novacron_backup::{BlockSource, DiskReader, Namespace, Throttle};
-use novacron_model::backup::restore::{
-    DAMAGED_FIELD, RestoreMode, RestorePhase, RestoreProgress, VolumeRestore,
-};
+use novacron_model::backup::restore::{RestoreMode, RestorePhase, RestoreProgress, VolumeRestore};
 use novacron_model::task::step;
 use novacron_model::{Bytes, Code, Error, Object, Result, Vm, Volume, key};
 use novacron_store::{Key, Snapshot, object};
@@ -20,6 +18,7 @@ use tokio::sync::Mutex;
 use tracing::{info, warn};
 use uuid::Uuid;
 
+use super::damage::{self, read_error};
 use super::metadata::FIRMWARE;
 use super::{
     POLL_INTERVAL, commit, current, disks, driver, engine_error, repository, restore_pin,
@@ -88,17 +87,6 @@ pub(crate) async fn in_place(
     let result = run_while(node, |state| restore.is_wanted(state), overwrite).await;
     node.progress.clear(source.backup_uid);
     result.unwrap_or(Ok(()))
-}
-
-pub(super) fn damaged(source: &VolumeRestore) -> Error {
-    Error::conflict(format!("backup \"{}\" is damaged", source.backup)).at(DAMAGED_FIELD)
-}
-
-/// Converts an error of reading the backup, so that the controller can record damage.
-fn read_error(error: novacron_backup::Error) -> Error {
-    let is_damage = matches!(error, novacron_backup::Error::Damaged(_));
-    let error = engine_error(error);
-    if is_damage { error.at(DAMAGED_FIELD) } else { error }
 }
 
 impl Restore<'_> {
@@ -259,7 +247,7 @@ impl Restore<'_> {
         let report = with_transfer_progress(self.node, uid, step::VERIFY, &transfer, work).await;
 
         if report.map_err(engine_error)?.affected_backups.contains(&id) {
-            return Err(damaged(self.source));
+            return Err(damage::error(self.source));
         }
         Ok(())
     }

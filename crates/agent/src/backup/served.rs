@@ -4,6 +4,7 @@
 //! it exits. For an instant restore, the actor also has the backup copied into the disk, by the
 //! guest's hypervisor or, while the VM is stopped, by a disk tool.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use novacron_backup::nbd::DiskServerConfig;
@@ -20,7 +21,7 @@ use tokio::time::sleep;
 use tracing::{info, warn};
 
 use super::{
-    commit, current, disks, driver, engine_error, repository, restore_pin, restore_space,
+    commit, current, damage, disks, driver, engine_error, repository, restore_pin, restore_space,
     run_while, salvage,
 };
 use crate::node::{Node, project_of};
@@ -176,7 +177,11 @@ impl Served<'_> {
                         complete => complete,
                     };
                 }
+
+                // The guest of an attached backup can still read the parts that are intact.
                 self.report(RestorePhase::Writing, None).await?;
+                damage::wait_until_found(self.node, self.key, self.source).await;
+                self.report(RestorePhase::Writing, Some(damage::error(self.source))).await?;
                 std::future::pending().await
             };
 
@@ -233,7 +238,7 @@ impl Served<'_> {
 
     /// Why the copy has failed. The hypervisor sees damage in the backup only as an I/O error.
     async fn root_cause(&self, error: Error) -> Error {
-        let damaged = super::restore::damaged(self.source);
+        let damaged = damage::error(self.source);
 
         // Finding out reads the whole backup, so it is done only after the first failure.
         let state = self.node.store.snapshot();
@@ -243,10 +248,8 @@ impl Served<'_> {
             return if last_error == damaged { damaged } else { error };
         }
 
-        let confirm = async {
-            let namespace = repository::open_for_restore(self.node, self.key, self.source).await?;
-            namespace.confirm_damage(&self.source.id.to_string()).await.map_err(engine_error)
-        };
+        let mut checked = BTreeSet::new();
+        let confirm = damage::confirm(self.node, self.key, self.source, &mut checked);
         if Box::pin(confirm).await == Ok(true) { damaged } else { error }
     }
 

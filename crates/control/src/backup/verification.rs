@@ -4,7 +4,7 @@
 
 use novacron_model::backup::job::{BackupJobResult, BackupOperation};
 use novacron_model::backup::restore::DAMAGED_FIELD;
-use novacron_model::backup::{BackupVerification, MISSING_AT};
+use novacron_model::backup::{BackupVerification, MISSING_AT, VERIFICATION};
 use novacron_model::storage::archive::{self, ArchiveVerification};
 use novacron_model::{Backup, BackupJob, Name, Object, Result, Time, Volume, key};
 use novacron_store::{Snapshot, Txn, object};
@@ -15,7 +15,6 @@ use crate::admission::{ProjectRef, require_unchanged};
 
 /// The most verifications that one transaction records.
 const BATCH: usize = 200;
-const VERIFICATION: &str = "verification";
 
 struct Findings<'a> {
     state: &'a Snapshot,

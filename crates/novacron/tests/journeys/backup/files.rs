@@ -51,7 +51,9 @@ fn a_file_and_a_directory_are_downloaded_from_a_backup() {
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
     fs::write(pack, bytes).unwrap();
+    assert_eq!(daemon.json(&["backup", "show", "monday"])["status"]["state"], "ready");
     let damaged =
         daemon.fails_with(1, &["backup", "files", "monday", "/root/part1/etc/a b", &path("large")]);
     assert!(damaged.contains("is damaged"), "{damaged}");
+    assert_eq!(daemon.json(&["backup", "show", "monday"])["status"]["state"], "damaged");
 }

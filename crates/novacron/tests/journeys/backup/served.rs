@@ -125,3 +125,28 @@ fn an_attached_backup_is_read_only_and_stays_out_of_new_backups() {
     eventually("the server's exit", || servers().is_empty());
     daemon.run(&["backup", "delete", "one", "--yes"]);
 }
+
+#[test]
+fn damage_that_a_guest_reads_from_an_attached_backup_marks_the_backup() {
+    let (daemon, vault) = (Daemon::start(), tempfile::tempdir().unwrap());
+    create_repository(&daemon, vault.path());
+    let mut disk = ShadowDisk::launch(&daemon, "qcow2", &[]);
+    disk.write(&daemon, 10, 2000, Some("old"));
+    back_up(&daemon, "one");
+    daemon.run(&["backup", "attach", "one"]);
+    let show = ["backup", "show", "one"];
+    assert_eq!(daemon.json(&show)["status"]["state"], "ready");
+
+    for pack in super::recovery::packs(vault.path()) {
+        let mut bytes = fs::read(&pack).unwrap();
+        let half = bytes.len() / 2;
+        bytes[..half].fill(0);
+        fs::write(pack, bytes).unwrap();
+    }
+    checksum(&daemon, "backup");
+
+    daemon.until(&show, "the mark", |backup| backup["status"]["state"] == "damaged");
+    let volume = daemon.json(&["volume", "show", "web-backup"]);
+    assert!(volume["status"]["reason"].as_str().unwrap().contains("is damaged"), "{volume}");
+    daemon.run(&["backup", "detach", "web-backup"]);
+}
