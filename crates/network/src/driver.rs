@@ -18,7 +18,7 @@ use novacron_model::{Error, Name, Result};
 use uuid::Uuid;
 
 use crate::linux::{VXLAN_PORT, own_addresses};
-use crate::uplinks::HostUplinks;
+use crate::uplinks::{HostUplinks, LinkMonitor};
 
 /// Builds a node's data path. The data path keeps forwarding when the driver is gone, and a new
 /// driver adopts it.
@@ -41,9 +41,14 @@ pub trait NetworkDriver: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Absent if the host's links cannot be read.
+    /// Absent if the host's links cannot be changed.
     fn uplinks(&self) -> Option<&HostUplinks> {
         None
+    }
+
+    /// Absent if the host's links cannot be read.
+    fn link_monitor(&self) -> Option<&dyn LinkMonitor> {
+        Some(self.uplinks()?)
     }
 
     /// The host's addresses and routes.

@@ -22,6 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use async_trait::async_trait;
 use futures::stream::BoxStream;
 use novacron_base::file::AtomicFile;
 use novacron_base::task::spawn_blocking;
@@ -29,11 +30,10 @@ use novacron_model::network::host_nic::HostNic;
 use novacron_model::network::uplink::{BondMode, UplinkLink, UplinkMode};
 use novacron_model::{Error, Result};
 use parking_lot::Mutex;
-
-pub use carriers::Carriers;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+pub use self::carriers::{Carriers, LinkMonitor};
 use self::inventory::Inventory;
 use self::layout::Layout;
 use crate::linux::io_failed;
@@ -301,14 +301,16 @@ impl HostUplinks {
         };
         self.with_records(list).await
     }
+}
 
-    pub async fn carriers(&self) -> Result<Carriers> {
+#[async_trait]
+impl LinkMonitor for HostUplinks {
+    async fn carriers(&self) -> Result<Carriers> {
         let read = spawn_blocking(Carriers::read).await;
         read.map_err(|error| Error::internal(format!("cannot read the host's links: {error}")))?
     }
 
-    /// Yields after any link or address of the host has changed.
-    pub fn changes(&self) -> BoxStream<'static, ()> {
+    fn changes(&self) -> BoxStream<'static, ()> {
         crate::links::notifications().unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot watch the host's links; they are checked periodically");
             Box::pin(futures::stream::pending())

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::{FutureExt, StreamExt};
 use novacron_model::cluster::condition::ConditionType;
 use novacron_model::{Member, Network, Result, key};
-use novacron_network::uplinks::{Carriers, HostUplinks};
+use novacron_network::uplinks::{Carriers, LinkMonitor};
 use novacron_store::{ReadExt, Selection, Snapshot, object};
 use tokio::net::lookup_host;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -23,11 +23,11 @@ const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// Observes the links until the agent shuts down.
 pub(crate) async fn run(node: Arc<Node>) {
-    let Some(host) = node.config.network.uplinks() else { return };
+    let Some(host) = node.config.network.link_monitor() else { return };
     node.shutdown.run_until_cancelled(observe_forever(&node, host)).await;
 }
 
-async fn observe_forever(node: &Node, host: &HostUplinks) {
+async fn observe_forever(node: &Node, host: &dyn LinkMonitor) {
     let mut changes = futures::stream::select(host.changes(), node.config.network.route_changes());
     let mut carriers = None;
     let mut read_at = Instant::now();
@@ -125,6 +125,10 @@ async fn cluster_link<'a>(
     state: &Snapshot,
     carriers: &'a Carriers,
 ) -> Result<Option<&'a str>> {
+    if carriers.addresses.is_empty() {
+        return Ok(None);
+    }
+
     let Some(member) = object::get::<Member>(state, None, node.name())? else { return Ok(None) };
     let Ok(Ok(mut sockets)) = timeout(RESOLVE_TIMEOUT, lookup_host(member.spec.address)).await
     else {

@@ -11,7 +11,7 @@ use novacron_model::cluster::condition::ConditionType;
 use novacron_model::monitoring::event::Level;
 use novacron_model::network::uplink::{self, UplinkLink, UplinkMode, UplinkNode, UplinkPhase};
 use novacron_model::{Error, Network, Node as NodeKind, Object, Result, Uplink, key};
-use novacron_network::uplinks::{DesiredUplink, ObservedUplink, UplinkSettings};
+use novacron_network::uplinks::{DesiredUplink, LinkMonitor, ObservedUplink, UplinkSettings};
 use novacron_store::{Key, ReadExt, Selection, Snapshot, object};
 use serde::Deserialize;
 use tokio::time::sleep;

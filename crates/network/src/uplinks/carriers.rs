@@ -3,10 +3,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use async_trait::async_trait;
+use futures::stream::BoxStream;
 use novacron_model::Result;
 
 use super::inventory::{HostLink, Inventory};
 use crate::linux::default_links;
+
+/// Observes a host's links.
+#[async_trait]
+pub trait LinkMonitor: Send + Sync {
+    async fn carriers(&self) -> Result<Carriers>;
+
+    /// Yields after any link or address of the host has changed.
+    fn changes(&self) -> BoxStream<'static, ()>;
+}
 
 /// The host's links at one instant.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
