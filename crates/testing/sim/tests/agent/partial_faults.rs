@@ -52,10 +52,11 @@ async fn set_evacuation(cluster: &TestCluster, is_on: bool) {
     cluster.user.admit(|request| Ok(settings::update(request, patch.clone())?.0)).await.unwrap();
 }
 
+/// Its default NIC makes the VM depend on its host's front link.
 fn vm_spec() -> VmSpec {
     let mut disks = fixture::spec().disks;
     disks[0].pool = Some(Name::new(SHARED).unwrap());
-    VmSpec { disks, ..failover::spec(Ha::Restart) }
+    VmSpec { disks, nics: None, ..failover::spec(Ha::Restart) }
 }
 
 fn vm_name(host: u64) -> String {
@@ -116,7 +117,7 @@ async fn fail_and_repair(cluster: &mut TestCluster, fault: PartialFault, victim:
         // Neither harms a guest that runs, so the guest must need its host.
         PartialFault::BrokenDriver => cluster.machines[&victim].node.world.crash(own),
         PartialFault::DroppedJumboFrames => cluster.write_large_record(),
-        PartialFault::Firewall | PartialFault::LostPool => {}
+        PartialFault::Firewall | PartialFault::LostPool | PartialFault::PulledFrontCable => {}
     }
     let detection = ("the fault is named", DETECTION_TIME);
     watch_bystanders(cluster, victim, detection, || is_named(cluster, victim)).await;
@@ -158,6 +159,27 @@ fn a_vm_leaves_a_host_that_cannot_start_guests() {
 #[test]
 fn a_vm_leaves_a_host_that_has_lost_its_pool() {
     survives(PartialFault::LostPool);
+}
+
+#[test]
+fn a_vm_leaves_a_host_whose_front_cable_is_pulled() {
+    survives(PartialFault::PulledFrontCable);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_flapping_front_link_moves_no_vm() {
+    let mut cluster = cluster_with_guests(0).await;
+    let own = uid(&cluster, 1);
+
+    for _ in 0..10 {
+        cluster.impair(1, PartialFault::PulledFrontCable);
+        sleep(Duration::from_secs(5)).await;
+        assert!(is_named(&cluster, 1));
+
+        cluster.heal().await;
+        sleep(Duration::from_secs(5)).await;
+        assert_eq!(cluster.runs_on(own), [1]);
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -10,6 +10,7 @@
 mod clock;
 mod connections;
 mod daemon;
+mod front_link;
 mod guest_monitor;
 mod impairments;
 mod injected_bugs;
@@ -37,6 +38,7 @@ use uuid::Uuid;
 use crate::fixture::{VirtualClock, timing_without_relist};
 use connections::LeaseServices;
 use daemon::Daemon;
+use front_link::FrontLink;
 
 pub use clock::SkewedClock;
 pub use guest_monitor::GuestMonitor;
@@ -74,6 +76,7 @@ pub struct Machine {
     pub node: SimNode,
     pub clock: Arc<SkewedClock>,
     pub watchdog: SimWatchdog,
+    front_link: FrontLink,
     daemon: Option<Daemon>,
 }
 
@@ -270,7 +273,9 @@ impl TestCluster {
             SimNode::new(name(member_id), Options { clock: clock.clone(), ..self.options.clone() });
         self.guest_monitor.add(member_id, &node.world);
         let watchdog = SimWatchdog::new(node.world.clone(), rate);
-        self.machines.insert(member_id, Machine { node, clock, watchdog, daemon: None });
+        let front_link = FrontLink::plugged_in();
+        let machine = Machine { node, clock, watchdog, front_link, daemon: None };
+        self.machines.insert(member_id, machine);
     }
 
     fn machine(&mut self, member_id: u64) -> &mut Machine {

@@ -53,7 +53,7 @@ enum Fault {
     Partial(PartialFault),
 }
 
-const FAULTS: [Fault; 30] = [
+const FAULTS: [Fault; 31] = [
     Fault::Kill,
     Fault::Stop,
     Fault::PowerCut,
@@ -84,6 +84,7 @@ const FAULTS: [Fault; 30] = [
     Fault::Partial(PartialFault::DroppedJumboFrames),
     Fault::Partial(PartialFault::BrokenDriver),
     Fault::Partial(PartialFault::LostPool),
+    Fault::Partial(PartialFault::PulledFrontCable),
 ];
 
 /// Injects one random fault, more often on the leader than on other members.

@@ -37,7 +37,8 @@ pub async fn launch(cluster: &TestCluster) {
         let mut disks = fixture::spec().disks;
         disks[0].pool = pool.map(|pool| Name::new(pool).unwrap());
         disks.retain(|disk| disk.pool.is_some());
-        let mut spec = VmSpec { disks, ..failover::spec(ha) };
+        // The default NIC makes the VM depend on its host's front link.
+        let mut spec = VmSpec { disks, nics: None, ..failover::spec(ha) };
         if pool == Some(REPLICATED) {
             spec.memory = Bytes::mib(256);
             let second = Disk { name: Name::new("data").unwrap(), ..spec.disks[0].clone() };

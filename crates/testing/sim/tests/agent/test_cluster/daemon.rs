@@ -85,6 +85,7 @@ fn config(cluster: &TestCluster, member_id: u64, gate: &Gate) -> AgentConfig {
     let lessor = injected_bugs::lessor(cluster, SimLeaseClient::of(cluster, member_id));
     AgentConfig {
         hypervisor: Arc::new(recorder),
+        network: Arc::new(cluster.machines[&member_id].front_link.clone()),
         peers: Arc::new(SimPeerClient::of(cluster, member_id)),
         leasing: Some(LeaseConfig {
             lessor,

@@ -7,7 +7,7 @@ use novacron_control::monitoring::problems::{self, ReadAccess};
 use novacron_model::{KindId, Time};
 use novacron_store::{Key, Put, Snapshot, Store, Txn};
 
-use super::TestCluster;
+use super::{Machine, TestCluster};
 
 #[derive(Debug, Clone, Copy)]
 pub enum PartialFault {
@@ -19,6 +19,8 @@ pub enum PartialFault {
     BrokenDriver,
     /// The shared pool fails on this host alone.
     LostPool,
+    /// The link of the default route has no carrier. The cluster's network still works.
+    PulledFrontCable,
 }
 
 struct Administrator;
@@ -40,7 +42,7 @@ impl ReadAccess for Administrator {
 impl TestCluster {
     /// The fault lasts until [`TestCluster::heal`].
     pub fn impair(&self, member_id: u64, fault: PartialFault) {
-        let node = &self.machines[&member_id].node;
+        let Machine { node, front_link, .. } = &self.machines[&member_id];
         match fault {
             PartialFault::Firewall => self.network.block_inbound(member_id),
             PartialFault::DroppedJumboFrames => self.network.drop_large_messages(member_id),
@@ -49,6 +51,7 @@ impl TestCluster {
                 node.pools.unmount(true);
                 node.world.stall_disks(true);
             }
+            PartialFault::PulledFrontCable => front_link.set_carrier(false),
         }
     }
 
@@ -57,6 +60,7 @@ impl TestCluster {
             machine.node.world.break_driver(false);
             machine.node.world.stall_disks(false);
             machine.node.pools.unmount(false);
+            machine.front_link.set_carrier(true);
         }
     }
 
