@@ -15,11 +15,11 @@ use crate::chunk::{ChunkId, Decoder};
 use crate::dedup::Deduplicator;
 use crate::error::readable;
 use crate::fetch::{ChunkReader, flag_damaged, flag_missing_chunks};
-use crate::index::{ChunkCopy, Index, PackScan, PackState, list_names};
+use crate::index::{ChunkCopy, Index, PackScan, PackState};
 use crate::key::Cipher;
 use crate::map::{MapNode, visit_nodes};
 use crate::pack::{PackRef, relative_path};
-use crate::repository::{BACKUPS, DAMAGED, PACKS};
+use crate::repository::{BACKUPS, PACKS};
 use crate::transfer::Throttle;
 use crate::{Error, Namespace, Result, Transfer};
 
@@ -100,11 +100,6 @@ impl Namespace {
             }
         }
         Ok(VerifyReport { checked_backups: 1, ..verifier.report })
-    }
-
-    /// The names of the flags that readers have left where they met damage.
-    pub async fn damage_flags(&self) -> Result<BTreeSet<String>> {
-        list_names(self, DAMAGED).await
     }
 
     /// Like [`Self::verify`], for every backup and pack. Each pack is read once.

@@ -2,11 +2,12 @@
 //! attached backup. The daemon starts it, and it outlives the daemon.
 //!
 //! It reads its configuration from stdin, and prints one line: `ready`, or an error message.
-//! Later failures go to `errors.log` beside its socket, which needs no daemon.
+//! Later failures go to `errors.log` beside its socket, which needs no daemon. After a read that has met
+//! damage, the file with the socket's name and the extension `damaged` is not empty.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{FileExt, OpenOptionsExt, PermissionsExt};
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -63,7 +64,8 @@ fn serve(args: &Args) -> Result<()> {
     // The guest's user gets a link to the socket.
     fs::set_permissions(&args.socket, Permissions::from_mode(0o666))?;
 
-    // The log is opened before privileges are dropped. A guest must get its disk even without it.
+    // These files are opened before privileges are dropped. A guest must get its disk even without them.
+    let damage_flag = File::create(args.socket.with_extension("damaged"));
     if let Ok(log) = ErrorLog::open(&args.socket) {
         let subscriber = tracing_subscriber::fmt().with_max_level(tracing::Level::WARN);
         subscriber.with_ansi(false).with_target(false).with_writer(Arc::new(log)).init();
@@ -82,7 +84,7 @@ fn serve(args: &Args) -> Result<()> {
         tokio::runtime::Builder::new_multi_thread().worker_threads(THREADS).enable_all().build()?;
     let result = runtime.block_on(async {
         let listener = tokio::net::UnixListener::from_std(listener)?;
-        let disk = config.open(cache.unwrap_or_default()).await?;
+        let disk = config.open(cache.unwrap_or_default(), move || raise(&damage_flag)).await?;
         report("ready");
         serve_until_idle(listener, disk, IDLE_TIMEOUT).await;
         Ok(())
@@ -91,6 +93,15 @@ fn serve(args: &Args) -> Result<()> {
     // A read may hang on a dead mount.
     runtime.shutdown_background();
     result
+}
+
+/// The file never has more than one byte, however often a guest repeats its read.
+fn raise(flag: &io::Result<File>) {
+    if let Ok(flag) = flag
+        && let Err(error) = flag.write_all_at(b"1", 0)
+    {
+        tracing::warn!(%error, "cannot tell the daemon that the backup is damaged");
+    }
 }
 
 /// Does nothing without the privilege. The process must have only one thread.

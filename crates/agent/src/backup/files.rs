@@ -169,7 +169,7 @@ impl BackupReader {
         let disk = namespace.open_disk(&data.id.to_string(), disk.name.as_str()).await;
         let disk = disk.map_err(engine_error);
         if let Err(error) = &disk {
-            damage::record_if_cause(node, &key, backup.meta.uid, error).await;
+            damage::mark_if_damaged(node, &key, backup.meta.uid, error).await;
         }
 
         let download = purpose == Purpose::Download;
@@ -180,7 +180,7 @@ impl BackupReader {
     async fn next(&mut self) -> Result<(Message, Vec<u8>)> {
         let message = self.process.next().await;
         if let Err(error) = &message {
-            damage::record_if_cause(&self.node, &self.key, self.backup.uid, error).await;
+            damage::mark_if_damaged(&self.node, &self.key, self.backup.uid, error).await;
         }
 
         message.map_err(|error| match error.code {

@@ -4,7 +4,7 @@
 //! it exits. For an instant restore, the actor also has the backup copied into the disk, by the
 //! guest's hypervisor or, while the VM is stopped, by a disk tool.
 
-use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::time::Duration;
 
 use novacron_backup::nbd::DiskServerConfig;
@@ -17,7 +17,7 @@ use novacron_model::storage::disk_source::DiskSource;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::{Code, Error, Object, Result, Vm, Volume, key};
 use novacron_store::{Key, ReadExt, Snapshot, object};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use super::{
@@ -32,6 +32,10 @@ use crate::storage::volume_record::{self, Content};
 const FILL_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long after a failure the guest or server that caused it may still exist.
 const EXIT_DELAY: Duration = Duration::from_secs(1);
+const DAMAGE_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How long an attached backup's volume shows the error of a read. The controller must see it, but
+/// a repair may have removed the damage.
+const DAMAGE_SHOWN_FOR: Duration = Duration::from_mins(1);
 
 /// The restore for which the volume needs a running server now.
 pub(crate) fn pending(volume: &Object<Volume>) -> Option<&VolumeRestore> {
@@ -177,12 +181,7 @@ impl Served<'_> {
                         complete => complete,
                     };
                 }
-
-                // The guest of an attached backup can still read the parts that are intact.
-                self.report(RestorePhase::Writing, None).await?;
-                damage::wait_until_found(self.node, self.key, self.source).await;
-                self.report(RestorePhase::Writing, Some(damage::error(self.source))).await?;
-                std::future::pending().await
+                self.watch_for_damage().await.map(|never| match never {})
             };
 
             // The server's exit also fails the copy. It is checked first, so that both are
@@ -238,19 +237,26 @@ impl Served<'_> {
 
     /// Why the copy has failed. The hypervisor sees damage in the backup only as an I/O error.
     async fn root_cause(&self, error: Error) -> Error {
-        let damaged = damage::error(self.source);
+        if self.has_met_damage().await == Ok(true) { damage::error(self.source) } else { error }
+    }
 
-        // Finding out reads the whole backup, so it is done only after the first failure.
-        let state = self.node.store.snapshot();
-        let last = object::section::<RestoreProgress>(&state, self.key.as_str(), "restored");
-        let last = last.skip_undecodable().filter(|last| last.request == self.source.request);
-        if let Some(last_error) = last.and_then(|last| last.error) {
-            return if last_error == damaged { damaged } else { error };
+    /// Reports the damage that the guest of an attached backup reads. It can still read the rest.
+    async fn watch_for_damage(&self) -> Result<Infallible> {
+        let mut met_at = None;
+        loop {
+            if self.has_met_damage().await? {
+                met_at = Some(Instant::now());
+            }
+
+            let is_recent = met_at.is_some_and(|time| time.elapsed() < DAMAGE_SHOWN_FOR);
+            self.report(RestorePhase::Writing, is_recent.then(|| damage::error(self.source)))
+                .await?;
+            sleep(DAMAGE_POLL_INTERVAL).await;
         }
+    }
 
-        let mut checked = BTreeSet::new();
-        let confirm = damage::confirm(self.node, self.key, self.source, &mut checked);
-        if Box::pin(confirm).await == Ok(true) { damaged } else { error }
+    async fn has_met_damage(&self) -> Result<bool> {
+        driver(self.node)?.take_damage_flag(self.volume.meta.uid).await
     }
 
     /// Has the guest's hypervisor do the copy. A failure because the guest has exited is no error.

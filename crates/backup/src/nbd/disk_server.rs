@@ -38,29 +38,47 @@ pub struct DiskServerConfig {
 }
 
 impl DiskServerConfig {
-    /// Opens the disk. Its reads wait out a short outage of the repository.
-    pub async fn open(&self, cache: IndexCache) -> Result<Arc<dyn BlockSource>> {
+    /// Opens the disk. Its reads wait out a short outage of the repository. Each one that fails on
+    /// damaged data calls `on_damage`, because NBD tells the client only of an I/O error.
+    pub async fn open(
+        &self,
+        cache: IndexCache,
+        on_damage: impl Fn() + Send + Sync + 'static,
+    ) -> Result<Arc<dyn BlockSource>> {
         let repository = Repository::open(&self.location).await?.with_cache(cache);
         let namespace = repository.namespace(&self.key.parse()?).await?;
         let disk = namespace.open_disk_for_guest(&self.backup, &self.disk, &self.lost).await?;
-        Ok(Arc::new(Retrying(disk)))
+        Ok(Arc::new(ServedDisk { disk, on_damage: Box::new(on_damage) }))
     }
 }
 
-struct Retrying(PrefetchingReader);
+struct ServedDisk {
+    disk: PrefetchingReader,
+    on_damage: Box<dyn Fn() + Send + Sync>,
+}
+
+impl ServedDisk {
+    fn notice(&self, error: &Error) {
+        if matches!(error, Error::Damaged(_)) {
+            (self.on_damage)();
+        }
+    }
+}
 
 #[async_trait]
-impl BlockSource for Retrying {
+impl BlockSource for ServedDisk {
     fn size(&self) -> u64 {
-        self.0.size()
+        self.disk.size()
     }
 
     async fn read_at(&self, offset: u64, length: usize) -> Result<Bytes> {
-        retry_during_outage(|| self.0.read_at(offset, length)).await
+        let read = retry_during_outage(|| self.disk.read_at(offset, length)).await;
+        read.inspect_err(|error| self.notice(error))
     }
 
     async fn allocated(&self, range: Range<u64>) -> Result<Vec<Range<u64>>> {
-        retry_during_outage(|| self.0.allocated(range.clone())).await
+        let ranges = retry_during_outage(|| self.disk.allocated(range.clone())).await;
+        ranges.inspect_err(|error| self.notice(error))
     }
 }
 

@@ -134,6 +134,9 @@ pub trait Backups: Send + Sync {
         config: &[u8],
     ) -> Result<BackupServer>;
 
+    /// Whether a read from a volume's server has failed on damaged data since the last call.
+    async fn take_damage_flag(&self, volume: Uuid) -> Result<bool>;
+
     /// Removes the files of a volume's server. Its open connections continue.
     async fn forget_server(&self, volume: Uuid) -> Result<()>;
 

@@ -215,6 +215,10 @@ impl Backups for QemuHypervisor {
         self.connect_server(volume, vm).await?.ok_or_else(server::exited)
     }
 
+    async fn take_damage_flag(&self, volume: Uuid) -> Result<bool> {
+        self.reset_damage_flag(volume)
+    }
+
     async fn forget_server(&self, volume: Uuid) -> Result<()> {
         self.remove_server_files(volume)
     }

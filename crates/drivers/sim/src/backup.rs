@@ -126,12 +126,18 @@ impl Backups for SimHypervisor {
         let config: DiskServerConfig =
             serde_json::from_slice(config).map_err(|error| Error::internal(error.to_string()))?;
 
-        let disk = config.open(novacron_backup::IndexCache::default()).await.map_err(failed)?;
+        let cache = novacron_backup::IndexCache::default();
+        let disk = config.open(cache, || {}).await.map_err(failed)?;
         let data = disk.read_at(0, size_of::<u64>()).await.map_err(failed)?;
         let number = data.first_chunk().copied().map_or(0, u64::from_be_bytes);
 
         self.world.change_disk(&server_key(&volume.to_string()), |disk| disk.written = number);
         Ok(server(volume))
+    }
+
+    /// A simulated server reads nothing after its start.
+    async fn take_damage_flag(&self, _volume: Uuid) -> Result<bool> {
+        Ok(false)
     }
 
     async fn forget_server(&self, volume: Uuid) -> Result<()> {

@@ -107,13 +107,36 @@ impl QemuHypervisor {
         Ok(())
     }
 
+    fn damage_flag(&self, volume: Uuid) -> PathBuf {
+        self.server_dir().join(format!("{volume}.damaged"))
+    }
+
+    /// Empties a server's flag, and returns whether it was raised. The file stays, because a server
+    /// without privileges could not create it again. A server of an earlier release has none.
+    pub(super) fn reset_damage_flag(&self, volume: Uuid) -> Result<bool> {
+        let path = self.damage_flag(volume);
+        match fs::metadata(&path) {
+            Ok(flag) if flag.len() == 0 => return Ok(false),
+            Ok(_) => {}
+            Err(error) if is_absent(&error) => return Ok(false),
+            Err(error) => return Err(io_failed("read", &path, &error)),
+        }
+
+        fs::write(&path, []).map_err(|error| io_failed("empty", &path, &error))?;
+        Ok(true)
+    }
+
     pub(super) fn remove_server_files(&self, volume: Uuid) -> Result<()> {
         self.shared.cgroups.remove(volume);
-        let socket = self.server_dir().join(socket_name(volume));
-        match fs::remove_file(&socket) {
-            Err(error) if !is_absent(&error) => Err(io_failed("remove", &socket, &error)),
-            _ => Ok(()),
+
+        for path in [self.server_dir().join(socket_name(volume)), self.damage_flag(volume)] {
+            if let Err(error) = fs::remove_file(&path)
+                && !is_absent(&error)
+            {
+                return Err(io_failed("remove", &path, &error));
+            }
         }
+        Ok(())
     }
 }
 
