@@ -34,7 +34,7 @@ impl Findings<'_> {
         self.revision(object_key, section) > self.revision(self.job_key, "result")
     }
 
-    /// Whether data that was complete at `revision` is intact; `None` if the job cannot tell.
+    /// Whether data that has not changed since `revision` is intact; `None` if the job cannot tell.
     fn is_intact(&self, id: Uuid, name: Option<&str>, key: &Name, revision: u64) -> Option<bool> {
         let spec = &self.job.spec;
         let result = self.result;
@@ -72,7 +72,12 @@ impl Findings<'_> {
             return None;
         }
 
-        let revision = self.revision(backup_key, "data");
+        // Damage that was found after the job had begun may be in data that the job had already read.
+        let mut revision = self.revision(backup_key, "data");
+        if backup.status.verification.is_some_and(|found| !found.intact) {
+            revision = revision.max(self.revision(backup_key, VERIFICATION));
+        }
+
         let intact = self.is_intact(id, Some(backup.name()), &spec.key, revision)?;
         Some(BackupVerification { time: self.result.finished, intact })
     }

@@ -7,7 +7,7 @@ use novacron_control::backup::{policy, series};
 use novacron_model::backup::job::BackupOperation;
 use novacron_model::backup::policy::BackupPolicyState;
 use novacron_model::monitoring::collect::Scrape;
-use novacron_model::{Backup, BackupPolicy, BootTest, Quota, Repository, Vm};
+use novacron_model::{Backup, BackupJob, BackupPolicy, BootTest, Quota, Repository, Vm};
 use serde_json::{Value, json};
 
 use super::backup_fixture::Site;
@@ -301,4 +301,27 @@ fn no_maintenance_delays_a_backup_and_none_expires_while_it_waits_for_replicatio
         let maintenance = site.world.get::<BackupPolicy>("nightly").status.maintenance;
         assert!(maintenance.background_steps.is_empty() && maintenance.scrubbed.is_some());
     }
+}
+
+#[test]
+fn a_scrub_clears_only_the_damage_that_was_found_before_it_began() {
+    let mut site = site(&["db"], &json!({"scrub": true}));
+    site.stalled = Some(BackupOperation::Verify);
+    run_days(&mut site, 16..=16);
+
+    let backup = site.world.list::<Backup>().pop().unwrap();
+    let damaged = json!({"time": site.world.now, "intact": false});
+    site.world.report(&site.world.key::<Backup>(backup.name()), "verification", &damaged);
+    let is_intact =
+        |site: &Site| site.world.get::<Backup>(backup.name()).status.verification.unwrap().intact;
+
+    site.stalled = None;
+    site.settle();
+    assert_eq!(site.work, ["back up db", "Verify vault"]);
+    assert!(!is_intact(&site));
+
+    let verification = json!({"operation": "verify", "repository": "vault"});
+    site.world.create::<BackupJob>("again", verification).unwrap();
+    site.settle();
+    assert!(is_intact(&site));
 }
