@@ -68,8 +68,10 @@ impl Namespace {
     /// A command that runs a system program in the namespace. The namespace must stay open until
     /// the command has been spawned.
     pub fn command(&self, program: &str) -> Command {
-        let mut command = Command::new(program);
-        command.env_clear().env("PATH", SEARCH_PATH).current_dir("/");
+        // To search another `PATH`, the standard library would fork the whole daemon. With a full path
+        // it uses `posix_spawn`, which copies no page tables.
+        let mut command = Command::new(find_program(program).unwrap_or_else(|| program.into()));
+        command.arg0(program).env_clear().env("PATH", SEARCH_PATH).current_dir("/");
         if let Some(fd) = self.descriptor() {
             // SAFETY: `join` only makes a system call, as required between fork and exec.
             unsafe { command.pre_exec(move || join(fd)) };
