@@ -36,10 +36,15 @@ use std::time::Duration;
 
 use clap::{FromArgMatches, Parser, Subcommand};
 use novacron_cli::{ClusterCommand, Format, Globals, StateCommand};
+use novacron_model::cluster::lease::RENEWAL;
 use novacron_model::error::display_chain;
 use rustls::crypto::aws_lc_rs;
 
 use config::Config;
+
+/// Idle threads take blocking work in turn. With Tokio's default of 10 s, a few calls per second keep
+/// all the threads of the largest burst alive, each with its own heap.
+const THREAD_KEEP_ALIVE: Duration = Duration::from_millis(250);
 
 /// The web console, which `build.rs` builds and lists.
 static CONSOLE: novacron_api::ConsoleFiles = include!(concat!(env!("OUT_DIR"), "/console.rs"));
@@ -140,7 +145,8 @@ fn main() -> ExitCode {
         _ => {}
     }
 
-    let runtime = match runtime() {
+    // Each renewal of the lease is written on a blocking thread, which should last until the next.
+    let runtime = match runtime(RENEWAL + THREAD_KEEP_ALIVE) {
         Ok(runtime) => runtime,
         Err(error) => {
             eprintln!("novacron: no runtime: {error}");
@@ -204,10 +210,8 @@ fn run_command(cli: Cli, runtime: &tokio::runtime::Runtime) -> ExitCode {
     }
 }
 
-fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
-    // Idle threads take blocking work in turn. With Tokio's default of 10 s, a few calls per second
-    // keep all the threads of the largest burst alive, each with its own heap.
-    let keep_alive = Duration::from_millis(250);
+/// `keep_alive` is how long an idle blocking thread waits for more work.
+fn runtime(keep_alive: Duration) -> std::io::Result<tokio::runtime::Runtime> {
     tokio::runtime::Builder::new_multi_thread().thread_keep_alive(keep_alive).enable_all().build()
 }
 

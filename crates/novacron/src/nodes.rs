@@ -112,7 +112,7 @@ fn backup_cache_dir(config: &Config, data: &Path) -> PathBuf {
 /// Threads for the agent's work, so that a hung pool cannot stop Raft or the leases. They are never
 /// joined, since one may hang.
 fn work_runtime() -> Result<tokio::runtime::Handle> {
-    let runtime = Box::leak(Box::new(crate::runtime()?));
+    let runtime = Box::leak(Box::new(crate::runtime(crate::THREAD_KEEP_ALIVE)?));
     Ok(runtime.handle().clone())
 }
 
