@@ -119,6 +119,11 @@ impl LeaseStates {
         }
     }
 
+    /// Marks a change at each renewal, and whenever the lease is lost or cut short.
+    pub fn subscribe(&self) -> watch::Receiver<LeaseState> {
+        self.now.subscribe()
+    }
+
     /// Checks that the lease under which a start was decided is still valid.
     pub fn check(&self, number: u64) -> Result<()> {
         match self.now() {

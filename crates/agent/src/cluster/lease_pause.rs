@@ -13,11 +13,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use novacron_driver::{Handle, Phase};
-use novacron_model::cluster::lease::RENEWAL;
 use novacron_model::{Result, Vm};
 use novacron_store::object;
 use parking_lot::Mutex;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
 use super::lease::LeaseState;
@@ -56,6 +55,7 @@ fn time_until_pause(node: &Node) -> Option<Duration> {
 /// Pauses the guests under the lease whenever that is about to end, until the agent shuts down.
 pub(crate) async fn run(node: Arc<Node>) {
     let watch = async {
+        let mut leases = node.leases.subscribe();
         loop {
             if is_lease_ending(&node) {
                 pause_guests(&node).await;
@@ -63,7 +63,8 @@ pub(crate) async fn run(node: Arc<Node>) {
             }
 
             // A lease can also become shorter, when a suspension of HA ends.
-            sleep(time_until_pause(&node).unwrap_or(Duration::MAX).min(RENEWAL)).await;
+            let remaining = time_until_pause(&node).unwrap_or(Duration::MAX);
+            let _elapsed = timeout(remaining, leases.changed()).await;
         }
     };
     if node.config.leasing.is_some() {
