@@ -4,10 +4,12 @@
 //! cluster's queries and one for each other built-in rule. A slow query delays only its lane.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use novacron_base::task::spawn_blocking;
 use novacron_control::monitoring::Finding;
 use novacron_control::monitoring::built_in::{self, Check};
 use novacron_control::monitoring::evaluate::{self, ALERTS_MAX, RuleOutcome};
@@ -15,7 +17,7 @@ use novacron_model::monitoring::alert::AlertScope;
 use novacron_model::monitoring::query::{PROJECT_LABEL, Query, Series};
 use novacron_model::{AlertRule, Error, Object, ProjectName, Result};
 use novacron_store::{Snapshot, Txn, object};
-use tokio::sync::Semaphore;
+use tokio::sync::{OnceCell, Semaphore};
 use tokio::time::{Instant, MissedTickBehavior};
 use uuid::Uuid;
 
@@ -36,6 +38,9 @@ struct Lane {
     /// Since when its results have been partial.
     partial_since: Option<Instant>,
 }
+
+/// The result of [`built_in::check_vms`], which the passes of one interval share.
+type VmFindings = OnceCell<BTreeMap<&'static str, Vec<Finding>>>;
 
 struct Evaluator<'a> {
     alerting: &'a Alerting,
@@ -68,10 +73,11 @@ pub(crate) async fn run(alerting: &Alerting) {
             tracing::debug!(%error, "cannot store the built-in alert rules");
         }
 
+        let vm_findings = Arc::new(VmFindings::new());
         for (name, rules) in lanes(&alerting.store.snapshot()) {
             if busy.insert(name.clone()) {
                 let lane = idle.remove(&name).unwrap_or_default();
-                passes.push(evaluator.pass(name, lane, rules));
+                passes.push(evaluator.pass(name, lane, rules, vm_findings.clone()));
             }
         }
         // The lanes that were not started have no rules any more.
@@ -109,10 +115,11 @@ impl Evaluator<'_> {
         name: String,
         lane: Lane,
         rules: Vec<Object<AlertRule>>,
+        vm_findings: Arc<VmFindings>,
     ) -> (String, Lane) {
         let mut next = Lane::default();
         for rule in &rules {
-            let outcome = match self.evaluate(rule).await {
+            let outcome = match self.evaluate(rule, &vm_findings).await {
                 Ok((findings, mut partial)) => {
                     if partial {
                         let since = lane.partial_since.unwrap_or_else(Instant::now);
@@ -143,7 +150,7 @@ impl Evaluator<'_> {
 
     fn is_warming_up(&self, rule: &Object<AlertRule>) -> bool {
         let needs_warm_up = built_in::find(rule).is_none_or(|known| match known.check {
-            Check::State(_) => false,
+            Check::State(_) | Check::Vm(_) => false,
             Check::Source => {
                 self.alerting.sources.get(known.name).is_some_and(|source| source.needs_warm_up())
             }
@@ -153,10 +160,19 @@ impl Evaluator<'_> {
     }
 
     /// The rule's findings, and whether a node's data is missing from them.
-    async fn evaluate(&self, rule: &Object<AlertRule>) -> Result<(Vec<Finding>, bool)> {
+    async fn evaluate(
+        &self,
+        rule: &Object<AlertRule>,
+        vm_findings: &VmFindings,
+    ) -> Result<(Vec<Finding>, bool)> {
         let known = built_in::find(rule);
         match known.map(|known| known.check) {
             Some(Check::State(check)) => Ok((check(&self.alerting.store.snapshot(), now()), false)),
+            Some(Check::Vm(_)) => {
+                let by_rule = vm_findings.get_or_try_init(|| self.check_vms()).await?;
+                let findings = known.and_then(|known| by_rule.get(known.name));
+                Ok((findings.cloned().unwrap_or_default(), false))
+            }
             Some(Check::Source) => {
                 let Some(source) = known.and_then(|known| self.alerting.sources.get(known.name))
                 else {
@@ -170,6 +186,13 @@ impl Evaluator<'_> {
             Some(Check::Query { .. }) => self.query(rule, true).await,
             None => self.query(rule, false).await,
         }
+    }
+
+    /// Many VMs take long enough to delay Raft and the leases, so they are read on another thread.
+    async fn check_vms(&self) -> Result<BTreeMap<&'static str, Vec<Finding>>> {
+        let state = self.alerting.store.snapshot();
+        let findings = spawn_blocking(move || built_in::check_vms(&state)).await;
+        findings.map_err(|error| Error::internal(error.to_string()))
     }
 
     /// Runs the rule's query. With `shared`, the project of each series also gets its alert.

@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 use novacron_model::monitoring::alert::{AlertScope, Severity};
 use novacron_model::monitoring::alert_rule::{AlertRuleSpec, AlertRuleStatus};
 use novacron_model::tenancy::project;
-use novacron_model::{AlertRule, Meta, Object, Project, ProjectName, Result, Seconds, Time, key};
+use novacron_model::{
+    AlertRule, Meta, Object, Project, ProjectName, Result, Seconds, Time, Vm, key,
+};
 use novacron_store::{Snapshot, Txn, object, version};
 use uuid::Uuid;
 
@@ -14,6 +16,7 @@ use super::{Finding, checks, guests, host_health, impairments, interruptions, pr
 use crate::backup;
 use crate::cluster::bmc;
 use crate::cluster::member::version::require;
+use crate::compute::vm::observed;
 use crate::recovery::risks;
 use crate::site;
 use crate::storage::replication::monitoring as replication;
@@ -37,6 +40,8 @@ pub struct BuiltIn {
 pub enum Check {
     /// From the cluster state alone, so that it works without metrics.
     State(fn(&Snapshot, Time) -> Vec<Finding>),
+    /// From each VM as it is observed. [`check_vms`] evaluates all such rules.
+    Vm(fn(&Object<Vm>) -> Option<Finding>),
     /// As a user's rule. A series with a `project` label also raises an alert in that project.
     Query { expr: &'static str, summary: &'static str },
     /// By the `AlertSource` that the daemon registers under the rule's name.
@@ -121,6 +126,24 @@ pub(super) fn is_reserved(name: &str) -> bool {
         && ALL.iter().any(|rule| rule.name == name)
 }
 
+/// The findings of the rules that check VMs, by the rule's name. They share one pass, because decoding
+/// the VMs of a large cluster costs more than all other rules together.
+pub fn check_vms(state: &Snapshot) -> BTreeMap<&'static str, Vec<Finding>> {
+    let mut findings = BTreeMap::<_, Vec<_>>::new();
+    for mut vm in object::iter::<Vm>(state, None) {
+        observed::observe(state, &mut vm);
+
+        for rule in ALL {
+            if let Check::Vm(check) = rule.check
+                && let Some(finding) = check(&vm)
+            {
+                findings.entry(rule.name).or_default().push(finding);
+            }
+        }
+    }
+    findings
+}
+
 /// The definition of a stored rule, if it is built in.
 pub fn find(rule: &Object<AlertRule>) -> Option<&'static BuiltIn> {
     if rule.spec.scope != AlertScope::Cluster {
@@ -179,7 +202,7 @@ pub fn install(state: &Snapshot, now: Time, fresh_uid: &mut dyn FnMut() -> Uuid)
         let (expr, summary) = match rule.check {
             Check::Query { expr, summary } => (expr, summary),
             // These rules are evaluated by code, and have no query.
-            Check::State(_) | Check::Source => ("", rule.description),
+            Check::State(_) | Check::Vm(_) | Check::Source => ("", rule.description),
         };
         let spec = AlertRuleSpec {
             scope: AlertScope::Cluster,

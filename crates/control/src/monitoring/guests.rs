@@ -2,8 +2,8 @@
 
 use novacron_model::compute::vm::{Placement, VmState};
 use novacron_model::monitoring::alert::Severity;
-use novacron_model::{Object, Seconds, Time, Vm};
-use novacron_store::{Snapshot, object, version};
+use novacron_model::{Object, Seconds, Vm};
+use novacron_store::{Snapshot, version};
 
 use super::Finding;
 use super::built_in::{BuiltIn, Check};
@@ -14,7 +14,7 @@ pub(super) const VM_FAILED: BuiltIn = BuiltIn {
     description: "A VM has crashed or cannot start, and stays down.",
     severity: Severity::Critical,
     pending: Seconds(60),
-    check: Check::State(failed_vms),
+    check: Check::Vm(check_failed),
 };
 
 pub(super) const VM_DOWN: BuiltIn = BuiltIn {
@@ -22,7 +22,7 @@ pub(super) const VM_DOWN: BuiltIn = BuiltIn {
     description: "A VM should run, but does not, is not known to, or is cut off by its node.",
     severity: Severity::Critical,
     pending: Seconds(60),
-    check: Check::State(down_vms),
+    check: Check::Vm(check_down),
 };
 
 pub(super) const FILESYSTEM_FILLING: BuiltIn = BuiltIn {
@@ -44,29 +44,20 @@ pub(super) fn is_supported(state: &Snapshot) -> bool {
     version::active(state.state()) >= version::GUEST_ALERTS
 }
 
-fn failed_vms(state: &Snapshot, _now: Time) -> Vec<Finding> {
-    let mut findings = Vec::new();
-    for vm in object::iter::<Vm>(state, None).filter(|vm| vm.status.state == VmState::Failed) {
-        let Some(project) = &vm.meta.project else { continue };
+fn check_failed(vm: &Object<Vm>) -> Option<Finding> {
+    let project = vm.meta.project.as_ref().filter(|_| vm.status.state == VmState::Failed)?;
 
-        let reason = vm.status.reason.as_deref().unwrap_or("the reason is unknown");
-        let finding = Finding::new(format!("VM \"{}\" has failed: {reason}", vm.name()));
-        findings.push(finding.label("vm", vm.name()).in_project(project.as_str()));
-    }
-    findings
+    let reason = vm.status.reason.as_deref().unwrap_or("the reason is unknown");
+    let finding = Finding::new(format!("VM \"{}\" has failed: {reason}", vm.name()));
+    Some(finding.label("vm", vm.name()).in_project(project.as_str()))
 }
 
-fn down_vms(state: &Snapshot, _now: Time) -> Vec<Finding> {
-    let mut findings = Vec::new();
-    for mut vm in object::iter::<Vm>(state, None).filter(observed::should_run) {
-        observed::observe(state, &mut vm);
-        let Some(project) = vm.meta.project.as_ref().filter(|_| is_down(&vm)) else { continue };
+fn check_down(vm: &Object<Vm>) -> Option<Finding> {
+    let project = vm.meta.project.as_ref().filter(|_| observed::should_run(vm) && is_down(vm))?;
 
-        let reason = vm.status.reason.as_deref().unwrap_or("its node has given no reason");
-        let summary = format!("VM \"{}\" is {}: {reason}", vm.name(), vm.status.shown_state());
-        findings.push(Finding::new(summary).label("vm", vm.name()).in_project(project.as_str()));
-    }
-    findings
+    let reason = vm.status.reason.as_deref().unwrap_or("its node has given no reason");
+    let summary = format!("VM \"{}\" is {}: {reason}", vm.name(), vm.status.shown_state());
+    Some(Finding::new(summary).label("vm", vm.name()).in_project(project.as_str()))
 }
 
 /// Whether a VM that should run is out of service. One that has failed has [`VM_FAILED`].

@@ -87,7 +87,8 @@ pub fn problems(state: &Snapshot, now: Time) -> Vec<String> {
 pub fn alerts(state: &Snapshot, now: Time) -> Vec<String> {
     let findings = built_in::ALL.iter().flat_map(|rule| match rule.check {
         Check::State(check) => check(state, now),
-        Check::Query { .. } | Check::Source => Vec::new(),
+        Check::Vm(_) | Check::Query { .. } | Check::Source => Vec::new(),
     });
-    findings.map(|finding| finding.summary).collect()
+    let of_vms = built_in::check_vms(state).into_values().flatten();
+    findings.chain(of_vms).map(|finding| finding.summary).collect()
 }
