@@ -8,7 +8,7 @@ use hyper::Request;
 use hyper::body::Incoming;
 use novacron_agent::cluster::lease::{LeaseClient, RenewResponse};
 use novacron_leader::{LeaseResponse, Renewal};
-use novacron_model::Member as MemberKind;
+use novacron_model::{Member as MemberKind, key};
 use novacron_pki::member_name;
 use novacron_raft::transport::{PeerConnections, full};
 use novacron_raft::{Peer, RaftStore};
@@ -69,6 +69,8 @@ pub async fn read_renewal(
     let name = Limited::new(request.into_body(), BYTES_MAX).collect().await.ok()?.to_bytes();
     let name = std::str::from_utf8(&name).ok()?;
 
-    let member = object::get::<MemberKind>(&store.snapshot(), None, name).ok()??;
+    // This runs twice a second for each node, so the member's status is not decoded.
+    let member_key = key::object::<MemberKind>(None, name);
+    let member = object::get_spec::<MemberKind>(&store.snapshot(), &member_key).ok()??;
     (member.spec.number == number).then(|| Renewal { node: name.to_owned(), receives_state })
 }
