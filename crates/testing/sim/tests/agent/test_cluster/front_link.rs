@@ -1,4 +1,4 @@
-//! The link of a host's default route. The cluster's own traffic takes another one.
+//! A host's front link, which has its default route. The cluster's own traffic takes another link.
 
 use std::net::Ipv4Addr;
 
