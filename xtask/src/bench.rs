@@ -35,6 +35,7 @@ mod network;
 pub mod pages;
 mod placement;
 mod plain_qemu;
+mod previous_release;
 mod program;
 mod provenance;
 mod proxy;
@@ -107,6 +108,7 @@ const BENCHMARKS: &[Benchmark] = &[
     ("backup-large", |report, _| report.repeat(backup::memory)),
     ("backup-instant", |report, args| backup::instant_restore(report, args.backup_rounds)),
     ("repository-growth", |report, _| repository::measure_growth(report)),
+    ("repository-policy", |report, _| repository::measure_policy_run(report)),
     ("repository-memory", |report, _| repository::measure_memory(report)),
     ("repository-maintenance", |report, _| repository::measure_maintenance(report)),
     ("encrypted-volume", |report, _| encrypted_volume::measure(report)),
@@ -122,6 +124,8 @@ const BENCHMARKS: &[Benchmark] = &[
     ("migration-cpu", |report, _| migration::measure_cpu(report)),
     ("migration-trusted", |report, _| migration::measure_trusted(report)),
     ("scale", |report, args| report.repeat(|report| scale::measure(report, args.workers))),
+    ("release-idle", |report, _| previous_release::measure_idle(report)),
+    ("release-workers", |report, args| previous_release::measure_workers(report, args.workers)),
     ("cluster-size", |report, _| cluster_size::measure(report)),
     ("failover", |report, _| failover::measure(report)),
     ("mass-failover", |report, _| mass_failover::measure(report)),

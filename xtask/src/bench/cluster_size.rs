@@ -5,7 +5,7 @@ use std::time::Instant;
 use anyhow::Result;
 use serde_json::json;
 
-use super::daemon::Daemon;
+use super::daemon::{Daemon, binary};
 use super::report::{Report, median};
 use super::{stored, workers};
 
@@ -43,7 +43,7 @@ fn with_simulated_hosts(count: usize) -> Result<f64> {
 }
 
 fn with_workers(count: usize) -> Result<f64> {
-    let daemon = workers::start_voter()?;
+    let daemon = workers::start_voter(&binary())?;
     let _processes = workers::spawn(&daemon, count)?;
     creates_per_second(&daemon)
 }

@@ -14,6 +14,7 @@ const TIMEOUT: Duration = Duration::from_mins(1);
 const SHARED_HOST_SETTINGS: &str = "crates/novacron/tests/data/shared-host.toml";
 
 pub struct Daemon {
+    program: PathBuf,
     dir: TempDir,
     process: Option<Child>,
     args: Vec<String>,
@@ -26,8 +27,14 @@ impl Daemon {
 
     /// Starts it with extra arguments for `server`.
     pub fn start_with(args: &[&str]) -> Result<Self> {
+        Self::start_program(&binary(), args)
+    }
+
+    /// Like [`Self::start_with`], for another build.
+    pub fn start_program(program: &Path, args: &[&str]) -> Result<Self> {
+        let program = program.to_owned();
         let args = args.iter().map(ToString::to_string).collect();
-        let mut daemon = Self { dir: tempfile::tempdir()?, process: None, args };
+        let mut daemon = Self { program, dir: tempfile::tempdir()?, process: None, args };
         daemon.up()?;
         Ok(daemon)
     }
@@ -40,7 +47,7 @@ impl Daemon {
         } else {
             &["--config", SHARED_HOST_SETTINGS]
         };
-        let process = Command::new(binary())
+        let process = Command::new(&self.program)
             .args(["server", "--listen", "127.0.0.1:0", "--data-dir"])
             .arg(self.dir.path())
             .args(&self.args)
@@ -81,6 +88,10 @@ impl Daemon {
         novacron_lab::kill_guests(self.dir.path());
     }
 
+    pub fn program(&self) -> &Path {
+        &self.program
+    }
+
     pub fn pid(&self) -> u32 {
         self.process.as_ref().map_or(0, Child::id)
     }
@@ -111,7 +122,7 @@ impl Daemon {
     }
 
     fn output_with_input(&self, args: &[&str], input: Stdio) -> Result<String> {
-        let output = Command::new(binary())
+        let output = Command::new(&self.program)
             .arg("--data-dir")
             .arg(self.data())
             .args(args)

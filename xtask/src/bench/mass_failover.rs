@@ -5,6 +5,7 @@ use std::time::Instant;
 use anyhow::{Context, Result};
 use serde_json::json;
 
+use super::daemon::binary;
 use super::report::{RUNS, Report, median};
 use super::{stored, workers};
 
@@ -31,7 +32,7 @@ pub fn measure(report: &mut Report) -> Result<()> {
 
 /// Seconds from the failure of the nodes until their VMs run on others.
 fn restart_time(failing_nodes: usize, vms: usize) -> Result<f64> {
-    let daemon = workers::start_voter()?;
+    let daemon = workers::start_voter(&binary())?;
     daemon.cli(&["cluster", "set", "--ha-timeout", "5s"])?;
     // The voter would run real guests.
     let nodes = daemon.client()?.get("/v1/nodes")?;

@@ -11,11 +11,19 @@ use super::stored;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const TIMEOUT: Duration = Duration::from_mins(1);
-/// A daemon is idle if it uses at most this many 10 ms clock ticks between two polls.
+/// The unit of CPU time in `/proc` on all supported machines.
+const TICK: Duration = Duration::from_millis(10);
+/// A daemon is idle if it uses at most this many clock ticks between two polls.
 const IDLE_TICKS: u64 = 1;
 
 /// Resident set in KiB, once the daemon is idle and the value has stopped falling.
 pub fn resident(daemon: &Daemon) -> Result<f64> {
+    wait_until_idle(daemon)?;
+    now(daemon)
+}
+
+/// Waits until the daemon uses almost no CPU time, and its memory has stopped falling.
+pub fn wait_until_idle(daemon: &Daemon) -> Result<()> {
     let started = Instant::now();
     let (mut rss, mut ticks) = (now(daemon)?, cpu_ticks(daemon)?);
     loop {
@@ -24,16 +32,25 @@ pub fn resident(daemon: &Daemon) -> Result<f64> {
         let (last_rss, last_ticks) = (rss, ticks);
         (rss, ticks) = (now(daemon)?, cpu_ticks(daemon)?);
         if rss >= last_rss && ticks - last_ticks <= IDLE_TICKS {
-            return Ok(rss);
+            return Ok(());
         }
     }
 }
 
 /// User and system time in clock ticks (proc(5): fields 14 and 15 of `stat`).
 pub fn cpu_ticks(daemon: &Daemon) -> Result<u64> {
-    let stat = std::fs::read_to_string(format!("/proc/{}/stat", daemon.pid()))?;
+    sum_of_times(daemon.pid(), 2)
+}
+
+/// User and system time of a process, and of its children that have ended (fields 14 to 17).
+pub fn cpu_time_with_children(pid: u32) -> Result<Duration> {
+    Ok(TICK * u32::try_from(sum_of_times(pid, 4)?)?)
+}
+
+fn sum_of_times(pid: u32, count: usize) -> Result<u64> {
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"))?;
     let (_, fields) = stat.rsplit_once(") ").context("no name in stat")?;
-    fields.split(' ').skip(11).take(2).map(|ticks| Ok(ticks.parse::<u64>()?)).sum()
+    fields.split(' ').skip(11).take(count).map(|ticks| Ok(ticks.parse::<u64>()?)).sum()
 }
 
 /// Resident set in KiB.

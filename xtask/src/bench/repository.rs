@@ -1,12 +1,16 @@
 //! How the cost of the backup engine grows with the size of a repository.
 
+use std::fs::{self, File};
+use std::time::Instant;
+
 use anyhow::{Context, Result, ensure};
-use serde_json::Value;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::create::text;
-use super::program;
+use super::daemon::Daemon;
 use super::report::{Report, median};
+use super::{memory, program};
 
 const GIB: u32 = 1024;
 const TIB: u32 = 1024 * GIB;
@@ -106,6 +110,60 @@ pub fn measure_growth(report: &mut Report) -> Result<()> {
     compare(report, "prune of 30 restore points vs. one", &prunes, COSTS[0], 3.0)
 }
 
+pub fn measure_policy_run(report: &mut Report) -> Result<()> {
+    let sides = [PolicySite::start(TIB)?, PolicySite::start(100 * GIB)?];
+    let runs = alternate(ROUNDS, |side, _| sides[side].run_policy())?;
+    for cost in [("time", "s"), ("CPU time", "s")] {
+        compare(report, "policy run, 2 TiB vs. 0.2 TiB stored", &runs, cost, 1.5)?;
+    }
+    Ok(())
+}
+
+/// A daemon whose policy backs up a small VM to a generated repository, under the same key.
+struct PolicySite {
+    daemon: Daemon,
+    _repository: Repository,
+}
+
+impl PolicySite {
+    /// The repository has two disks of `disk_mib`.
+    fn start(disk_mib: u32) -> Result<Self> {
+        let repository = Repository::generate(2, disk_mib)?;
+        let vault = repository.0.path().join("vault");
+        let key = repository.0.path().join("key");
+
+        // The daemon lists a small repository more often. A sparse file stands for the data that the
+        // generated packs leave out.
+        let padding = vault.join("namespaces/padding");
+        fs::create_dir(&padding)?;
+        File::create(padding.join("data"))?.set_len((2 * u64::from(disk_mib)) << 20)?;
+
+        let site = Self { daemon: Daemon::start()?, _repository: repository };
+        site.daemon.cli(&["repository", "create", "vault", "--path", text(&vault)?])?;
+        site.daemon.cli(&["backup", "key", "import", text(&key)?])?;
+        site.daemon.run("create web --cpus 1 --memory 64MiB --disk 16MiB --no-ssh-key")?;
+        site.daemon.run(
+            "backup policy create hourly --keep-last 1 --paused --scrub false --boot-test false",
+        )?;
+
+        // The first run fills the index cache. Each later one also deletes a backup.
+        site.run_policy()?;
+        Ok(site)
+    }
+
+    /// The CPU time includes the work that follows the run, until the daemon is idle.
+    fn run_policy(&self) -> Result<Value> {
+        let before = memory::cpu_time_with_children(self.daemon.pid())?;
+        let started = Instant::now();
+        self.daemon.run("backup policy run hourly")?;
+        let time = started.elapsed();
+
+        memory::wait_until_idle(&self.daemon)?;
+        let cpu_time = memory::cpu_time_with_children(self.daemon.pid())?.saturating_sub(before);
+        Ok(json!({"time": time.as_secs_f64(), "CPU time": cpu_time.as_secs_f64()}))
+    }
+}
+
 pub fn measure_memory(report: &mut Report) -> Result<()> {
     let repository = Repository::generate(10, TIB)?;
     for (title, operation, vm, is_cold) in [
@@ -116,7 +174,7 @@ pub fn measure_memory(report: &mut Report) -> Result<()> {
         ("prune with a cold cache", "prune", "small", true),
     ] {
         if is_cold {
-            std::fs::remove_dir_all(repository.0.path().join("cache"))?;
+            fs::remove_dir_all(repository.0.path().join("cache"))?;
         }
 
         let run = [repository.run(operation, vm, SMALL_VM_MIB)?];

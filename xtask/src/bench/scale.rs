@@ -1,13 +1,16 @@
 //! One voter with a thousand workers: the cost of their leases and VM updates, and the update
 //! latency.
 
+use std::fmt;
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use serde_json::json;
 
-use super::daemon::Daemon;
+use super::daemon::{Daemon, binary};
+use super::http::Client;
 use super::report::{Report, percentile};
 use super::{memory, stored, workers};
 
@@ -22,54 +25,82 @@ const POLL_INTERVAL: Duration = Duration::from_secs(10);
 const STEADY: f64 = 0.05;
 const WATCH: &str = "/v1/projects/default/vms?watch=true";
 
+/// What one run has cost the voter.
+pub struct Load {
+    /// The cores in use before the guests change.
+    idle_cores: f64,
+    /// The cores in use while they change.
+    pub busy_cores: f64,
+    /// The commits while they change.
+    pub commits: u32,
+    memory_mib: f64,
+    /// The latency of each change.
+    delays_ms: Vec<f64>,
+}
+
+impl fmt::Display for Load {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { idle_cores, busy_cores, commits, .. } = self;
+        write!(f, "{busy_cores:.2} cores and {commits} commits; {idle_cores:.2} without changes")
+    }
+}
+
 pub fn measure(report: &mut Report, workers: usize) -> Result<()> {
-    let daemon = workers::start_voter()?;
+    let mut load = run(&binary(), workers)?;
+
+    let details = format!(
+        "{workers} workers, {} VMs, {} changes in a minute; {:.2} without changes",
+        workers * VMS,
+        load.delays_ms.len(),
+        load.idle_cores
+    );
+    let title = "voter with many workers, cores in use";
+    report.with_runs(1).at_most(title, load.busy_cores, 1.0, "", &details);
+
+    let title = "voter with many workers, memory";
+    report.with_runs(1).at_most(title, load.memory_mib, 1024.0, "MiB", "VmRSS");
+
+    let title = "change of a guest → watch at the voter, p99";
+    let details = format!("median {:.0} ms", percentile(&mut load.delays_ms, 50));
+    report.with_runs(1).at_most(title, percentile(&mut load.delays_ms, 99), 1000.0, "ms", &details);
+    Ok(())
+}
+
+/// Runs a voter and its workers from `program`.
+pub fn run(program: &Path, workers: usize) -> Result<Load> {
+    let daemon = workers::start_voter(program)?;
     let mut processes = workers::spawn(&daemon, workers)?;
     stored::fill(&daemon, workers * (VMS - RUNNING))?;
     let spec = json!({"cpus": 1, "memory": 64 << 20, "run": "running"});
     stored::add(&daemon, "up", workers * RUNNING, &spec)?;
+
     // Guests that start later would never be updated.
     stored::wait_for_state(&daemon, workers * RUNNING, "running")?;
-    let quiet = idle_cores(&daemon)?;
-    let before_changes = revision(&daemon)?;
+    let idle_cores = idle_cores(&daemon)?;
+
+    let before_changes = revision(daemon.client()?)?;
     let share = CHANGES_PER_SECOND / f64::from(u32::try_from(processes.len())?);
     for process in &mut processes {
         process.set_change_rate(share)?;
     }
-    let (busy, mut delays) = observe(&daemon)?;
-    let commits = revision(&daemon)? - before_changes;
+    let (busy_cores, delays_ms) = observe(&daemon)?;
+    let commits = u32::try_from(revision(daemon.client()?)? - before_changes)?;
+
     // The voter is a node, too, and its few guests are real.
     daemon.cli(&["node", "stop-guests", "--force", "--timeout", "1s", "--yes"])?;
-    let rate = f64::from(u32::try_from(delays.len())?) / WINDOW.as_secs_f64();
+
+    let rate = f64::from(u32::try_from(delays_ms.len())?) / WINDOW.as_secs_f64();
     ensure!(
         rate > 0.95 * CHANGES_PER_SECOND,
         "only {rate:.0} changes per second reached the voter"
     );
-    let details = format!(
-        "{workers} workers, {} VMs, {} changes in a minute; {quiet:.2} without changes; \
-         {commits} commits in all",
-        workers * VMS,
-        delays.len()
-    );
-    report.with_runs(1).at_most("voter with many workers, cores in use", busy, 1.0, "", &details);
-    let rss = memory::now(&daemon)? / 1024.0;
-    report.with_runs(1).at_most("voter with many workers, memory", rss, 1024.0, "MiB", "VmRSS");
-    let (p50, p99) = (percentile(&mut delays, 50), percentile(&mut delays, 99));
-    let details = format!("median {p50:.0} ms");
-    report.with_runs(1).at_most(
-        "change of a guest → watch at the voter, p99",
-        p99,
-        1000.0,
-        "ms",
-        &details,
-    );
-    Ok(())
+    let memory_mib = memory::now(&daemon)? / 1024.0;
+    Ok(Load { idle_cores, busy_cores, commits, memory_mib, delays_ms })
 }
 
 /// The store's revision, which each commit raises by one.
-fn revision(daemon: &Daemon) -> Result<u64> {
-    let projects = daemon.client()?.get("/v1/projects")?;
-    projects["revision"].as_u64().context("a list without a revision")
+pub fn revision(mut client: Client) -> Result<u64> {
+    client.get("/v1/projects")?["revision"].as_u64().context("a list without a revision")
 }
 
 /// The cores that the daemon uses during `window`.

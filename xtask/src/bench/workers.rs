@@ -4,13 +4,14 @@
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
+use std::path::Path;
 use std::process::{Child, ChildStdin, Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
 use tempfile::TempDir;
 
-use super::daemon::{Daemon, binary};
+use super::daemon::Daemon;
 use super::http::Client;
 
 const WORKERS_PER_PROCESS: usize = 125;
@@ -70,9 +71,9 @@ impl Drop for WorkerProcess {
 }
 
 /// Starts a daemon that workers can join.
-pub fn start_voter() -> Result<Daemon> {
+pub fn start_voter(program: &Path) -> Result<Daemon> {
     let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?.to_string();
-    Daemon::start_with(vec!["--cluster-listen", address.leak()].leak())
+    Daemon::start_program(program, &["--cluster-listen", &address])
 }
 
 /// Returns once all workers have joined.
@@ -83,5 +84,5 @@ pub fn spawn(daemon: &Daemon, workers: usize) -> Result<Vec<WorkerProcess>> {
 }
 
 pub fn spawn_process(daemon: &Daemon, number: usize, workers: usize) -> Result<WorkerProcess> {
-    WorkerProcess::spawn(daemon.client()?, Command::new(binary()), number, workers)
+    WorkerProcess::spawn(daemon.client()?, Command::new(daemon.program()), number, workers)
 }
