@@ -95,18 +95,13 @@ impl Storage for Directory {
     }
 
     async fn get(&self, path: &str, range: Option<Range<u64>>) -> Result<Bytes> {
-        let file = self.root.join(path);
-        let data = run_limited(self.readers.clone(), move || read(&file, range)).await?;
-        data.map_err(|error| {
-            // A bad sector is damage to one object, and must not end a scrub.
-            if Errno::from_io_error(&error) == Some(Errno::IO) {
-                Error::Damaged(format!("{path} (I/O error)"))
-            } else if error.kind() == io::ErrorKind::FileTooLarge {
-                Error::Damaged(format!("{path} (too large)"))
-            } else {
-                classify(path, &error)
-            }
+        let (root, path) = (self.root.clone(), path.to_owned());
+        run_limited(self.readers.clone(), move || {
+            let file = root.join(&path);
+            let check_mount = || Ok(rustix::fs::statvfs(&root).map(drop)?);
+            read_object(&path, || read(&file, range.clone()), check_mount)
         })
+        .await?
     }
 
     async fn list(&self, directory: &str) -> Result<Vec<Object>> {
@@ -167,6 +162,35 @@ fn publish(temporary: &Path, path: &Path, data: &[u8], if_exists: IfExists) -> i
         Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(false),
         other => other.map(|()| true),
     }
+}
+
+/// Calls `read`, and tells damage to the object at `path` from other failures.
+///
+/// A bad sector is damage to one object, and must not end a scrub. A soft NFS mount gives the same
+/// error while its server is down, so the error counts only if it repeats after `check_mount` has
+/// shown that the file system responds.
+fn read_object(
+    path: &str,
+    mut read: impl FnMut() -> io::Result<Bytes>,
+    check_mount: impl FnOnce() -> io::Result<()>,
+) -> Result<Bytes> {
+    let is_io_error = |error: &io::Error| Errno::from_io_error(error) == Some(Errno::IO);
+
+    let mut result = read();
+    if result.as_ref().is_err_and(is_io_error) {
+        check_mount().map_err(|error| Error::Unreachable(format!("{path}: {error}")))?;
+        result = read();
+    }
+
+    result.map_err(|error| {
+        if is_io_error(&error) {
+            Error::Damaged(format!("{path} (I/O error)"))
+        } else if error.kind() == ErrorKind::FileTooLarge {
+            Error::Damaged(format!("{path} (too large)"))
+        } else {
+            classify(path, &error)
+        }
+    })
 }
 
 fn read(path: &Path, range: Option<Range<u64>>) -> io::Result<Bytes> {
@@ -239,5 +263,20 @@ mod tests {
         assert!(matches!(of(Errno::DQUOT), Error::Full(_)));
         assert!(matches!(of(Errno::ROFS), Error::Denied(_)));
         assert!(matches!(of(Errno::STALE), Error::Unreachable(_)));
+    }
+
+    #[test]
+    fn an_io_error_is_damage_only_if_it_repeats_on_a_mount_that_responds() {
+        let failure = || io::Error::from(Errno::IO);
+        let data = Bytes::from_static(b"manifest");
+
+        let mut reads = [Err(failure()), Ok(data.clone())].into_iter();
+        assert_eq!(read_object("a", || reads.next().unwrap(), || Ok(())), Ok(data));
+
+        let outage = read_object("a", || Err(failure()), || Err(failure()));
+        assert!(matches!(outage, Err(Error::Unreachable(_))), "{outage:?}");
+
+        let bad_sector = read_object("a", || Err(failure()), || Ok(()));
+        assert_eq!(bad_sector, Err(Error::Damaged("a (I/O error)".into())));
     }
 }
