@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use novacron_model::backup::boot_test::BootTestState;
-use novacron_model::backup::order;
 use novacron_model::backup::policy::{PolicyRun, PolicyStep, RetentionDecision};
+use novacron_model::backup::{BackupState, order};
 use novacron_model::{Backup, Code, Error, Level, Name, Object, Result, Seconds, Time};
 use novacron_store::{ReadExt, Txn};
 use uuid::Uuid;
@@ -20,6 +20,7 @@ use crate::storage::{storage_placement, volume_copy};
 const DELETION_TIMEOUT: Seconds = Seconds(600);
 /// How long another cluster's restore may hold up a deletion before that counts as a failure.
 const CONFLICT_TIMEOUT: Seconds = Seconds(24 * 3600);
+const NEWEST_BOOTED: &str = "newest that booted";
 const ORIGINAL_KEPT: &str = "original is kept";
 
 impl PolicyPass<'_> {
@@ -227,10 +228,18 @@ impl PolicyPass<'_> {
         booted.retain(|backup| {
             backup.status.boot_test.as_ref().is_some_and(|test| test.state == BootTestState::Passed)
         });
-        for (backups, reason) in [(backups, "newest"), (&booted[..], "newest that booted")] {
+        for (backups, reason) in [(backups, "newest"), (&booted[..], NEWEST_BOOTED)] {
             if let Some(time) = newest_usable(backups, now).and_then(taken) {
                 kept.entry(time).or_insert_with(|| vec![reason]);
             }
+        }
+
+        // Damage does not end that protection. A verification or a repair may clear the mark, and
+        // no later backup is known to boot.
+        booted.retain(|backup| backup.status.state != BackupState::Missing);
+        let booted = booted.iter().filter_map(|backup| backup.status.data.as_ref());
+        if let Some(data) = order::newest(booted, now) {
+            kept.entry(data.taken).or_insert_with(|| vec![NEWEST_BOOTED]);
         }
         Ok(kept)
     }

@@ -88,6 +88,20 @@ fn only_a_passed_boot_test_keeps_a_backup() {
 }
 
 #[test]
+fn the_newest_backup_that_booted_stays_while_it_is_marked_as_damaged() {
+    let (mut site, [old, new]) = site_with_expired_backup();
+    let now = site.world.now;
+    let passed = json!({"test": "db", "state": "passed", "time": now});
+    report(&mut site, &old, "boot_test", &passed);
+
+    report(&mut site, &old, "verification", &json!({"time": now, "intact": false}));
+    assert_eq!(kept_by(&site, &old), ["newest that booted"]);
+
+    report(&mut site, &new, "boot_test", &passed);
+    assert!(kept_by(&site, &old).is_empty());
+}
+
+#[test]
 fn a_backup_without_data_expires_only_if_it_failed_in_an_earlier_run() {
     let mut site = site(&["db", "web"], &json!({}));
     let nightly = site.world.get::<BackupPolicy>("nightly");
