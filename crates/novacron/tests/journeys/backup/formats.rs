@@ -1,4 +1,4 @@
-//! The upgrade of a repository, and what release 0.3.0 makes of both formats.
+//! The upgrade of a repository, and what earlier releases make of both formats.
 
 use std::fs;
 use std::path::Path;
@@ -7,7 +7,7 @@ use std::process::Command;
 use super::fixture::{assert_same, back_up, rescan_reason, volume_content};
 use super::recovery::create_vm;
 use crate::identity::tenants::split_args;
-use crate::release::compatibility::V0_3;
+use crate::release::compatibility::{Release, V0_3, V0_4};
 use crate::release::previous::binary_of;
 use crate::support::daemon::{Daemon, list_dir, run_on_host};
 
@@ -25,6 +25,19 @@ fn set_up(daemon: &Daemon, dir: &Path) -> Vec<u8> {
 fn assert_restores(daemon: &Daemon, backup: &str, content: &[u8]) {
     daemon.run(&["backup", "restore", backup, "--disk", "root", "--as", backup]);
     assert_same(&volume_content(daemon, backup)[..content.len()], content, backup);
+}
+
+/// Starts a release with the key of `daemon`, and adds the repository in `dir` to it.
+fn start_standby(release: Release, daemon: &Daemon, dir: &Path, repository: &str) -> Daemon {
+    let path = |name: &str| dir.join(name).display().to_string();
+    fs::write(path("key"), daemon.run(&split_args("backup key export"))).unwrap();
+
+    let program = Command::new(binary_of(release));
+    let mut standby = Daemon::stopped(&dir.join("standby"), &[]).with_command(program);
+    standby.up();
+    standby.run(&["repository", "create", repository, "--path", &path(repository)]);
+    standby.run(&["backup", "key", "import", &path("key"), "--repository", repository]);
+    standby
 }
 
 #[test]
@@ -91,16 +104,30 @@ fn release_0_3_restores_a_copy_in_format_1_and_is_shut_out_by_an_upgrade() {
     daemon.run(&["repository", "create", "new", "--path", &path("new")]);
     daemon.run(&split_args("backup create web --name monday --repository new"));
     daemon.run(&split_args("backup sync --from new --to vault"));
-    fs::write(path("key"), daemon.run(&split_args("backup key export"))).unwrap();
 
-    let mut standby = Daemon::stopped(&dir.path().join("standby"), &[])
-        .with_command(Command::new(binary_of(V0_3)));
-    standby.up();
-    standby.run(&["repository", "create", "vault", "--path", &path("vault")]);
-    standby.run(&["backup", "key", "import", &path("key"), "--repository", "vault"]);
+    let standby = start_standby(V0_3, &daemon, dir.path(), "vault");
     assert_restores(&standby, "monday", &content);
 
     daemon.run(&split_args("repository upgrade vault --yes"));
     let refused = standby.cli(&split_args("backup prune"));
     assert!(String::from_utf8_lossy(&refused.stderr).contains("format version 2"), "{refused:?}");
+}
+
+#[test]
+fn release_0_4_restores_and_prunes_a_backup_whose_map_nodes_have_two_copies() {
+    let daemon = Daemon::start();
+    let dir = tempfile::tempdir().unwrap();
+    let content = set_up(&daemon, dir.path());
+    daemon.run(&split_args("repository upgrade vault --yes"));
+    back_up(&daemon, "monday");
+
+    let standby = start_standby(V0_4, &daemon, dir.path(), "vault");
+    standby.run(&split_args("backup verify"));
+    standby.run(&split_args("backup prune --grace 0s"));
+    assert_restores(&standby, "monday", &content);
+
+    // That prune need not have kept the second copies.
+    daemon.run(&split_args("backup prune --grace 0s"));
+    daemon.run(&split_args("backup verify"));
+    assert_restores(&daemon, "monday", &content);
 }
