@@ -11,7 +11,7 @@
 
 use novacron_model::compute::vm::{Placement, Run, VmState, firmware_state};
 use novacron_model::request::{DeletePreview, Draft};
-use novacron_model::{Object, Result, Time, Vm};
+use novacron_model::{Node, Object, Result, Time, Vm, key};
 use novacron_store::{Snapshot, Txn, object};
 use serde_json::Value;
 
@@ -235,7 +235,7 @@ pub(crate) fn plan(
         }
         return scheduler::plan(state, vm_key, &vm, now, cache);
     };
-    if object::get::<novacron_model::Node>(state, None, node.as_str())?.is_none() {
+    if state.get(&key::object::<Node>(None, node.as_str())).is_none() {
         return removed_node::plan(state, vm_key, &vm, node, now, cache);
     }
 
@@ -288,7 +288,7 @@ pub(crate) fn replace_placement(
     vm_key: &str,
     placement: &Placement,
 ) -> Result<()> {
-    let section = novacron_model::key::section(vm_key, PLACEMENT);
+    let section = key::section(vm_key, PLACEMENT);
     let rows = state.get(&section).map_or_default(|record| record.index.to_vec());
     crate::admission::require_unchanged_record(txn, state, &section);
     object::put_section(txn, state, vm_key, PLACEMENT, placement, rows)?;
@@ -299,8 +299,8 @@ pub(crate) fn replace_placement(
 /// copy, or no guest has created any yet.
 pub(crate) fn firmware_can_move(state: &Snapshot, vm: &Object<Vm>) -> Result<bool> {
     let project = crate::admission::ProjectRef::of(state, vm)?;
-    let vm_key = novacron_model::key::object::<Vm>(Some(project.uid), vm.name());
-    let saved = state.get(&novacron_model::key::section(&vm_key, firmware_state::SECTION));
+    let vm_key = key::object::<Vm>(Some(project.uid), vm.name());
+    let saved = state.get(&key::section(&vm_key, firmware_state::SECTION));
     Ok(saved.is_some() || vm.status.runtime.as_ref().is_none_or(|runtime| runtime.epoch == 0))
 }
 
