@@ -7,12 +7,12 @@ use http_body_util::{BodyExt, Limited};
 use hyper::Request;
 use hyper::body::Incoming;
 use novacron_agent::cluster::lease::{LeaseClient, RenewResponse};
+use novacron_control::cluster::member::member_number;
 use novacron_leader::{LeaseResponse, Renewal};
-use novacron_model::{Member as MemberKind, key};
 use novacron_pki::member_name;
 use novacron_raft::transport::{PeerConnections, full};
 use novacron_raft::{Peer, RaftStore};
-use novacron_store::{Store, object};
+use novacron_store::Store;
 
 use crate::Member;
 
@@ -69,8 +69,6 @@ pub async fn read_renewal(
     let name = Limited::new(request.into_body(), BYTES_MAX).collect().await.ok()?.to_bytes();
     let name = std::str::from_utf8(&name).ok()?;
 
-    // This runs twice a second for each node, so the member's status is not decoded.
-    let member_key = key::object::<MemberKind>(None, name);
-    let member = object::get_spec::<MemberKind>(&store.snapshot(), &member_key).ok()??;
-    (member.spec.number == number).then(|| Renewal { node: name.to_owned(), receives_state })
+    let listed = member_number(&store.snapshot(), name).ok()??;
+    (listed == number).then(|| Renewal { node: name.to_owned(), receives_state })
 }

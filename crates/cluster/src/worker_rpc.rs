@@ -15,7 +15,7 @@ use novacron_agent::Secrets;
 use novacron_api::Cluster;
 use novacron_control::backup;
 use novacron_control::cluster::ca_rotation;
-use novacron_control::cluster::member::was_assigned;
+use novacron_control::cluster::member::{member_number, was_assigned};
 use novacron_control::network::balancer;
 use novacron_control::storage::{encryption, pool};
 use novacron_model::compute::vm::firmware_state;
@@ -118,8 +118,7 @@ fn check_caller(state: &Snapshot, node: &str, number: u64) -> Result<()> {
                 .all(|other| other.spec.number != number)
     };
 
-    let listed = object::get::<MemberKind>(state, None, node)?;
-    match listed.map(|listed| listed.spec.number) {
+    match member_number(state, node)? {
         Some(listed) if listed == number => Ok(()),
         None if was_assigned(state, number) => Err(Error::not_found("member", node)),
         // A new member has taken the name.

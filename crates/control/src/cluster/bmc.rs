@@ -12,6 +12,7 @@ use novacron_model::{Bmc, Error, Member, Node, Object, Result, Seconds, Secret, 
 use novacron_store::version::POWER_FENCING;
 use novacron_store::{Key, Precondition, ReadExt, Snapshot, Txn, object};
 
+use super::member::member_number;
 use crate::admission::{Admitted, Request, Resource, require_unchanged_record};
 use crate::compute::hypervisor;
 use crate::index::{Row, row};
@@ -143,10 +144,6 @@ fn may_be_same(first: &BmcAddress, second: &BmcAddress) -> bool {
     let is_distinct =
         first.protocol == second.protocol && (first.port != second.port || systems_differ);
     first.host == second.host && !is_distinct
-}
-
-fn member_number(state: &Snapshot, node: &str) -> Result<Option<u64>> {
-    Ok(object::get::<Member>(state, None, node)?.map(|member| member.spec.number))
 }
 
 fn bind_to_member(txn: &mut Txn, state: &Snapshot, node: &str) -> Result<()> {

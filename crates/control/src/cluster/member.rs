@@ -20,7 +20,7 @@ mod voters;
 
 pub use join::{Joined, Joining, join, rejoin};
 pub use learner::add_learner;
-pub use numbers::was_assigned;
+pub use numbers::{member_number, was_assigned};
 pub use recover::recover;
 pub use voters::{Candidate, voters};
 

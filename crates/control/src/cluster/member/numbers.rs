@@ -2,7 +2,7 @@
 //! membership change writes it, so no number is assigned twice and no two changes are based on the
 //! same state.
 
-use novacron_model::{Error, Member, Result};
+use novacron_model::{Error, Member, Result, key};
 use novacron_store::{Key, Put, Snapshot, Txn, object};
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +22,22 @@ struct MemberNumbers {
 /// The number of the next member.
 pub(super) fn next(state: &Snapshot) -> Result<u64> {
     Ok(read(state)?.last + 1)
+}
+
+/// The number of a node's member. Each lease renewal needs it, so nothing else is decoded.
+pub fn member_number(state: &Snapshot, node: &str) -> Result<Option<u64>> {
+    #[derive(Deserialize)]
+    struct NumberOnly {
+        spec: SpecNumber,
+    }
+
+    #[derive(Deserialize)]
+    struct SpecNumber {
+        number: u64,
+    }
+
+    let member = state.read::<NumberOnly>(&key::object::<Member>(None, node))?;
+    Ok(member.map(|member| member.spec.number))
 }
 
 /// Whether this member number has been assigned in this state. If so and the member does not exist,
