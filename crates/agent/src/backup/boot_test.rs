@@ -81,7 +81,8 @@ pub(crate) async fn probe_guest(node: &Node, handle: &Handle) -> Option<BootSign
         return Some(BootSignal::GuestAgent);
     }
 
-    let output = hypervisor.serial()?.tail(handle.uid, SERIAL_BYTES).await.ok()?;
+    // After a failback, the log still has the prompt of the guest that ran here before.
+    let output = hypervisor.serial()?.tail_since_start(handle, SERIAL_BYTES).await.ok()?;
     has_login_prompt(&String::from_utf8_lossy(&output)).then_some(BootSignal::LoginPrompt)
 }
 

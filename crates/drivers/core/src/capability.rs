@@ -45,6 +45,12 @@ pub trait Serial: Send + Sync {
     /// Returns the last `limit` bytes of serial output, even after the guest exited.
     async fn tail(&self, uid: Uuid, limit: u64) -> Result<Vec<u8>>;
 
+    /// Like [`Self::tail`], without the output of the VM's earlier guests. It is empty if the driver
+    /// cannot tell them apart.
+    async fn tail_since_start(&self, _handle: &Handle, _limit: u64) -> Result<Vec<u8>> {
+        Ok(Vec::new())
+    }
+
     /// Prepends serial output from the guest's previous host to its local serial log.
     async fn prepend_log(&self, uid: Uuid, before: &[u8]) -> Result<()>;
 }

@@ -1,6 +1,7 @@
 //! Size-bounded logs that QEMU writes: the serial log and QEMU's own output.
 //!
 //! ```text
+//!   NAME.old    the output of earlier guests, until this one has written `keep` bytes
 //!   NAME.log    older output, truncated to `keep` bytes by the daemon
 //!   NAME.live   the file that QEMU appends to
 //!               |<------- hole ------->|<-- at most 4 * keep -->|
@@ -29,6 +30,7 @@ const LIVE_CAPACITY_FACTOR: u64 = 4;
 
 #[derive(Debug, Clone)]
 pub(super) struct Log {
+    earlier: PathBuf,
     kept: PathBuf,
     live: PathBuf,
     base: u64,
@@ -41,6 +43,7 @@ impl Log {
         let base =
             limit.and_then(|limit| limit.checked_sub(LIVE_CAPACITY_FACTOR * keep)).unwrap_or(0);
         Self {
+            earlier: dir.join(format!("{name}.old")),
             kept: dir.join(format!("{name}.log")),
             live: dir.join(format!("{name}.live")),
             base,
@@ -66,6 +69,18 @@ impl Log {
         Ok(file)
     }
 
+    /// Sets the output so far aside, so that [`Self::tail_of_guest`] has only that of the next guest.
+    pub fn end_guest(&self) -> io::Result<()> {
+        let output = self.tail(self.keep)?;
+        if output.is_empty() {
+            return Ok(());
+        }
+
+        AtomicFile::new(&self.earlier).volatile().write(output)?;
+        remove_if_present(&self.kept)?;
+        remove_if_present(&self.live)
+    }
+
     /// Rotates the live part once it reaches `keep` bytes.
     pub fn trim(&self) -> io::Result<()> {
         let Ok(metadata) = fs::metadata(&self.live) else { return Ok(()) };
@@ -75,36 +90,29 @@ impl Log {
 
         let live = OpenOptions::new().read(true).write(true).open(&self.live)?;
         AtomicFile::new(&self.kept).volatile().write(self.live_tail(&live, self.keep)?)?;
+        remove_if_present(&self.earlier)?;
         live.set_len(self.base)
     }
 
     /// Returns the last `limit` bytes at most.
     pub fn tail(&self, limit: u64) -> io::Result<Vec<u8>> {
+        prepend_file(&self.earlier, &self.tail_of_guest(limit)?, limit)
+    }
+
+    /// Like [`Self::tail`], without the output from before [`Self::end_guest`].
+    pub fn tail_of_guest(&self, limit: u64) -> io::Result<Vec<u8>> {
         let recent = match File::open(&self.live) {
             Ok(live) => self.live_tail(&live, limit)?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             Err(error) => return Err(error),
         };
-
-        let left = limit.saturating_sub(recent.len() as u64);
-        let mut tail = match fs::read(&self.kept) {
-            Ok(kept) => kept[start_of_tail(kept.len(), left)..].to_vec(),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-            Err(error) => return Err(error),
-        };
-        tail.extend_from_slice(&recent);
-        Ok(tail)
+        prepend_file(&self.kept, &recent, limit)
     }
 
     /// Prepends `before` to the retained log.
     pub fn prepend(&self, before: &[u8]) -> io::Result<()> {
-        let kept = match fs::read(&self.kept) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            kept => kept.unwrap_or_default(),
-        };
-
-        let all = [before, &kept].concat();
-        AtomicFile::new(&self.kept).volatile().write(&all[start_of_tail(all.len(), self.keep)..])
+        let all = [before, &read_if_present(&self.earlier)?].concat();
+        AtomicFile::new(&self.earlier).volatile().write(&all[start_of_tail(all.len(), self.keep)..])
     }
 
     #[cfg(test)]
@@ -126,6 +134,27 @@ impl Log {
         }
         tail.truncate(filled);
         Ok(tail)
+    }
+}
+
+/// Puts as much of the end of a file before `recent` as fits into `limit` bytes.
+fn prepend_file(path: &Path, recent: &[u8], limit: u64) -> io::Result<Vec<u8>> {
+    let older = read_if_present(path)?;
+    let left = limit.saturating_sub(recent.len() as u64);
+    Ok([&older[start_of_tail(older.len(), left)..], recent].concat())
+}
+
+fn read_if_present(path: &Path) -> io::Result<Vec<u8>> {
+    match fs::read(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        result => result,
+    }
+}
+
+fn remove_if_present(path: &Path) -> io::Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => result,
     }
 }
 
@@ -224,8 +253,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let log = log(dir.path());
         log.prepare().unwrap().write_all(b"first ").unwrap();
+        log.end_guest().unwrap();
         log.prepare().unwrap().write_all(b"second").unwrap();
         assert_eq!(log.tail(100).unwrap(), b"first second");
+        assert_eq!(log.tail_of_guest(100).unwrap(), b"second");
     }
 
     #[test]

@@ -17,6 +17,7 @@ use uuid::Uuid;
 
 use super::QemuHypervisor;
 use super::guest::Guest;
+use super::log::Log;
 use super::run_dir::{SERIAL, io_failed};
 use novacron_driver::{Duplex, Handle, Serial};
 
@@ -49,17 +50,31 @@ impl Serial for QemuHypervisor {
     }
 
     async fn tail(&self, uid: Uuid, limit: u64) -> Result<Vec<u8>> {
-        let run = self.run_dir(uid);
-        let log = self.shared.serial_log(&run);
-        let tail = spawn_blocking(move || log.tail(limit)).await;
-        let tail = tail.unwrap_or_else(|error| Err(io::Error::other(error)));
-        tail.map_err(|error| io_failed("read the serial log in", run.path(), &error))
+        self.read_serial_log(uid, move |log| log.tail(limit)).await
+    }
+
+    async fn tail_since_start(&self, handle: &Handle, limit: u64) -> Result<Vec<u8>> {
+        self.read_serial_log(handle.uid, move |log| log.tail_of_guest(limit)).await
     }
 
     async fn prepend_log(&self, uid: Uuid, before: &[u8]) -> Result<()> {
         let run = self.run_dir(uid);
         let written = self.shared.serial_log(&run).prepend(before);
         written.map_err(|error| io_failed("write the serial log in", run.path(), &error))
+    }
+}
+
+impl QemuHypervisor {
+    async fn read_serial_log(
+        &self,
+        uid: Uuid,
+        read: impl FnOnce(&Log) -> io::Result<Vec<u8>> + Send + 'static,
+    ) -> Result<Vec<u8>> {
+        let run = self.run_dir(uid);
+        let log = self.shared.serial_log(&run);
+        let tail = spawn_blocking(move || read(&log)).await;
+        let tail = tail.unwrap_or_else(|error| Err(io::Error::other(error)));
+        tail.map_err(|error| io_failed("read the serial log in", run.path(), &error))
     }
 }
 

@@ -169,6 +169,7 @@ impl Shared {
 
         let log_failed = |error| io_failed("write the logs in", run.path(), &error);
         let serial_log = self.serial_log(run);
+        serial_log.end_guest().map_err(log_failed)?;
         serial_log.prepare().map_err(log_failed)?;
 
         let state_dir = self.state_dir(machine);

@@ -3,6 +3,7 @@
 mod application;
 mod clusters;
 mod crashes;
+mod evidence;
 pub mod fixture;
 mod model;
 mod pairing;

@@ -1,0 +1,69 @@
+//! The sites report only what they have observed: a boot, the age of the data, and a VM's absence.
+
+use std::fs;
+
+use super::fixture::{Pair, Site};
+use crate::backup::fixture::MIB;
+use crate::support::daemon::eventually;
+
+/// Prints a login prompt unless its second sector has a mark, writes that mark, and halts.
+fn sector_that_boots_once() -> Vec<u8> {
+    let mut sector = vec![
+        0x31, 0xc0, // xor ax, ax
+        0x8e, 0xd8, // mov ds, ax
+        0x8e, 0xc0, // mov es, ax
+        0xb8, 0x01, 0x02, // mov ax, 0x0201: read one sector
+        0xbb, 0x00, 0x7e, // mov bx, 0x7e00
+        0xb9, 0x02, 0x00, // mov cx, 2
+        0xba, 0x80, 0x00, // mov dx, 0x80
+        0xcd, 0x13, // int 0x13
+        0x80, 0x3f, 0x00, // cmp byte [bx], 0
+        0x75, 0x16, // jne halt
+        0xc6, 0x07, 0x01, // mov byte [bx], 1
+        0xb8, 0x01, 0x03, // mov ax, 0x0301: write one sector
+        0xcd, 0x13, // int 0x13
+        0xbe, 0x32, 0x7c, // mov si, prompt
+        0xba, 0xf8, 0x03, // mov dx, 0x3f8
+        0xac, // next: lodsb
+        0x84, 0xc0, // test al, al
+        0x74, 0x03, // jz halt
+        0xee, // out dx, al
+        0xeb, 0xf8, // jmp next
+        0xf4, // halt: hlt
+        0xeb, 0xfd, // jmp halt
+    ];
+    sector.extend(b"\r\ndb login: \0");
+    sector.resize(510, 0);
+    sector.extend([0x55, 0xaa]);
+    sector
+}
+
+fn wait_for_text(site: &Site, line: &str, text: &str) {
+    let args: Vec<&str> = line.split(' ').collect();
+    site.until(&args, text, |output| output.to_string().contains(text));
+}
+
+#[test]
+fn a_failback_does_not_trust_the_login_prompt_of_an_earlier_boot() {
+    let pair = Pair::start();
+    let Pair { east, west, .. } = &pair;
+    let mut disk = sector_that_boots_once();
+    disk.resize(MIB, 0);
+    let image = east.data().with_extension("raw");
+    fs::write(&image, disk).unwrap();
+    east.line(&format!("image import {} --name once", image.display()));
+
+    east.line("create db --image once --memory 64MiB --shutdown-timeout 1s --label app=shop");
+    east.line("start db");
+    eventually("a prompt", || east.line("logs db").contains("login:"));
+    pair.replicate();
+
+    for (from, to) in [(east, west), (west, east)] {
+        to.line("dr set shop --boot-timeout 3s");
+        let message = to.refuses(1, "dr failover shop --planned --force --yes");
+        assert!(message.contains("no guest agent or login prompt"), "{message}");
+        from.wait_until("standby", "current");
+        to.wait_until("source", "current");
+    }
+    assert!(east.line("logs db").contains("login:"));
+}
