@@ -210,6 +210,9 @@ pub const RECOVERY: u32 = 7;
 /// Added boot tests without a background copy, the space of repositories, the schedule of prunes,
 /// restores into another project, and VMs that are not quiesced.
 pub const BACKUP_SAFEGUARDS: u32 = 7;
+/// Added the checks of standbys, the VMs that have left a replication, the unknown age of a standby's
+/// data, guests that are not confirmed to be up, and the record of former standbys.
+pub const SITE_READINESS: u32 = 7;
 
 /// Key of the record that holds the active version.
 pub const ACTIVE: &str = "version/active";

@@ -58,7 +58,11 @@ function RunPanel({ title, project, run }: { title: string; project: string; run
             ) : (
               vm.name
             ),
-            <StateMark state={vm.state} />,
+            vm.unconfirmed ? (
+              <StateMark state="degraded" word="running, not confirmed" />
+            ) : (
+              <StateMark state={vm.state} />
+            ),
             vm.backup && vm.taken ? (
               <PageLink to={`/p/${project}/backups/${vm.backup}`}>{dateTime(vm.taken)}</PageLink>
             ) : vm.taken ? (

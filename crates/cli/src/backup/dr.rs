@@ -223,6 +223,7 @@ fn describe_run(run: &DrRun) -> String {
 
 fn describe_entry(vm: &DrRunVm) -> String {
     let state = match (vm.state, vm.up_after_ms, &vm.error) {
+        (_, _, Some(error)) if vm.unconfirmed => format!("running, not confirmed: {error}"),
         (_, _, Some(error)) => format!("failed: {error}"),
         (_, Some(time), _) => format!("up after {}, data of {}", duration(time), seconds(vm.taken)),
         (DrVmState::Kept, ..) if vm.uid.is_none() => "left stopped, as at its source".to_owned(),

@@ -276,6 +276,7 @@ fn waiting_entry(vm: &DrVm) -> DrRunVm {
         boot_test: None,
         task: None,
         up_after_ms: None,
+        unconfirmed: false,
         error: None,
     }
 }
@@ -298,7 +299,7 @@ fn kept_entry(plan: &Object<DrPlan>, existing: &Object<Vm>) -> Result<DrRunVm> {
         "it failed in the earlier failover; start it, or rename it and fail over again".to_owned()
     });
     let state = if is_broken { DrVmState::Failed } else { DrVmState::Kept };
-    Ok(DrRunVm { state, task: None, up_after_ms: None, error, ..entry.clone() })
+    Ok(DrRunVm { state, task: None, up_after_ms: None, unconfirmed: false, error, ..entry.clone() })
 }
 
 /// Updates the recovery points of a DR plan, or else takes the next step of its run.

@@ -171,7 +171,8 @@ fn a_failover_never_replaces_a_vm_and_continues_past_one_that_fails() {
     assert!(error_text(refused).contains("exists already"));
     lose_vms(&mut site, &["db", "web"]);
     site.unbootable.insert("db");
-    assert!(run(&mut site, DrMode::Failover).contains("1 of 2 VMs did not come up: VM \"db\""));
+    let outcome = run(&mut site, DrMode::Failover);
+    assert!(outcome.contains("1 of 2 VMs were not seen to come up: VM \"db\" is running, not"));
     assert_eq!(site.work[1], "boot web on [\"standby\"], labelled: true");
     assert_eq!(status(&site).rto, None);
 

@@ -349,6 +349,9 @@ pub struct DrRunVm {
     /// From the start of the run until the guest was up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub up_after_ms: Option<u64>,
+    /// The state is `failed` although the guest runs, because it has given no sign that it is up.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unconfirmed: bool,
     /// Why the VM could not be restored or did not come up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,

@@ -9,9 +9,11 @@ use novacron_model::backup::dr_plan::{
 use novacron_model::backup::order::is_future;
 use novacron_model::backup::restore::BackupRestoreRequest;
 use novacron_model::backup::{DEFINITION, VmDefinition};
+use novacron_model::compute::vm::VmState;
 use novacron_model::request::DraftMeta;
 use novacron_model::{Backup, DrPlan, Error, Level, Name, Object, Result, Task, Vm, key, network};
-use novacron_store::{Txn, object};
+use novacron_store::version::SITE_READINESS;
+use novacron_store::{ReadExt, Txn, object};
 
 use super::readiness::newest_backups;
 use super::{RUN, replicated, test_networks};
@@ -19,6 +21,7 @@ use crate::admission::Request;
 use crate::backup::boot_test::StartedTest;
 use crate::backup::usable::taken_at_if_usable;
 use crate::backup::{boot_test, restore};
+use crate::cluster::member::version;
 use crate::controller::Controller;
 
 /// The most failed VMs that a run's error names.
@@ -108,11 +111,26 @@ fn record_boot_results(controller: &Controller<'_>, run: &mut DrRun) {
                 entry.state = DrVmState::Up;
                 entry.up_after_ms = Some(elapsed);
             }
-            Some(Err(error)) => fail(entry, error),
+            Some(Err(error)) => {
+                entry.unconfirmed = is_running(controller, entry)
+                    && version::is_active(controller.state, SITE_READINESS);
+                fail(entry, error);
+            }
             None if is_cancelled => fail(entry, Error::conflict("the run was cancelled")),
             None => {}
         }
     }
+}
+
+/// Whether the entry's VM runs on a node that responds.
+fn is_running(controller: &Controller<'_>, entry: &DrRunVm) -> bool {
+    let name = entry.restored_as.as_ref();
+    name.and_then(|name| controller.get::<Vm>(name).for_display()).is_some_and(|vm| {
+        Some(vm.meta.uid) == entry.uid
+            && vm.status.state == VmState::Running
+            && vm.status.observed_state.is_none()
+            && controller.check_node(&vm).is_ok()
+    })
 }
 
 pub(super) fn is_open(entry: &DrRunVm) -> bool {
@@ -226,7 +244,10 @@ fn failover_request(
 }
 
 fn summarize_failures(run: &DrRun) -> Option<String> {
-    let describe = |vm: &DrRunVm| Some(format!("VM \"{}\": {}", vm.name, vm.error.as_ref()?));
+    let describe = |vm: &DrRunVm| {
+        let state = if vm.unconfirmed { " is running, not confirmed" } else { "" };
+        Some(format!("VM \"{}\"{state}: {}", vm.name, vm.error.as_ref()?))
+    };
     let mut failures: Vec<String> = run.vms.iter().filter_map(describe).collect();
     let failed = failures.len();
     let total = run.vms.len();
@@ -234,8 +255,10 @@ fn summarize_failures(run: &DrRun) -> Option<String> {
         return None;
     }
 
+    let may_be_up = run.vms.iter().any(|vm| vm.unconfirmed);
+    let outcome = if may_be_up { "were not seen to come up" } else { "did not come up" };
     failures.truncate(NAMED_MAX);
-    Some(format!("{failed} of {total} VMs did not come up: {}", failures.join("; ")))
+    Some(format!("{failed} of {total} VMs {outcome}: {}", failures.join("; ")))
 }
 
 /// Requests the deletion of one VM. Returns whether all are gone.

@@ -61,7 +61,7 @@ fn a_failback_does_not_trust_the_login_prompt_of_an_earlier_boot() {
     for (from, to) in [(east, west), (west, east)] {
         to.line("dr set shop --boot-timeout 3s");
         let message = to.refuses(1, "dr failover shop --planned --force --yes");
-        assert!(message.contains("no guest agent or login prompt"), "{message}");
+        assert!(message.contains("VM \"db\" is running, not confirmed"), "{message}");
         from.wait_until("standby", "current");
         to.wait_until("source", "current");
     }
