@@ -24,7 +24,7 @@ use novacron_model::site::replicated_vm::{self, ReplicatedVmRole, VmReplication}
 use novacron_model::site::{ADMITTED, AdmittedBoots};
 use novacron_model::{Object, Result, Site, Time, Vm, key};
 use novacron_replication::Receiver;
-use novacron_store::{Key, ReadExt, Snapshot, object};
+use novacron_store::{Key, ReadExt, Snapshot, object, version};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::sleep;
@@ -204,7 +204,10 @@ impl Work<'_> {
         let state = self.node.store.snapshot();
         let key = self.key.as_str();
         let stored = object::section(&state, key, replicated_vm::REPORT).skip_undecodable();
-        let changed = self.channel.progress.lock().changed_report(stored.as_ref(), self.node.now());
+        let may_be_unknown = version::active(state.state()) >= version::SITE_READINESS;
+        let now = self.node.now();
+        let changed =
+            self.channel.progress.lock().changed_report(stored.as_ref(), may_be_unknown, now);
         let Some(new) = changed else { return };
         let Ok(mut txn) = report::section(&state, self.key, replicated_vm::REPORT, &new) else {
             return;

@@ -82,6 +82,9 @@ impl Pass {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Status {
     pub point: Option<ReplicationPoint>,
+    /// The point's age, because the clocks of the sites may differ. Release 0.4.0 sends none.
+    #[serde(default)]
+    pub age_ms: Option<u64>,
     /// A pass that is not part of a point, and how far it has come.
     pub staged: Option<(Pass, Position)>,
 }

@@ -143,10 +143,12 @@ impl Replica {
         }
     }
 
-    fn status(&self) -> Status {
+    fn status(&self, now: Time) -> Status {
         let header = self.journal.header().clone();
         let staged = header.staged.map(|staged| (staged.pass, staged.position));
-        Status { point: header.point, staged }
+        let captured_at = header.point.as_ref().map(|point| point.captured_at);
+        let age_ms = captured_at.filter(|time| *time <= now).map(|time| now.since(time));
+        Status { point: header.point, age_ms, staged }
     }
 
     async fn confirm_unchanged(&mut self, id: Uuid, now: Time) -> Result<()> {
@@ -233,7 +235,7 @@ impl Receiver {
     pub async fn receive(&mut self, replica: &mut Replica, now: Time) -> Result<bool> {
         replica.apply().await?;
 
-        self.writer.write_control(Control::Status(replica.status())).await?;
+        self.writer.write_control(Control::Status(replica.status(now))).await?;
         let is_current = match self.reader.read().await? {
             Frame::Control(Control::Unchanged(id)) => {
                 replica.confirm_unchanged(id, now).await?;

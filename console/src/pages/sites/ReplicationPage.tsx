@@ -142,6 +142,7 @@ function Vms({ replication }: { replication: Replication }) {
                   Data from <Ago time={vm.captured_at} />
                 </div>
               )}
+              {vm.state === 'behind' && !vm.captured_at && <div>Data of unknown age</div>}
               {vm.reason}
             </>,
           ],

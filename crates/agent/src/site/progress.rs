@@ -8,6 +8,7 @@ use novacron_model::site::replicated_vm::{
     ReplicatedVmRole, ReplicationPoint, ReplicationProgress, VmReplicationReport,
 };
 use novacron_model::{Code, Error, Time};
+use novacron_replication::Status;
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -17,6 +18,17 @@ use super::assignment::Assignment;
 const ERROR_DELAY: Duration = Duration::from_secs(5);
 /// A reported failure ends a planned failover.
 const FINISHING_ERROR_DELAY: Duration = Duration::from_secs(30);
+
+/// How the age of the standby's point is known.
+#[derive(Debug, Clone, Copy)]
+enum Age {
+    /// This daemon has seen the point made, at that instant.
+    Since(Instant),
+    /// From the point's `captured_at`.
+    ByWallClock,
+    /// The point is from a report, which is not rewritten for newer ones. Holds when it was read.
+    Unknown(Instant),
+}
 
 #[derive(Debug, Clone)]
 pub(super) struct Progress {
@@ -28,8 +40,7 @@ pub(super) struct Progress {
     pub is_started: bool,
     pub is_done: bool,
     point: Option<ReplicationPoint>,
-    /// The point's `captured_at` by the monotonic clock, if this daemon has seen it made.
-    captured_at: Option<Instant>,
+    age: Age,
     /// While a standby is held: the point that its disks have.
     pub held_point: Option<ReplicationPoint>,
     failure: Option<(Instant, Error)>,
@@ -54,7 +65,7 @@ impl Progress {
             is_started: !is_standby || is_reported,
             is_done: false,
             point: report.and_then(|report| report.point.clone()),
-            captured_at: None,
+            age: Age::ByWallClock,
             held_point: None,
             failure: None,
             transferred_bytes: earlier.as_ref().map_or(0, |earlier| earlier.transferred_bytes),
@@ -68,11 +79,10 @@ impl Progress {
             _ if section.role == ReplicatedVmRole::Diverged => progress.point = None,
             Some(earlier) => {
                 progress.point = earlier.point;
-                progress.captured_at = earlier.captured_at;
+                progress.age = earlier.age;
             }
-            // The time in a report is exact only if the VM is behind.
-            None if report.is_some_and(|report| report.state != ReplicationProgress::Behind) => {
-                progress.captured_at = Some(Instant::now());
+            None if report.is_some_and(|report| report.exact_point().is_none()) => {
+                progress.age = Age::Unknown(Instant::now());
             }
             None => {}
         }
@@ -82,21 +92,40 @@ impl Progress {
     /// Records that the standby has what the source had at `captured_at`.
     pub fn complete_cycle(&mut self, point: Option<ReplicationPoint>, captured_at: Instant) {
         self.point = point;
-        self.captured_at = Some(captured_at);
+        self.age = Age::Since(captured_at);
         self.cycle_duration = Some(captured_at.elapsed());
         self.clear_failure();
     }
 
     /// Records the standby's point, as its journal has it.
     pub fn observe_point(&mut self, point: Option<&ReplicationPoint>) {
-        if self.point.as_ref() != point {
+        if self.point.as_ref() != point || matches!(self.age, Age::Unknown(_)) {
             self.point = point.cloned();
-            self.captured_at = None;
+            self.age = Age::ByWallClock;
         }
     }
 
-    pub fn has_point(&self) -> bool {
-        self.point.is_some()
+    /// Records the answer of the standby to a poll that the source has sent at `now`.
+    pub fn observe_status(&mut self, status: &Status, now: Time) {
+        let Some(point) = &status.point else { return self.observe_point(None) };
+        if self.point.is_some() && matches!(self.age, Age::Since(_)) {
+            return;
+        }
+
+        // The standby dates its points by its own clock.
+        if let Some(age_ms) = status.age_ms.and_then(|age_ms| i64::try_from(age_ms).ok()) {
+            let captured_at = Time(now.0.saturating_sub(age_ms).max(0));
+
+            // Each poll gives a slightly different time, which must not cause a new report.
+            let is_known = self.lag(now).is_some()
+                && self.point.as_ref().is_some_and(|known| known.id == point.id);
+            if !is_known {
+                self.observe_point(Some(&ReplicationPoint { captured_at, ..point.clone() }));
+            }
+        } else if self.point.is_none() {
+            self.point = Some(point.clone());
+            self.age = Age::Unknown(Instant::now());
+        }
     }
 
     pub fn fail(&mut self, error: &Error) {
@@ -112,24 +141,40 @@ impl Progress {
         self.failure.take_if(|(_, error)| error.code != code);
     }
 
-    /// The age of the standby's data.
+    /// The age of the standby's data; `None` if it has none, or if that is unknown.
     fn lag(&self, now: Time) -> Option<Duration> {
-        let by_wall_clock = Duration::from_millis(now.since(self.point.as_ref()?.captured_at));
-        Some(self.captured_at.map_or(by_wall_clock, |captured_at| captured_at.elapsed()))
+        let captured_at = self.point.as_ref()?.captured_at;
+        match self.age {
+            Age::Since(instant) => Some(instant.elapsed()),
+            Age::ByWallClock if captured_at <= now => {
+                Some(Duration::from_millis(now.since(captured_at)))
+            }
+            Age::ByWallClock | Age::Unknown(_) => None,
+        }
     }
 
-    /// The report to store, unless `stored` says the same.
+    /// The report to store, unless `stored` says the same. `may_be_unknown` is whether the cluster's
+    /// version has [`VmReplicationReport::is_age_unknown`].
     pub fn changed_report(
         &self,
         stored: Option<&VmReplicationReport>,
+        may_be_unknown: bool,
         now: Time,
     ) -> Option<VmReplicationReport> {
-        let state = match self.lag(now) {
+        let lag = self.lag(now);
+        let state = match lag {
             _ if self.is_done => ReplicationProgress::Done,
-            None => ReplicationProgress::Syncing,
-            Some(lag) if lag > self.rpo => ReplicationProgress::Behind,
-            Some(_) => ReplicationProgress::Current,
+            _ if self.point.is_none() => ReplicationProgress::Syncing,
+            Some(lag) if lag <= self.rpo => ReplicationProgress::Current,
+            _ => ReplicationProgress::Behind,
         };
+
+        // The age is usually known a moment after a restart.
+        let is_age_unknown = state == ReplicationProgress::Behind && lag.is_none();
+        let is_recent = matches!(self.age, Age::Unknown(since) if since.elapsed() < ERROR_DELAY);
+        if is_age_unknown && is_recent {
+            return None;
+        }
 
         let is_finishing = self.role == ReplicatedVmRole::Finishing;
         let delay = if is_finishing { FINISHING_ERROR_DELAY } else { ERROR_DELAY };
@@ -141,7 +186,8 @@ impl Progress {
 
         let generation = self.generation - u64::from(!self.is_started);
         let point = self.held_point.clone().or_else(|| self.point.clone());
-        let report = VmReplicationReport { generation, state, error, point };
+        let is_age_unknown = is_age_unknown && may_be_unknown;
+        let report = VmReplicationReport { generation, state, error, point, is_age_unknown };
 
         let is_same = stored.is_some_and(|stored| {
             let disks = |report: &VmReplicationReport| Some(report.point.clone()?.disks);
@@ -152,6 +198,7 @@ impl Progress {
             has_same_point
                 && stored.generation == generation
                 && stored.state == state
+                && stored.is_age_unknown == is_age_unknown
                 && stored.error == report.error
         });
         (!is_same).then_some(report)

@@ -155,12 +155,7 @@ impl Work<'_> {
         let sent_at = Instant::now();
         let time = self.node.now();
         let status = sender.poll().await?;
-        self.update(|progress| {
-            // The standby dates its points by its own clock, so ours is kept if there is one.
-            if status.point.is_none() || !progress.has_point() {
-                progress.observe_point(status.point.as_ref());
-            }
-        });
+        self.update(|progress| progress.observe_status(&status, time));
         Ok((sender, Poll { status, sent_at, time }))
     }
 

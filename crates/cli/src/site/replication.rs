@@ -1,16 +1,17 @@
 //! `novacron replication …`: keep standby copies of VMs at another site.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use novacron_model::monitoring::query::{QueryResult, Series};
-use novacron_model::site::replication::{ReplicatedVmHealth, ReplicationSpec};
+use novacron_model::site::replication::{ReplicatedVmHealth, ReplicationSpec, ReplicationState};
 use novacron_model::{Bytes, Object, Replication, Seconds};
 
 use crate::args::{bandwidth, typed};
 use crate::backup::policy::{interval, selector_label};
-use crate::client::ApiRequest;
 use crate::client::path::query;
+use crate::client::{ApiRequest, now};
 use crate::decode::decode;
 use crate::failure::{Failure, Result};
 use crate::partial::{Partial, field};
@@ -152,9 +153,15 @@ async fn print_lag(session: &Session, replication: &Object<Replication>) -> Resu
     let result: QueryResult = decode(&response)?;
     let describe = |vm: &ReplicatedVmHealth| {
         let own = result.series.iter().find(|series| series.labels.get("vm") == Some(&vm.name));
-        match own.and_then(Series::last_value) {
+        let lag = match (vm.captured_at, vm.state) {
+            (Some(time), _) => Some(Duration::from_millis(now().since(time)).as_secs_f64()),
+            // The last sample is not the present age if the VM's node has stopped taking any.
+            (None, ReplicationState::Behind) => None,
+            (None, _) => own.and_then(Series::last_value),
+        };
+        match lag {
             Some(lag) => format!("{}: {lag:.1} s", vm.name),
-            None => format!("{}: not measured yet", vm.name),
+            None => format!("{}: unknown", vm.name),
         }
     };
     session.report(&lines(vms(replication).iter().map(describe)), &response)
@@ -166,7 +173,11 @@ fn vms(replication: &Object<Replication>) -> &[ReplicatedVmHealth] {
 
 fn describe_vm(vm: &ReplicatedVmHealth) -> String {
     let state = text(&vm.state).replace('_', " ");
-    let data = vm.captured_at.map(|time| format!(", data of {}", seconds(time)));
+    let data = match vm.captured_at {
+        Some(time) => format!(", data of {}", seconds(time)),
+        None if vm.state == ReplicationState::Behind => ", data of unknown age".to_owned(),
+        None => String::new(),
+    };
     let reason = vm.reason.as_ref().map(|reason| format!(": {reason}"));
-    format!("{}: {state}{}{}", vm.name, data.unwrap_or_default(), reason.unwrap_or_default())
+    format!("{}: {state}{data}{}", vm.name, reason.unwrap_or_default())
 }

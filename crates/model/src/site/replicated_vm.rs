@@ -120,6 +120,17 @@ pub struct VmReplicationReport {
     /// The standby's point when this was written.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub point: Option<ReplicationPoint>,
+    /// The standby may have a newer point. The node has restarted, and has not seen it since.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_age_unknown: bool,
+}
+
+impl VmReplicationReport {
+    /// The point, if the standby is known to have no newer one.
+    pub fn exact_point(&self) -> Option<&ReplicationPoint> {
+        let is_exact = self.state == ReplicationProgress::Behind && !self.is_age_unknown;
+        self.point.as_ref().filter(|_| is_exact)
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

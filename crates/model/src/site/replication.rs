@@ -214,7 +214,7 @@ pub struct ReplicatedVmHealth {
     /// Explains the state, if needed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// While it is behind: the time of the standby's data. Otherwise the metric
+    /// While it is behind: the time of the standby's data, if that is known. Otherwise the metric
     /// `novacron_replication_lag_seconds` has its age.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub captured_at: Option<Time>,

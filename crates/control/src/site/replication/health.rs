@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use novacron_model::Result;
 use novacron_model::backup::dr_plan::DrMode;
-use novacron_model::site::replicated_vm::{ReplicatedVmRole, ReplicationProgress};
+use novacron_model::site::replicated_vm::{
+    ReplicatedVmRole, ReplicationProgress, VmReplicationReport,
+};
 use novacron_model::site::replication::{
     ReplicatedVmHealth, ReplicationHealth, ReplicationRole, ReplicationState as State,
 };
@@ -93,8 +95,7 @@ impl ReplicationPass<'_> {
             ),
         };
 
-        let is_behind = progress == Some(ReplicationProgress::Behind);
-        let point = report.and_then(|report| report.point.as_ref()).filter(|_| is_behind);
+        let point = report.and_then(VmReplicationReport::exact_point);
         let captured_at = point.map(|point| point.captured_at);
         ReplicatedVmHealth { name: vm.name().to_owned(), state, reason, captured_at }
     }

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use super::fixture::{Pair, Site};
+use super::fixture::{Pair, Site, lags};
 use crate::backup::fixture::MIB;
 use crate::support::daemon::eventually;
 
@@ -66,4 +66,28 @@ fn a_failback_does_not_trust_the_login_prompt_of_an_earlier_boot() {
         to.wait_until("source", "current");
     }
     assert!(east.line("logs db").contains("login:"));
+}
+
+#[test]
+fn a_restart_does_not_make_old_data_look_current() {
+    let mut pair = Pair::start();
+    pair.east.create_writer("db", "");
+    pair.east.line("start db");
+    pair.east.line("replication create shop --to west --selector app=shop --rpo 1h");
+    pair.east.wait_until("source", "current");
+    pair.west.wait_until("standby", "current");
+
+    pair.wan.cut();
+    pair.east.crash();
+    let status = pair.east.wait_until("source", "behind");
+    assert!(status["health"]["vms"][0]["captured_at"].is_null(), "{status}");
+    assert_eq!(pair.east.line("replication lag shop").trim(), "db: unknown");
+
+    // The standby has the time in its journal. The source took five seconds to report.
+    pair.west.crash();
+    eventually("a lag", || !lags(&pair.west).is_empty());
+    assert!(lags(&pair.west)[0] >= 5.0);
+
+    pair.wan.heal();
+    pair.east.wait_until("source", "current");
 }

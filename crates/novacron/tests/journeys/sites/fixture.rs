@@ -204,7 +204,7 @@ pub fn wait_for_point_after_now(node: &Daemon) {
 }
 
 /// The age of each VM's recovery point at the last sample, in seconds.
-fn lags(node: &Daemon) -> Vec<f64> {
+pub fn lags(node: &Daemon) -> Vec<f64> {
     let output = curl(node, "/metrics").output().unwrap().stdout;
     let metrics = String::from_utf8(output).unwrap();
     let series =
