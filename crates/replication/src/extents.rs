@@ -133,6 +133,16 @@ impl Extents {
         is_valid.then(|| Self { disk, end, list: extents, data: plain.to_vec() })
     }
 
+    /// Makes the disk allocate what [`Self::apply`] will write, by writing back what is there now.
+    /// That also copies the blocks which it shares with a snapshot or an image.
+    pub async fn reserve(&self, disk: &dyn OpenDisk) -> Result<()> {
+        let mut rewrites = Vec::new();
+        for Extent { range, .. } in self.list.iter().filter(|extent| !extent.is_zero) {
+            rewrites.push(rewrite(disk, range.clone()));
+        }
+        futures::stream::iter(rewrites).buffer_unordered(CONCURRENT_WRITES).try_collect().await
+    }
+
     /// Writes the extents to a disk, and does not flush it.
     pub async fn apply(self, disk: &dyn OpenDisk) -> Result<()> {
         let mut data = Bytes::from(self.data);
@@ -146,6 +156,11 @@ impl Extents {
         }
         futures::stream::iter(writes).buffer_unordered(CONCURRENT_WRITES).try_collect().await
     }
+}
+
+async fn rewrite(disk: &dyn OpenDisk, range: Range<u64>) -> Result<()> {
+    let start = range.start;
+    disk.write(start, disk.read(range).await?).await
 }
 
 #[cfg(test)]

@@ -44,6 +44,15 @@ pub(crate) struct Header {
     pub applied_end: u64,
     pub committed_end: u64,
     pub staged: Option<Staged>,
+    /// The point that the disks hold, until they are sure to have room for the committed changes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub previous: Option<Previous>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Previous {
+    pub point: ReplicationPoint,
+    pub firmware_slot: u64,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -56,6 +65,18 @@ pub(crate) struct Staged {
 impl Header {
     pub fn is_applied(&self) -> bool {
         self.applied_end == self.committed_end
+    }
+
+    /// The header without the changes that are not applied.
+    pub fn rolled_back_to(self, previous: Previous) -> Self {
+        Self {
+            point: Some(previous.point),
+            firmware_slot: previous.firmware_slot,
+            committed_end: self.applied_end,
+            staged: None,
+            previous: None,
+            ..self
+        }
     }
 
     fn log_end(&self) -> u64 {
@@ -112,6 +133,10 @@ impl Journal {
 
     /// Makes all records durable, and then the header. An empty log starts over.
     pub async fn store(&mut self, mut header: Header) -> Result<()> {
+        if header.is_applied() {
+            header.previous = None;
+        }
+
         let is_log_empty = header.applied_end == header.log_end();
         if is_log_empty {
             header.applied_end = 0;
@@ -135,6 +160,13 @@ impl Journal {
             self.written_end = LOG_BYTES_KEPT;
         }
         Ok(())
+    }
+
+    pub async fn discard_staged(&mut self) -> Result<()> {
+        if self.header.staged.is_none() {
+            return Ok(());
+        }
+        self.store(Header { staged: None, ..self.header.clone() }).await
     }
 
     /// Writes a record at an offset of the log, and returns the offset of the next one.

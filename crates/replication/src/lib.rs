@@ -8,6 +8,7 @@
 //!                       ◀─────────     Hashes, for disks without a dirty bitmap
 //!  Extents …            ─────────▶     appends them to its journal
 //!  Commit               ─────────▶     flushes the journal, and writes its header
+//!                                      reserves the space on the disks, or rolls back
 //!                       ◀─────────     Done; then it applies the journal to the disks
 //! ```
 //!

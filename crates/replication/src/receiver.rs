@@ -11,7 +11,7 @@ use novacron_model::{Code, Error, Result, Time};
 use uuid::Uuid;
 
 use crate::extents::Extents;
-use crate::journal::{Damaged, Header, Journal, Staged};
+use crate::journal::{Damaged, Header, Journal, Previous, Staged};
 use crate::protocol::{
     self, Control, Frame, FrameReader, FrameWriter, Pass, Position, Status, firmware_digest,
     violation,
@@ -36,6 +36,13 @@ pub struct ReplicaDisk {
 pub struct Replica {
     journal: Journal,
     disks: Disks,
+}
+
+/// What is done with the committed part of the log.
+#[derive(Clone, Copy)]
+enum Replay {
+    Reserve,
+    Apply,
 }
 
 struct Disks(BTreeMap<String, ReplicaDisk>);
@@ -72,7 +79,8 @@ impl Replica {
         // A point is whole only with all its disks, on the volumes that it was written to.
         let volumes = disks.iter().map(|(name, disk)| (name.clone(), disk.volume)).collect();
         if journal.header().volumes != volumes {
-            let mut header = Header { volumes, staged: None, ..journal.header().clone() };
+            let mut header =
+                Header { volumes, staged: None, previous: None, ..journal.header().clone() };
             let old = &journal.header().volumes;
             let is_kept = |name: &String| {
                 let volume = header.volumes.get(name);
@@ -102,12 +110,14 @@ impl Replica {
     /// A damaged journal leaves them between two points. The standby then has no point until the
     /// source has compared them.
     pub async fn apply(&mut self) -> Result<()> {
+        self.reserve().await?;
+
         let mut header = self.journal.header().clone();
         if header.is_applied() || !self.disks.are_open() {
             return Ok(());
         }
 
-        let result = self.replay(&header).await;
+        let result = self.replay(&header, Replay::Apply).await;
         match &result {
             Ok(()) => self.disks.flush().await?,
             Err(error) if error.source_as::<Damaged>().is_some() => {
@@ -121,7 +131,32 @@ impl Replica {
         result
     }
 
-    async fn replay(&self, header: &Header) -> Result<()> {
+    /// Takes the space that the committed changes need on the disks, if those are open. Applying them
+    /// gives the previous point up, so that must not run out of space halfway. If they do not fit,
+    /// the standby returns to the previous point.
+    ///
+    /// This follows the commit, because a power failure may lose a block that was being allocated.
+    /// The committed changes overwrite all such blocks.
+    async fn reserve(&mut self) -> Result<()> {
+        let mut header = self.journal.header().clone();
+        let Some(previous) = header.previous.take().filter(|_| self.disks.are_open()) else {
+            return Ok(());
+        };
+
+        let reserved = self.replay(&header, Replay::Reserve).await;
+        let flushed = self.disks.flush().await;
+        match reserved.and(flushed) {
+            Err(error) if error.code == Code::StorageFull => {
+                self.journal.store(header.rolled_back_to(previous)).await?;
+                Err(error)
+            }
+            // Applying the changes finds the damage again, and deals with it.
+            Err(error) if error.source_as::<Damaged>().is_none() => Err(error),
+            _ => self.journal.store(header).await,
+        }
+    }
+
+    async fn replay(&self, header: &Header, purpose: Replay) -> Result<()> {
         let mut offset = header.applied_end;
         while offset < header.committed_end {
             let (record, next) = self.journal.read_log(offset).await?;
@@ -130,10 +165,18 @@ impl Replica {
             let extents = compute(move || Extents::decode(&record)).await?;
             if is_in_point(header, &extents.disk) {
                 let disk = self.disks.get(&extents.disk)?;
-                extents.apply(disk).await?;
+                match purpose {
+                    Replay::Reserve => extents.reserve(disk).await?,
+                    Replay::Apply => extents.apply(disk).await?,
+                }
             }
         }
         Ok(())
+    }
+
+    /// Frees the space of a pass that is not part of a point.
+    pub async fn discard_staged(&mut self) -> Result<()> {
+        self.journal.discard_staged().await
     }
 
     pub async fn close(self) {
@@ -244,6 +287,8 @@ impl Receiver {
             Frame::Control(Control::Begin(pass)) => {
                 replica.begin(pass).await?;
                 self.receive_pass(replica, Some(now)).await?;
+                // The source must not take the pass for safe while it may still be rolled back.
+                replica.reserve().await?;
                 true
             }
             Frame::Control(Control::Resume) => {
@@ -362,9 +407,7 @@ impl Staging<'_> {
             Ok(end) => self.staged.log_end = end,
             Err(error) if error.code == Code::StorageFull => {
                 // What is staged would keep the space, and a single pass may still fit.
-                self.journal
-                    .store(Header { staged: None, ..self.journal.header().clone() })
-                    .await?;
+                self.journal.discard_staged().await?;
                 return Err(error);
             }
             Err(error) => return Err(error),
@@ -386,8 +429,21 @@ impl Staging<'_> {
 
     async fn commit(self, captured_at: Time, firmware: Option<Bytes>) -> Result<()> {
         let mut header = Header { staged: None, ..self.journal.header().clone() };
+        if header.is_applied() {
+            let firmware_slot = header.firmware_slot;
+            header.previous = header.point.clone().map(|point| Previous { point, firmware_slot });
+        }
+
         let mut digest = header.point.as_ref().and_then(|point| point.firmware.clone());
         if let Some(archive) = firmware {
+            // While the disks are closed, a second archive needs the slot of the previous point's.
+            let free_slot = 1 - header.firmware_slot;
+            if header.previous.take_if(|previous| previous.firmware_slot == free_slot).is_some() {
+                self.journal
+                    .store(Header { previous: None, ..self.journal.header().clone() })
+                    .await?;
+            }
+
             header.firmware_slot = self.journal.write_firmware(&archive).await?;
             digest = Some(firmware_digest(&archive));
         }

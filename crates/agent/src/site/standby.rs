@@ -137,6 +137,8 @@ impl Work<'_> {
             let Some(lock) = self.lock(&self.assignment.volume_uids()).await else { return Ok(()) };
             let mut replica = self.open_replica(true).await?;
             let apply = async {
+                // An unfinished pass may have filled the pool.
+                replica.discard_staged().await?;
                 replica.apply().await?;
                 self.install_firmware(&replica).await
             };

@@ -149,7 +149,6 @@ impl Sites {
     async fn send(&mut self, mut sender: Sender) -> Result<usize> {
         let status = sender.poll().await?;
         let needed = status.needed_bitmaps();
-        self.history.retain(|id, _| needed.contains(id));
 
         let mut disk_states = Vec::new();
         for (name, bitmaps) in &mut self.bitmaps {

@@ -94,6 +94,37 @@ fn create_vm_with(site: &Site, content: &[u8]) {
 }
 
 #[test]
+fn a_change_that_fits_only_into_the_journal_leaves_a_point_that_starts() {
+    let mut pair = Pair::start();
+    let small = SmallDisk::mount(&pair.west.data().with_extension("small"), 100);
+    pair.west.crash();
+    let Pair { east, west, .. } = &pair;
+    west.line(&format!("pool create small --path {}", small.0.join("pool").display()));
+    west.line("site set east --pool small");
+    east.import_micro();
+    east.line("create db --image micro --memory 192MiB --disk 80MiB --label app=shop");
+    west.import_micro();
+    pair.replicate();
+
+    // The link is down meanwhile, so that all of it arrives in one pass.
+    pair.wan.cut();
+    east.line("start db");
+    east.wait_for_agent(Duration::from_mins(1), "db");
+    east.run(&["exec", "db", "--", "dd", "if=/dev/urandom", "of=/dev/vda", "bs=1M", "count=64"]);
+    east.line("stop db");
+    pair.wan.heal();
+    east.until(&["replication", "show", "shop"], "the cause", |replication| {
+        replication["status"]["reason"].to_string().contains("at the standby")
+    });
+
+    pair.cut_power_of_east();
+    fail_over(&pair.west, "");
+    pair.west.line("start db");
+    pair.west.line("stop db --force --timeout 0s");
+    assert!(volume_content(&pair.west, "db-root").iter().all(|byte| *byte == 0));
+}
+
+#[test]
 fn a_slow_first_copy_keeps_its_limit_and_is_resumed_after_a_cut() {
     const MIB: u32 = 24;
     const LIMIT_MIB: u32 = 2;
