@@ -72,6 +72,10 @@ impl Inventory {
             return None;
         }
 
+        if self.vm_of(volume).is_some_and(|vm| vm.status.is_site_copy()) {
+            return None;
+        }
+
         let project = volume.meta.project.as_ref()?.as_str();
         self.policies.iter().find(|policy| {
             let spec = &policy.spec;

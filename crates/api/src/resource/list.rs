@@ -4,6 +4,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use novacron_control::site::replication::is_site_copy;
 use novacron_model::{Code, Error, NameRule, key};
 use novacron_store::{Record, Revision, Snapshot};
 use serde::{Deserialize, Serialize};
@@ -214,7 +215,7 @@ fn in_name_order(
         .filter(|key| {
             let spec_record = state
                 .get(key.as_str())
-                .filter(|spec_record| has_labels(spec_record, &query.labels));
+                .filter(|spec_record| is_selected(state, spec_record, &query.labels));
             spec_record.is_some_and(is_visible)
         })
         .take(count)
@@ -273,12 +274,13 @@ fn created(record: &Record) -> String {
     spec_record.map_or_default(order)
 }
 
-/// Whether a spec record carries all labels.
-pub fn has_labels(record: &Record, labels: &[(String, String)]) -> bool {
-    labels.iter().all(|(name, value)| {
+/// Whether a label selector matches the object of a spec record. The empty one matches all.
+pub fn is_selected(state: &Snapshot, record: &Record, labels: &[(String, String)]) -> bool {
+    let has_labels = labels.iter().all(|(name, value)| {
         let label = key::label_index(name);
         record.index.iter().any(|(row, indexed)| *row == label && indexed == value)
-    })
+    });
+    has_labels && (labels.is_empty() || !is_site_copy(state, record.key.as_str()))
 }
 
 fn fingerprint(row: &Row, scope: Option<Uuid>, query: &Query) -> String {

@@ -244,7 +244,9 @@ impl Feed {
     ) {
         let Some(part) = self.part_of(object_key) else { return };
         let spec_record = records.iter().find(|record| record.key.section().is_none());
-        if !spec_record.is_some_and(|spec_record| list::has_labels(spec_record, &self.labels)) {
+        if !spec_record
+            .is_some_and(|spec_record| list::is_selected(state, spec_record, &self.labels))
+        {
             return self.queue_removal(object_key, id);
         }
 

@@ -5,7 +5,7 @@ use novacron_store::Snapshot;
 
 use super::feed::Part;
 use crate::resource::RenderedObject;
-use crate::resource::list::has_labels;
+use crate::resource::list::is_selected;
 use crate::state::Api;
 
 /// How many objects are read at a time.
@@ -79,7 +79,7 @@ impl Listing {
             .filter(|key| {
                 self.state
                     .get(key.as_str())
-                    .is_some_and(|spec_record| has_labels(spec_record, labels))
+                    .is_some_and(|spec_record| is_selected(&self.state, spec_record, labels))
             })
             .take(BATCH)
             .map(ToString::to_string)

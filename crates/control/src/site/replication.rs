@@ -16,7 +16,7 @@ use novacron_model::site::replication::{
 };
 use novacron_model::task::Action;
 use novacron_model::{
-    Bytes, DrPlan, Error, Name, Object, Replication, Result, Seconds, Site, Time, Vm, key,
+    Bytes, DrPlan, Error, KindId, Name, Object, Replication, Result, Seconds, Site, Time, Vm, key,
 };
 use novacron_store::{Key, Snapshot, Txn, object};
 
@@ -272,6 +272,15 @@ impl ReplicatedVm {
         let has_role = self.section.role != ReplicatedVmRole::Ending;
         has_role && !self.section.orphaned && self.vm.meta.deleting.is_none()
     }
+}
+
+/// Whether the object is a VM whose role [`ReplicatedVmRole::is_copy`], or cannot be read.
+pub fn is_site_copy(state: &Snapshot, object_key: &str) -> bool {
+    KindId::of_key(object_key) == Some(KindId::Vm)
+        && match object::section::<VmReplication>(state, object_key, replicated_vm::SECTION) {
+            Ok(section) => section.is_some_and(|section| section.role.is_copy()),
+            Err(_) => true,
+        }
 }
 
 /// The VMs of a replication, by name.

@@ -91,6 +91,12 @@ impl ReplicatedVmRole {
     pub fn may_start(self) -> bool {
         matches!(self, Self::Source | Self::Ending)
     }
+
+    /// Whether the VM is a copy of one that runs at the other site. No selector matches such a VM:
+    /// its labels are meant for the original.
+    pub fn is_copy(self) -> bool {
+        matches!(self, Self::Standby | Self::Promoting | Self::Diverged)
+    }
 }
 
 /// The content of all of a VM's disks at one instant.
@@ -153,6 +159,11 @@ impl VmStatus {
     pub fn is_standby(&self) -> bool {
         use ReplicatedVmRole::{Promoting, Standby};
         matches!(self.replication_role(), Some(Standby | Promoting))
+    }
+
+    /// See [`ReplicatedVmRole::is_copy`].
+    pub fn is_site_copy(&self) -> bool {
+        self.replication_role().is_some_and(ReplicatedVmRole::is_copy)
     }
 
     /// The node's report, if it is about the VM's present role.

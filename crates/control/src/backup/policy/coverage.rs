@@ -21,7 +21,7 @@ pub(crate) fn selects(spec: &BackupPolicySpec, vm: &Object<Vm>) -> bool {
         && vm.spec.disks.iter().any(|disk| !spec.exclude_disks.contains(&disk.name))
         && vm.meta.deleting.is_none()
         && vm.status.import.is_none()
-        && !vm.status.is_standby()
+        && !vm.status.is_site_copy()
 }
 
 /// The first scheduled run after both `since` and a VM's last backup.

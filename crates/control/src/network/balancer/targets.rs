@@ -73,7 +73,8 @@ pub(super) fn select(context: &Context<'_>, txn: &mut Txn) -> Result<()> {
                 |target: &Target| target.uid == vm.meta.uid && target.backend == backend.name;
             let is_listed = previous.targets.iter().any(is_same);
             let may_have_traffic = was_serving && is_listed;
-            if !backend.selects(&vm.meta.labels) && !may_have_traffic {
+            let is_selected = backend.selects(&vm.meta.labels) && !vm.status.is_site_copy();
+            if !is_selected && !may_have_traffic {
                 continue;
             }
 

@@ -266,7 +266,10 @@ impl ReplicationPass<'_> {
 
         let read = |found: &Key| object::by_key::<Vm>(state, found.as_str()).skip_undecodable();
         let is_wanted = |vm: &Object<Vm>| {
-            self.selects(vm) && vm.meta.deleting.is_none() && vm.status.import.is_none()
+            self.selects(vm)
+                && vm.meta.deleting.is_none()
+                && vm.status.import.is_none()
+                && !vm.status.is_site_copy()
         };
         labelled.iter().filter_map(read).filter(is_wanted).collect()
     }
