@@ -63,6 +63,11 @@ pub(crate) fn plan(state: &Snapshot, group_key: &str, now: Time) -> Result<Plan>
 
     // `context.fleet` is a working copy of the members' status, which the plan stores.
     let mut context = Context::read(state, &group, group_key, now)?;
+    if let Some(reason) = context.replication_hold() {
+        context.fleet.blocked = Some(reason);
+        return context.into_plan(None);
+    }
+
     context.observe();
     if group.meta.deleting.is_some() && context.fleet.members.is_empty() {
         return context.remove_group().map(Plan::commit);
@@ -86,6 +91,12 @@ pub(crate) fn plan(state: &Snapshot, group_key: &str, now: Time) -> Result<Plan>
     }
 
     context.into_plan(action)
+}
+
+/// Whether the VM is changing sites, belongs to the other one, or has yet to start after a failover.
+fn is_held_by_replication(vm: &Object<Vm>) -> bool {
+    let section = vm.status.replication.as_ref();
+    section.is_some_and(|section| !section.role.may_start() || section.was_running)
 }
 
 impl<'a> Context<'a> {
@@ -150,6 +161,19 @@ impl<'a> Context<'a> {
 
     fn vm(&self, member: &ScalingMember) -> Option<&Object<Vm>> {
         self.vms.get(&member.uid)
+    }
+
+    /// Why the group must change nothing: a replication has stopped a member, which may run at the
+    /// other site. A replacement would run beside it, and a deletion would lose its unsent writes.
+    fn replication_hold(&self) -> Option<String> {
+        // A deleted group releases such members instead.
+        if self.group.meta.deleting.is_some() {
+            return None;
+        }
+
+        let vm = self.vms.values().find(|vm| is_held_by_replication(vm))?;
+        let replication = &vm.status.replication.as_ref()?.replication;
+        Some(format!("replication \"{replication}\" is moving or holding member \"{}\"", vm.name()))
     }
 
     fn is_protected(&self, member: &ScalingMember) -> bool {

@@ -4,6 +4,7 @@ mod application;
 mod clusters;
 mod crashes;
 mod evidence;
+mod exclusion;
 pub mod fixture;
 mod model;
 mod pairing;

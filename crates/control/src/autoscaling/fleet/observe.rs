@@ -5,7 +5,7 @@ use novacron_model::compute::vm::{Run, VmState};
 use novacron_model::{Level, Node, Object, Seconds, Vm};
 use novacron_store::{ReadExt, object};
 
-use super::Context;
+use super::{Context, is_held_by_replication};
 use crate::autoscaling::balancer::TargetHealth;
 use crate::compute::vm;
 
@@ -32,11 +32,12 @@ pub(super) enum Health {
 impl Context<'_> {
     /// Brings the list of members, their phases and the state of the rollout up to date.
     pub(super) fn observe(&mut self) {
-        // The protected members of a deleted group become ordinary VMs.
+        // The members that a deleted group must not delete become ordinary VMs.
+        let must_stay = |vm: &Object<Vm>| vm.spec.protected || is_held_by_replication(vm);
         let is_deleting = self.group.meta.deleting.is_some();
         let members = std::mem::take(&mut self.fleet.members);
         let is_kept = |member: &ScalingMember| {
-            self.vm(member).is_some_and(|vm| !(is_deleting && vm.spec.protected))
+            self.vm(member).is_some_and(|vm| !(is_deleting && must_stay(vm)))
         };
         let members: Vec<_> = members.into_iter().filter(is_kept).collect();
         self.fleet.members = members;

@@ -3,17 +3,13 @@
 use std::thread::{scope, sleep};
 use std::time::Duration;
 
-use super::fixture::{Pair, Site, fail_over};
-use crate::support::daemon::{Daemon, processes, state_of};
+use super::fixture::{Pair, Site, fail_over, guests};
+use crate::support::daemon::{Daemon, state_of};
 
 /// Stops the writer, and returns the number of records on its disk.
 fn stop_and_count(site: &Site) -> usize {
     site.line("stop db --force");
     site.records("db-root")
-}
-
-fn guests(site: &Site) -> usize {
-    processes(&["qemu-system", &site.data().to_string_lossy()]).len()
 }
 
 #[test]

@@ -14,7 +14,9 @@ use tempfile::TempDir;
 use crate::backup::fixture::{MIB, volume_content};
 use crate::cluster::membership::{server, token};
 use crate::support::cluster::curl;
-use crate::support::daemon::{Daemon, FAKETIME, eventually, free_port, novacron, state_of};
+use crate::support::daemon::{
+    Daemon, FAKETIME, eventually, free_port, novacron, processes, state_of,
+};
 
 const ROUND_TRIP: Duration = Duration::from_millis(50);
 const SETTINGS: &str = "[network]\nallow_loopback = true\n[metrics]\nscrape_interval = 1\n";
@@ -244,6 +246,11 @@ impl Pair {
         self.wan.cut();
         self.east.daemon.lose_power();
     }
+}
+
+/// The number of QEMU processes that a site runs.
+pub fn guests(site: &Site) -> usize {
+    processes(&["qemu-system", &site.data().to_string_lossy()]).len()
 }
 
 /// Fails over without waiting for the guests' agents, which writers lack.
