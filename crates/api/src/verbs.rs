@@ -226,6 +226,7 @@ enum VerbCommand {
     RunDrPlan(DrMode, DrRequest),
     AllowStarts,
     DiscardWrites,
+    AcknowledgeDepartures,
     UnlockUser,
     TrainModel,
     TestAlertRoute,
@@ -330,6 +331,7 @@ impl VerbCommand {
             }
             (Site::KIND, "allow-starts") => Ok(Self::AllowStarts),
             (Replication::KIND, "discard") => Ok(Self::DiscardWrites),
+            (Replication::KIND, "acknowledge") => Ok(Self::AcknowledgeDepartures),
             (BulkImport::KIND, _) => Ok(Self::Import(ImportVerb::read(verb, body)?)),
             (Task::KIND, "cancel") => Ok(Self::CancelTask),
             (Hypervisor::KIND, "adopt") => Ok(Self::Adopt(body::strict(body)?)),
@@ -478,6 +480,9 @@ impl VerbCommand {
             Self::AllowStarts => Ok(site::allow_starts(request, &expect(state, scope, name)?)?),
             Self::DiscardWrites => {
                 Ok(site::replication::discard(request, &expect(state, scope, name)?)?)
+            }
+            Self::AcknowledgeDepartures => {
+                Ok(site::replication::acknowledge(request, &expect(state, scope, name)?)?)
             }
             Self::RestoreBackup(body) => {
                 Ok(restore::restore(request, &expect(state, scope, name)?, body)?)

@@ -190,6 +190,11 @@ impl<'a> Controller<'a> {
         events::note(&mut self.txn, self.now, EventDraft { actor, level, kind, object, text })
     }
 
+    /// Reads a section of the object that its status leaves out.
+    pub fn section<T: DeserializeOwned>(&self, section: &str) -> Result<Option<T>> {
+        object::section(self.state, &self.object_key, section)
+    }
+
     /// Writes or deletes a section of the object, unless it has that value.
     pub fn store<T: Serialize + DeserializeOwned + PartialEq>(
         &mut self,
@@ -197,8 +202,7 @@ impl<'a> Controller<'a> {
         value: Option<&T>,
         rows: Vec<Row>,
     ) -> Result<()> {
-        let stored = object::section::<T>(self.state, &self.object_key, section)?;
-        if stored.as_ref() == value {
+        if self.section::<T>(section)?.as_ref() == value {
             return Ok(());
         }
 

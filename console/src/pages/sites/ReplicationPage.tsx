@@ -15,6 +15,7 @@ import { DetailList, Loaded, Page, Panel } from '../../components/Page'
 import { Reason } from '../../components/Problem'
 import { StateMark } from '../../components/StateMark'
 import { Rows } from '../../components/table/Rows'
+import { AcknowledgeDialog, departedVms } from './AcknowledgeDialog'
 import { ReplicationDialog } from './ReplicationDialog'
 import { direction } from './ReplicationsPage'
 import { DiscardDialog, FailoverDialog, StandbyDialog, TestDialog } from './StandbyDialogs'
@@ -127,7 +128,16 @@ function Summary({ replication, plan }: { replication: Replication; plan?: DrPla
 
 function Vms({ replication }: { replication: Replication }) {
   return (
-    <Panel title="VMs">
+    <Panel
+      title="VMs"
+      actions={
+        departedVms(replication).length > 0 && (
+          <DialogButton label="Acknowledge" requires="replication:acknowledge">
+            {(close) => <AcknowledgeDialog replication={replication} onClose={close} />}
+          </DialogButton>
+        )
+      }
+    >
       <Rows
         label="VMs"
         titles={['VM', 'State', 'Details']}

@@ -14,3 +14,6 @@ export const allowStarts = (site: Site): Promise<void> => perform('site', site, 
 
 export const discardWrites = (replication: Replication): Promise<void> =>
   perform('replication', replication, 'discard')
+
+export const acknowledgeDepartures = (replication: Replication): Promise<void> =>
+  perform('replication', replication, 'acknowledge')

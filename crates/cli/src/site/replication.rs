@@ -112,6 +112,12 @@ pub enum ReplicationCommand {
         #[arg(value_name = "REPLICATION")]
         name: String,
     },
+    /// Confirm at this site that the VMs which have left are no longer to be replicated
+    Acknowledge {
+        /// Name of the replication
+        #[arg(value_name = "REPLICATION")]
+        name: String,
+    },
     /// Discard the writes that this site never sent, and make it the standby
     Discard {
         /// Name of the replication
@@ -129,6 +135,12 @@ pub async fn run(session: &Session, command: ReplicationCommand) -> Result<()> {
         ReplicationCommand::Standard(command) => command.run(session).await,
         ReplicationCommand::Lag { name } => {
             print_lag(session, &session.get(&noun, &name).await?).await
+        }
+        ReplicationCommand::Acknowledge { name } => {
+            let path = format!("{}/acknowledge", noun.path(&session.project, &name));
+            let response = session.client.call(ApiRequest::post_empty(path)).await?;
+            let text = format!("the VMs that have left \"{name}\" are acknowledged at this site");
+            session.report(&text, &response.value)
         }
         ReplicationCommand::Discard { name, yes } => {
             let question = "The other site's data will overwrite the disks here. Discard?";
@@ -157,6 +169,7 @@ async fn print_lag(session: &Session, replication: &Object<Replication>) -> Resu
             (Some(time), _) => Some(Duration::from_millis(now().since(time)).as_secs_f64()),
             // The last sample is not the present age if the VM's node has stopped taking any.
             (None, ReplicationState::Behind) => None,
+            (None, _) if vm.left_at.is_some() => None,
             (None, _) => own.and_then(Series::last_value),
         };
         match lag {

@@ -1,6 +1,7 @@
 //! Replications: their admission, the changes of ownership that a person makes, and what their
 //! planner and the exchange with the other site share.
 
+mod departures;
 mod handover;
 mod health;
 mod members;
@@ -20,6 +21,7 @@ use novacron_model::{
 };
 use novacron_store::{Key, Snapshot, Txn, object};
 
+pub use self::departures::acknowledge;
 pub(super) use self::handover::check_can_hand_over;
 pub(super) use self::members::is_settled;
 pub(crate) use self::planner::plan;

@@ -36,12 +36,20 @@ impl Kind for Replication {
         id: KindId::Replication,
         display_name: "replication",
         allows: Allows::ALL,
-        verbs: &[Verb::new(
-            "discard",
-            "Discards the writes that a former source has not sent, and makes it the standby.",
-            None,
-            VerbResponse::Object,
-        )],
+        verbs: &[
+            Verb::new(
+                "discard",
+                "Discards the writes that a former source has not sent, and makes it the standby.",
+                None,
+                VerbResponse::Object,
+            ),
+            Verb::new(
+                "acknowledge",
+                "Confirms at this site that the VMs which have left are no longer to be replicated.",
+                None,
+                VerbResponse::Object,
+            ),
+        ],
         rbac: Rbac::of(Area::Workloads),
         visibility: Visibility::ByPermission,
         redaction: Redaction::None,
@@ -205,10 +213,13 @@ pub struct ReplicationHealth {
     pub vms: Vec<ReplicatedVmHealth>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ReplicatedVmHealth {
     /// The VM's name.
     pub name: String,
+    /// Identifies the VM at both sites; absent if it could not join the replication.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<Uuid>,
     /// The state of its replication.
     pub state: ReplicationState,
     /// Explains the state, if needed.
@@ -218,4 +229,7 @@ pub struct ReplicatedVmHealth {
     /// `novacron_replication_lag_seconds` has its age.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub captured_at: Option<Time>,
+    /// When the VM left the replication. It is listed as `failed` until that is acknowledged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub left_at: Option<Time>,
 }

@@ -22,7 +22,7 @@ pub(in crate::site) fn check_can_hand_over(
 ) -> Result<()> {
     // This covers the VMs that are selected but cannot be replicated, and nodes that are down.
     let health = replication.status.health.iter().flat_map(|health| &health.vms);
-    for vm in health {
+    for vm in health.filter(|vm| vm.left_at.is_none()) {
         if let Some(reason) = &vm.reason {
             return Err(Error::conflict(format!("VM \"{}\": {reason}", vm.name)));
         }

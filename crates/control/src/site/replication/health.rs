@@ -10,29 +10,27 @@ use novacron_model::site::replicated_vm::{
 use novacron_model::site::replication::{
     ReplicatedVmHealth, ReplicationHealth, ReplicationRole, ReplicationState as State,
 };
+use novacron_store::version::SITE_READINESS;
 
 use super::planner::ReplicationPass;
 use super::{ReplicatedVm, site_of};
+use crate::cluster::member::version;
 
 impl ReplicationPass<'_> {
     pub(super) fn update_health(&mut self) -> Result<()> {
-        let mut vms = BTreeMap::new();
+        let mut vms: BTreeMap<String, ReplicatedVmHealth> = BTreeMap::new();
         for member in self.vms.iter().filter(|member| member.is_recoverable()) {
             vms.insert(member.vm.name().to_owned(), self.vm_health(member));
         }
 
         let peer_errors = self.replication.status.peer.iter().flat_map(|peer| &peer.vm_errors);
         for (name, error) in peer_errors.chain(&self.errors) {
-            let captured_at = vms.get(name).and_then(|vm| vm.captured_at);
-            let reason = Some(error.clone());
-            let vm = ReplicatedVmHealth {
-                name: name.clone(),
-                state: State::Failed,
-                reason,
-                captured_at,
-            };
-            vms.insert(name.clone(), vm);
+            let vm = vms.entry(name.clone()).or_default();
+            vm.name.clone_from(name);
+            vm.state = State::Failed;
+            vm.reason = Some(error.clone());
         }
+        self.add_departures(&mut vms)?;
 
         let vms: Vec<ReplicatedVmHealth> = vms.into_values().collect();
         let (state, reason) = self.overall_state(&vms)?;
@@ -97,6 +95,14 @@ impl ReplicationPass<'_> {
 
         let point = report.and_then(VmReplicationReport::exact_point);
         let captured_at = point.map(|point| point.captured_at);
-        ReplicatedVmHealth { name: vm.name().to_owned(), state, reason, captured_at }
+        let has_ids = version::is_active(self.controller.state, SITE_READINESS);
+        ReplicatedVmHealth {
+            name: vm.name().to_owned(),
+            id: has_ids.then_some(member.section.vm_id),
+            state,
+            reason,
+            captured_at,
+            left_at: None,
+        }
     }
 }

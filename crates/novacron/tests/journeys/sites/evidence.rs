@@ -91,3 +91,27 @@ fn a_restart_does_not_make_old_data_look_current() {
     pair.wan.heal();
     pair.east.wait_until("source", "current");
 }
+
+#[test]
+fn a_vm_that_leaves_is_a_problem_at_each_site_until_it_is_acknowledged_there() {
+    let pair = Pair::start();
+    let Pair { east, west, .. } = &pair;
+    east.create_writer("db", "");
+    east.create_writer("spare", "");
+    pair.replicate();
+
+    // A VM that returns needs no acknowledgement.
+    east.line("set db --label app=Shop");
+    west.wait_until("standby", "failed");
+    east.line("set db --label app=shop");
+    east.wait_until("source", "current");
+    west.wait_until("standby", "current");
+    assert!(east.refuses(4, "replication acknowledge shop").contains("no VM has left"));
+
+    east.line("delete db --yes");
+    for (site, role) in [(east, "source"), (west, "standby")] {
+        wait_for_text(site, "status", "replication acknowledge shop");
+        site.line("replication acknowledge shop");
+        site.wait_until(role, "current");
+    }
+}
