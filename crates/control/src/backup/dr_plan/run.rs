@@ -71,7 +71,7 @@ fn recover_vms(
 
     // The entries are sorted by order. A higher one waits until the VMs before it are up or failed.
     let Some(order) = run.vms.iter().find(|entry| is_open(entry)).map(|entry| entry.order) else {
-        run.error = summarize_failures(run);
+        run.error = summarize_failures(run).or_else(|| check_booted(run));
         run.finished = Some(controller.now);
         return;
     };
@@ -241,6 +241,13 @@ fn failover_request(
         keep_identity: plan.spec.keep_identity == Some(true),
         ..boot_test::restore_request(RestorePurpose::Failover)
     })
+}
+
+/// A test in which every VM was left stopped has shown nothing.
+fn check_booted(run: &DrRun) -> Option<String> {
+    let has_booted = run.vms.iter().any(|vm| vm.state == DrVmState::Up);
+    let is_empty_test = run.mode == DrMode::Test && !has_booted;
+    is_empty_test.then(|| "no VM was booted, because none runs at the source".to_owned())
 }
 
 fn summarize_failures(run: &DrRun) -> Option<String> {

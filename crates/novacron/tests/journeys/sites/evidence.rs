@@ -100,6 +100,8 @@ fn a_vm_that_leaves_is_a_problem_at_each_site_until_it_is_acknowledged_there() {
     east.create_writer("spare", "");
     pair.replicate();
 
+    assert!(west.refuses(1, "dr test shop").contains("no VM was booted"));
+
     // A VM that returns needs no acknowledgement.
     east.line("set db --label app=Shop");
     west.wait_until("standby", "failed");
