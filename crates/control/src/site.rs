@@ -7,6 +7,7 @@
 pub(crate) mod alerts;
 mod definition;
 pub mod mirror;
+pub mod readiness;
 pub mod replication;
 pub mod report;
 mod standby;

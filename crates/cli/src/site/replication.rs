@@ -192,5 +192,10 @@ fn describe_vm(vm: &ReplicatedVmHealth) -> String {
         None => String::new(),
     };
     let reason = vm.reason.as_ref().map(|reason| format!(": {reason}"));
-    format!("{}: {state}{data}{}", vm.name, reason.unwrap_or_default())
+    let title = format!("{}: {state}{data}{}", vm.name, reason.unwrap_or_default());
+
+    let obstacle = vm.obstacle().map(|why| format!("  the standby would not start: {why}"));
+    let differences = vm.standby.iter().flat_map(|check| &check.differences);
+    let differences = differences.map(|difference| format!("  at the standby, {difference}"));
+    lines(std::iter::once(title).chain(obstacle).chain(differences))
 }

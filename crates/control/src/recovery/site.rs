@@ -2,6 +2,7 @@
 
 use novacron_model::recovery::{RecoveryRisk as Risk, RecoveryVerdict as Verdict};
 use novacron_model::site::replication::{ReplicatedVmHealth, ReplicationState as State};
+use novacron_model::text::count;
 use novacron_model::{Object, Replication, Result, Vm};
 use novacron_store::{Snapshot, object};
 use uuid::Uuid;
@@ -43,10 +44,7 @@ fn replicated(
     };
 
     let (risk, summary) = match state {
-        State::Current => {
-            let spec = &replication.spec;
-            return Verdict::ready(format!("at most {} s behind", spec.rpo.0));
-        }
+        State::Current => return current(replication, vm),
         State::Deleting => return not_set_up(),
         State::Pending | State::Syncing => (Risk::ReplicationPending, "no complete copy yet"),
         State::FailingOver => (Risk::ReplicationPending, "failing over"),
@@ -59,4 +57,24 @@ fn replicated(
     let remedy = format!("see its state (CLI: `novacron replication show {name}`)");
     let cause = cause.as_deref().unwrap_or(summary);
     Verdict::at_risk(risk, summary, remedy).because(format!("replication \"{name}\": {cause}"))
+}
+
+/// The verdict of a VM whose standby has recent data.
+fn current(replication: &Object<Replication>, vm: &ReplicatedVmHealth) -> Verdict {
+    if let Some(obstacle) = vm.obstacle() {
+        let remedy = "give the standby site what the VM needs, or change the standby VM";
+        let verdict = Verdict::at_risk(Risk::NoNode, "the standby would not start", remedy);
+        return verdict.because(format!("its standby would not start: {obstacle}"));
+    }
+
+    let lag = format!("at most {} s behind", replication.spec.rpo.0);
+    match &vm.standby {
+        None => Verdict::ready(format!("{lag}, start not checked")),
+        Some(check) if check.differences.is_empty() => Verdict::ready(lag),
+        Some(check) => {
+            let summary = format!("{lag}, {}", count(check.differences.len(), "difference"));
+            Verdict::ready(summary)
+                .because(format!("at the standby, {}", check.differences.join("; ")))
+        }
+    }
 }

@@ -133,7 +133,7 @@ fn portable_settings(spec: &VmSpec) -> VmSpec {
 }
 
 /// The portable part of a VM, with the addresses that this site has chosen for it.
-fn describe(state: &Snapshot, vm: &Object<Vm>) -> Result<PortableDefinition> {
+pub(super) fn describe(state: &Snapshot, vm: &Object<Vm>) -> Result<PortableDefinition> {
     let scope = Some(ProjectRef::of(state, vm)?.uid);
     let mut settings = portable_settings(&vm.spec);
 

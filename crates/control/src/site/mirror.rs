@@ -16,7 +16,7 @@ use uuid::Uuid;
 use super::definition::Mappings;
 use super::replication::{self, OWNERSHIP, ownership, put_vm_section};
 use super::report::{self, REFUSALS, REPLICATIONS_MAX};
-use super::{PeerIdentity, admit_boots, authenticate, standby};
+use super::{PeerIdentity, admit_boots, authenticate, readiness, standby};
 use crate::admission::{self, rewrite};
 use crate::controller::Controller;
 
@@ -55,6 +55,7 @@ fn check_limits(report: &SiteReport) -> Result<()> {
         replication.epoch <= EPOCH_MAX
             && replication.vms.as_ref().is_none_or(|vms| vms.len() <= VMS_MAX)
             && replication.vm_errors.len() <= VMS_MAX
+            && replication.checks.len() <= VMS_MAX
     };
     if report.replications.len() <= REPLICATIONS_MAX
         && report.replications.iter().all(is_valid)
@@ -157,6 +158,7 @@ impl Mirror<'_> {
         if is_source {
             let errors = peer.vm_errors.iter();
             vm_errors.extend(errors.map(|(name, error)| (shorten(name), shorten(error))));
+            readiness::store(&mut self.controller, &peer.checks)?;
         } else if let Some(vms) = peer.vms.as_ref().filter(|_| peer.epoch >= self.ownership.epoch) {
             self.update_spec(peer)?;
             vm_errors = self.update_vms(vms)?;

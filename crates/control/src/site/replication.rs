@@ -11,7 +11,7 @@ use novacron_model::backup::dr_plan::{DrPlanSpec, DrPlanStatus};
 use novacron_model::meta::check_labels;
 use novacron_model::request::{Draft, DraftMeta};
 use novacron_model::site::SiteLink;
-use novacron_model::site::replicated_vm::{self, ReplicatedVmRole, VmReplication};
+use novacron_model::site::replicated_vm::{self, ReplicatedVmRole, VmReplication, VmServices};
 use novacron_model::site::replication::{
     ReplicationOwnership, ReplicationRole, ReplicationSpec, ReplicationStatus,
 };
@@ -316,6 +316,7 @@ pub(super) fn new_section(
         held: false,
         orphaned: false,
         was_running: false,
+        source_services: VmServices::default(),
         stop_task: None,
         failover_point: None,
     })

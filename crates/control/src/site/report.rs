@@ -13,6 +13,7 @@ use novacron_store::{Snapshot, Txn, object};
 use uuid::Uuid;
 
 use super::definition::{self, Mappings};
+use super::readiness::{CHECKS, Services};
 use super::replication::{self, ReplicatedVm, ownership, plan_of};
 use super::{key_of, own_addresses};
 use crate::admission::{ProjectRef, require_unchanged_record};
@@ -59,6 +60,7 @@ fn report_replication(
 ) -> Result<ReportedReplication> {
     let ownership = ownership(replication)?;
     let is_source = ownership.role == ReplicationRole::Source;
+    let project = ProjectRef::of(state, replication)?.uid;
 
     // The VMs of a deleted replication leave it one by one. The standby keeps them all.
     let lists_vms = is_source || ownership.has_handed_over();
@@ -67,7 +69,8 @@ fn report_replication(
         let mappings = Mappings::read(state, replication)?;
         let mut members = replication::vms_of(state, replication);
         members.retain(ReplicatedVm::is_recoverable);
-        let reported = members.iter().map(|member| report_vm(state, member, &mappings));
+        let services = Services::read(state, project);
+        let reported = members.iter().map(|member| report_vm(state, member, &mappings, &services));
         vms = Some(reported.collect::<Result<Vec<ReportedVm>>>()?);
     }
 
@@ -75,6 +78,8 @@ fn report_replication(
         Some(peer) if !is_source => peer.vm_errors.clone(),
         _ => BTreeMap::new(),
     };
+    let replication_key = key::object::<Replication>(Some(project), replication.name());
+    let checks = object::section(state, &replication_key, CHECKS)?.filter(|_| !is_source);
     Ok(ReportedReplication {
         id: ownership.id,
         name: Name::new(replication.name())?,
@@ -87,6 +92,7 @@ fn report_replication(
         handover: ownership.handover.clone(),
         vms,
         vm_errors,
+        checks: checks.unwrap_or_default(),
     })
 }
 
@@ -105,13 +111,19 @@ fn requested_takeover(
     Ok((run.planned && is_open).then_some(request))
 }
 
-fn report_vm(state: &Snapshot, member: &ReplicatedVm, mappings: &Mappings) -> Result<ReportedVm> {
+fn report_vm(
+    state: &Snapshot,
+    member: &ReplicatedVm,
+    mappings: &Mappings,
+    services: &Services,
+) -> Result<ReportedVm> {
     let ReplicatedVm { vm, section } = member;
     let project = ProjectRef::of(state, vm)?.uid;
     Ok(ReportedVm {
         id: section.vm_id,
         name: Name::new(vm.name())?,
         is_running: section.was_running || vm.spec.run != Run::Stopped,
+        services: services.of(vm),
         disks: disks_of(state, project, vm)?,
         definition: definition::shared(state, vm, mappings)?,
     })

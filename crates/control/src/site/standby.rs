@@ -6,11 +6,13 @@ use novacron_model::site::replicated_vm::{JOURNAL_DISK, ReplicatedVmRole, VmRepl
 use novacron_model::site::report::{ReportedDisk, ReportedVm};
 use novacron_model::storage::volume::VolumeState;
 use novacron_model::{Bytes, Error, Name, Object, Replication, Result, Vm, Volume};
+use novacron_store::version::SITE_READINESS;
 use novacron_store::{Txn, object};
 
 use super::definition::{self, Mappings, SharedDefinition};
 use super::replication::{ReplicatedVm, new_section, put_vm_section};
 use super::report::disks_of;
+use crate::cluster::member::version;
 use crate::compute::vm;
 use crate::controller::Controller;
 use crate::kind::storage::JOURNAL_OWNER;
@@ -79,8 +81,11 @@ pub(super) fn update(
     mappings: &Mappings,
 ) -> Result<()> {
     let ReplicatedVm { vm, section } = member;
-    if section.was_running != source.is_running {
-        let new = VmReplication { was_running: source.is_running, ..section.clone() };
+    let mut new = VmReplication { was_running: source.is_running, ..section.clone() };
+    if version::is_active(controller.state, SITE_READINESS) {
+        new.source_services = source.services;
+    }
+    if new != *section {
         return put_vm_section(&mut controller.txn, controller.state, replication, vm.name(), &new);
     }
 

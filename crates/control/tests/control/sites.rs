@@ -50,6 +50,7 @@ fn source_of(settings: &Value) -> ReportedReplication {
         handover: None,
         vms: Some(vec![serde_json::from_value(vm).unwrap()]),
         vm_errors: BTreeMap::new(),
+        checks: BTreeMap::new(),
     }
 }
 

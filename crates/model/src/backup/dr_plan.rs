@@ -237,7 +237,7 @@ pub struct DrReadiness {
     /// The VMs of the plan's replication run here.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_source: bool,
-    /// Why the plan's replication is not current.
+    /// Why the plan's replication is not current, or why a standby would not start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replication_error: Option<String>,
 }

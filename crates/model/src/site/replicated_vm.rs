@@ -61,12 +61,33 @@ pub struct VmReplication {
     /// The guest ran at the source, so a failover starts it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub was_running: bool,
+    /// What serves the VM at the source. A standby compares it with what would serve it here.
+    #[serde(default, skip_serializing_if = "VmServices::is_empty")]
+    pub source_services: VmServices,
     /// The task that stops the guest for a planned failover.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stop_task: Option<Uuid>,
     /// What the disks held at the last failover.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failover_point: Option<ReplicationPoint>,
+}
+
+/// The kinds of objects that serve a VM at one site, and that a replication does not copy.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct VmServices {
+    /// A floating IP leads to it.
+    pub floating_ip: bool,
+    /// A load balancer selects it.
+    pub load_balancer: bool,
+    /// A backup policy selects it.
+    pub backup_policy: bool,
+}
+
+impl VmServices {
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -232,4 +232,25 @@ pub struct ReplicatedVmHealth {
     /// When the VM left the replication. It is listed as `failed` until that is acknowledged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub left_at: Option<Time>,
+    /// What a failover would do with it; absent until the standby has checked that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub standby: Option<StandbyCheck>,
+}
+
+/// The result of a dry run of a VM's failover, at the standby.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct StandbyCheck {
+    /// Why the VM would not start.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub obstacle: Option<String>,
+    /// How it would differ from the VM at the source.
+    #[serde(default)]
+    pub differences: Vec<String>,
+}
+
+impl ReplicatedVmHealth {
+    /// Why its standby would not start.
+    pub fn obstacle(&self) -> Option<&str> {
+        self.standby.as_ref()?.obstacle.as_deref()
+    }
 }

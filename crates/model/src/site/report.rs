@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::replication::{Handover, ReplicationRole};
+use super::replicated_vm::VmServices;
+use super::replication::{Handover, ReplicationRole, StandbyCheck};
 use crate::compute::vm::{DiskBus, Nic, VmSpec};
 use crate::name::Name;
 use crate::units::{Bytes, Seconds};
@@ -41,7 +42,13 @@ pub struct ReportedReplication {
     pub vms: Option<Vec<ReportedVm>>,
     /// From a standby; see [`super::replication::ReplicationPeer::vm_errors`].
     pub vm_errors: BTreeMap<String, String>,
+    /// From a standby. Release 0.4.0 sends none.
+    #[serde(default)]
+    pub checks: StandbyChecks,
 }
+
+/// By the ID of the VM.
+pub type StandbyChecks = BTreeMap<Uuid, StandbyCheck>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndedReplication {
@@ -55,6 +62,8 @@ pub struct ReportedVm {
     pub id: Uuid,
     pub name: Name,
     pub is_running: bool,
+    #[serde(default)]
+    pub services: VmServices,
     pub disks: Vec<ReportedDisk>,
     pub definition: PortableDefinition,
 }

@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use novacron_cluster::clock;
-use novacron_control::site::{self, mirror};
+use novacron_control::site::{self, mirror, readiness};
 use novacron_model::site::report::SiteReport;
 use novacron_model::{Error, Object, Result, Site};
 use novacron_store::{Snapshot, Store};
 use tokio::net::TcpStream;
+use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_rustls::client::TlsStream;
 use uuid::Uuid;
@@ -24,6 +25,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 const FAILURES_MAX: u32 = 3;
 /// A report that needs longer to apply is fetched again first, so that a takeover is not missed.
 const APPLY_TIME_MAX: Duration = Duration::from_secs(5);
+/// The least time between two checks of the standbys.
+const CHECK_INTERVAL: Duration = Duration::from_secs(4);
 
 struct Link {
     sites: Arc<Sites>,
@@ -38,6 +41,7 @@ struct Link {
 pub(super) async fn run(sites: Arc<Sites>, site_uid: Uuid) {
     let mut link = Link { sites, site_uid, connection: None, report: None, is_applied: false };
     let mut failures = 0;
+    let mut next_check_at = Instant::now();
     loop {
         let before = link.sites.store.snapshot();
         let Ok(site) = find_site(&before, site_uid) else { return };
@@ -53,6 +57,12 @@ pub(super) async fn run(sites: Arc<Sites>, site_uid: Uuid) {
             result = link.apply(&before).await;
         }
         drop(before);
+
+        // The standbys matter most while the other site does not answer.
+        if Instant::now() >= next_check_at {
+            link.check_standbys().await;
+            next_check_at = Instant::now() + CHECK_INTERVAL;
+        }
 
         failures = if result.is_ok() { 0 } else { failures + 1 };
         if failures == 0 || failures >= FAILURES_MAX {
@@ -119,6 +129,19 @@ impl Link {
             break;
         }
         Ok(())
+    }
+
+    async fn check_standbys(&self) {
+        let checked = async {
+            let state = self.sites.store.snapshot();
+            let site = find_site(&state, self.site_uid)?;
+            let check = spawn_blocking(move || readiness::refresh(&state, &site, clock::now()));
+            let txn = check.await.map_err(|error| Error::internal(error.to_string()))??;
+            self.sites.commit(Some(txn)).await
+        };
+        if let Err(error) = checked.await {
+            tracing::warn!(%error, "cannot check whether the standbys would start");
+        }
     }
 
     async fn record(&self, error: Option<&Error>) {

@@ -9,5 +9,6 @@ pub mod fixture;
 mod model;
 mod pairing;
 mod random_sequences;
+mod readiness;
 pub mod shared_pools;
 mod storage;

@@ -49,7 +49,13 @@ pub(super) fn readiness(controller: &Controller<'_>, name: &Name) -> DrReadiness
 
     let status = replication.status;
     let replication_error = match status.state {
-        ReplicationState::Current | ReplicationState::FailingOver => None,
+        ReplicationState::Current => {
+            let mut vms = status.health.iter().flat_map(|health| &health.vms);
+            vms.find_map(|vm| {
+                Some(format!("VM \"{}\" would not start: {}", vm.name, vm.obstacle()?))
+            })
+        }
+        ReplicationState::FailingOver => None,
         ReplicationState::Behind => status.reason.or(Some("the RPO is missed".to_owned())),
         _ => status.reason.or(Some("the VMs are not synchronized yet".to_owned())),
     };

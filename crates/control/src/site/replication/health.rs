@@ -10,17 +10,22 @@ use novacron_model::site::replicated_vm::{
 use novacron_model::site::replication::{
     ReplicatedVmHealth, ReplicationHealth, ReplicationRole, ReplicationState as State,
 };
+use novacron_model::site::report::StandbyChecks;
 use novacron_store::version::SITE_READINESS;
 
 use super::planner::ReplicationPass;
 use super::{ReplicatedVm, site_of};
 use crate::cluster::member::version;
+use crate::site::readiness::CHECKS;
 
 impl ReplicationPass<'_> {
     pub(super) fn update_health(&mut self) -> Result<()> {
         let mut vms: BTreeMap<String, ReplicatedVmHealth> = BTreeMap::new();
+        let mut checks: StandbyChecks = self.controller.section(CHECKS)?.unwrap_or_default();
         for member in self.vms.iter().filter(|member| member.is_recoverable()) {
-            vms.insert(member.vm.name().to_owned(), self.vm_health(member));
+            let standby = checks.remove(&member.section.vm_id);
+            let health = ReplicatedVmHealth { standby, ..self.vm_health(member) };
+            vms.insert(health.name.clone(), health);
         }
 
         let peer_errors = self.replication.status.peer.iter().flat_map(|peer| &peer.vm_errors);
@@ -102,7 +107,7 @@ impl ReplicationPass<'_> {
             state,
             reason,
             captured_at,
-            left_at: None,
+            ..ReplicatedVmHealth::default()
         }
     }
 }
