@@ -214,8 +214,7 @@ impl Mirror<'_> {
             // The VMs return to their role before another handover begins.
             (_, Some(_)) => next.handover = None,
             (Some(request), None) => {
-                let check =
-                    replication::check_can_hand_over(self.controller.state, self.replication);
+                let check = replication::check_can_hand_over(&self.controller, self.replication);
                 let error = check.err().map(|error| error.message);
                 next.handover = Some(Handover { error, ..request.clone() });
             }

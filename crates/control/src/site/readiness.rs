@@ -55,6 +55,22 @@ pub(super) fn store(controller: &mut Controller<'_>, checks: &StandbyChecks) -> 
     controller.store(CHECKS, Some(&checks).filter(|all| !all.is_empty()), Vec::new())
 }
 
+/// Fails unless every standby would start. A planned failover asks before any guest is shut down.
+pub(crate) fn require_startable(
+    state: &Snapshot,
+    replication: &Object<Replication>,
+    now: Time,
+) -> Result<()> {
+    let members = standbys(state, replication);
+    for (member, obstacle) in members.iter().zip(obstacles(state, replication, &members, now)) {
+        let Some(obstacle) = obstacle else { continue };
+        let message = format!("VM \"{}\" would not start here: {obstacle}", member.vm.name());
+        return Err(Error::conflict(message)
+            .hint("fix that, or at the source stop the VM or take it out of the replication"));
+    }
+    Ok(())
+}
+
 fn check_standbys(
     state: &Snapshot,
     replication: &Object<Replication>,

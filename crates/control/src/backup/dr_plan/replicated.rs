@@ -19,6 +19,7 @@ use crate::admission::{Request, check_not_deleting, require_unchanged};
 use crate::backup::boot_test;
 use crate::compute::vm;
 use crate::controller::Controller;
+use crate::site::readiness::require_startable;
 use crate::site::replication::{self, ReplicatedVm, ownership};
 
 /// Refuses the settings that apply only to backups.
@@ -108,6 +109,7 @@ pub(super) fn admit(
 
     if body.planned {
         replication::check_link(state, &replication, request.now)?;
+        require_startable(state, &replication, request.now)?;
     }
     if is_unplanned {
         txn.merge(replication::take_over(state, &replication)?);

@@ -6,33 +6,50 @@ use novacron_model::request::StopRequest;
 use novacron_model::site::replicated_vm::{ReplicatedVmRole, ReplicationProgress, VmReplication};
 use novacron_model::site::replication::{Handover, ReplicationOwnership, ReplicationRole};
 use novacron_model::{Error, Level, Object, Replication, Result};
-use novacron_store::Snapshot;
 
 use super::members::is_done;
 use super::planner::ReplicationPass;
 use super::{OWNERSHIP, ReplicatedVm, check_link, put_vm_section, vms_of};
 use crate::compute::vm;
 use crate::conflict::{self, Operation};
-use crate::controller::with_task;
+use crate::controller::{Controller, with_task};
 
 /// Fails unless the standby has a recovery point of every VM, and nothing else is working on them.
+///
+/// A VM that has failed to start here is no obstacle, because the way back is its best remedy.
 pub(in crate::site) fn check_can_hand_over(
-    state: &Snapshot,
+    controller: &Controller<'_>,
     replication: &Object<Replication>,
 ) -> Result<()> {
-    // This covers the VMs that are selected but cannot be replicated, and nodes that are down.
-    let health = replication.status.health.iter().flat_map(|health| &health.vms);
-    for vm in health.filter(|vm| vm.left_at.is_none()) {
-        if let Some(reason) = &vm.reason {
-            return Err(Error::conflict(format!("VM \"{}\": {reason}", vm.name)));
+    let state = controller.state;
+    let mut members = vms_of(state, replication);
+    members.retain(ReplicatedVm::is_recoverable);
+
+    let refusal = |name: &str, reason: &str| Error::conflict(format!("VM \"{name}\": {reason}"));
+    let mut standby_errors = replication.status.peer.iter().flat_map(|peer| &peer.vm_errors);
+    if let Some((name, error)) = standby_errors.next() {
+        return Err(refusal(name, error));
+    }
+
+    // A VM that is selected but cannot be replicated would be left behind.
+    for entry in replication.status.health.iter().flat_map(|health| &health.vms) {
+        let is_member = members.iter().any(|member| member.vm.name() == entry.name);
+        if let Some(reason) =
+            entry.reason.as_ref().filter(|_| !is_member && entry.left_at.is_none())
+        {
+            return Err(refusal(&entry.name, reason));
         }
     }
 
-    for member in vms_of(state, replication).iter().filter(|member| member.is_recoverable()) {
-        let vm = &member.vm;
+    for ReplicatedVm { vm, .. } in &members {
+        controller.check_node(vm).map_err(|error| refusal(vm.name(), &error.message))?;
         conflict::admit_vm(state, Operation::HandOver, vm)?;
 
-        let progress = vm.status.current_replication_report().map(|report| report.state);
+        let report = vm.status.current_replication_report();
+        if let Some(error) = report.and_then(|report| report.error.as_ref()) {
+            return Err(refusal(vm.name(), error));
+        }
+        let progress = report.map(|report| report.state);
         if !matches!(progress, Some(ReplicationProgress::Current | ReplicationProgress::Behind)) {
             return Err(Error::conflict(format!("VM \"{}\" is not synchronized yet", vm.name())));
         }

@@ -88,7 +88,7 @@ impl ReplicationPass<'_> {
             new.role = VmRole::Ending;
         } else if self.ownership.active_handover().is_some() {
             new.role = VmRole::Finishing;
-            new.was_running = vm.spec.run != Run::Stopped;
+            new.was_running |= vm.spec.run != Run::Stopped;
         }
     }
 

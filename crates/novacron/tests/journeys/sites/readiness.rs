@@ -4,8 +4,8 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use super::fixture::{Pair, Site};
-use crate::support::daemon::state_of;
+use super::fixture::{Pair, Site, fail_over};
+use crate::support::daemon::{pid_of, state_of};
 
 /// Waits until the checks of a site's VMs, in the order of their names, meet a condition.
 fn wait_for_checks(site: &Site, is_met: impl Fn(&[&Value]) -> bool) {
@@ -52,6 +52,36 @@ fn a_standby_without_room_is_at_risk_at_both_sites() {
         });
     }
     pair.west.until(&["dr", "show", "shop"], "the risk", |plan| state_of(plan) == "at_risk");
+}
+
+#[test]
+fn only_an_unplanned_failover_goes_to_a_site_without_room_and_the_way_back_stays_open() {
+    let pair = pair_without_room_for_web();
+    let Pair { east, west, .. } = &pair;
+    let guest = pid_of(&east.vm("db"));
+
+    let refusal = west.refuses(4, "dr failover shop --planned --force --yes");
+    assert!(refusal.contains("VM \"web\" would not start here"), "{refusal}");
+    assert_eq!(pid_of(&east.vm("db")), guest);
+
+    // The check has named the VM that stays down.
+    fail_over(west, "");
+    assert_eq!(state_of(&west.vm("db")), "running");
+    assert_eq!(state_of(&west.vm("web")), "stopped");
+
+    east.wait_until("diverged", "diverged");
+    east.line("replication discard shop --yes");
+    east.wait_until("standby", "current");
+    for vm in ["db", "web"] {
+        west.vm_until(vm, "a cycle", |vm| {
+            let report = &vm["status"]["replication_report"];
+            report["state"] == "current" && report["error"].is_null()
+        });
+    }
+    fail_over(east, "--planned --force");
+    for vm in ["db", "web"] {
+        assert_eq!(state_of(&east.vm(vm)), "running");
+    }
 }
 
 #[test]
