@@ -82,6 +82,7 @@ pub const BACKUP_OF: &str = "backup-of";
 pub const BACKUP_ID: &str = "backup-id";
 pub const BACKING_UP: &str = "backing-up";
 pub const REPLICATION: &str = "replication";
+pub const FORMER_STANDBY: &str = "former-standby";
 
 /// The value of [`TASK`], [`PENDING`], [`LOST`] and [`MAINTENANCE`].
 pub const OPEN: &str = "open";

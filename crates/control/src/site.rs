@@ -6,6 +6,7 @@
 
 pub(crate) mod alerts;
 mod definition;
+mod former_standbys;
 pub mod mirror;
 pub mod readiness;
 pub mod replication;

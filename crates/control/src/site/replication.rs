@@ -36,6 +36,8 @@ use crate::storage::storage_placement;
 use crate::{reference, task};
 
 pub(super) const OWNERSHIP: &str = "ownership";
+/// How far a takeover raises the epoch. The other site may have handed over with the next one.
+pub(super) const TAKEOVER_STEP: u64 = 2;
 const RPO_MIN: Seconds = Seconds(5);
 const RPO_MAX: Seconds = Seconds(24 * 3600);
 const BANDWIDTH_MIN: Bytes = Bytes(64 << 10);
@@ -159,10 +161,8 @@ pub fn discard(request: &mut Request<'_>, replication: &Object<Replication>) -> 
 /// Takes the VMs over without the other site's consent.
 pub(crate) fn take_over(state: &Snapshot, replication: &Object<Replication>) -> Result<Txn> {
     let old = ownership(replication)?;
-    // The other site may have handed over with the next epoch in the meantime.
-    let epoch = old.epoch + 2;
     let new = ReplicationOwnership {
-        epoch,
+        epoch: old.epoch + TAKEOVER_STEP,
         role: ReplicationRole::Source,
         handover: None,
         ..old.clone()

@@ -13,6 +13,7 @@ use novacron_store::{Snapshot, Txn, object};
 use uuid::Uuid;
 
 use super::definition::{self, Mappings};
+use super::former_standbys::reported_ownership;
 use super::readiness::{CHECKS, Services};
 use super::replication::{self, ReplicatedVm, ownership, plan_of};
 use super::{key_of, own_addresses};
@@ -29,9 +30,14 @@ pub fn build(state: &Snapshot, site: &Object<Site>) -> Result<SiteReport> {
         replications.push(report_replication(state, &replication)?);
     }
 
+    let mut ended = ended(state, site)?;
+    for entry in &mut ended {
+        (entry.role, entry.epoch) = reported_ownership(state, entry.id, entry.role, entry.epoch)?;
+    }
+
     let refusals = object::section(state, &key_of(state, site)?, REFUSALS)?.unwrap_or_default();
     let addresses = own_addresses(state, site);
-    Ok(SiteReport { addresses, replications, ended: ended(state, site)?, refusals })
+    Ok(SiteReport { addresses, replications, ended, refusals })
 }
 
 pub(super) fn ended(state: &Snapshot, site: &Object<Site>) -> Result<Vec<EndedReplication>> {
@@ -80,11 +86,12 @@ fn report_replication(
     };
     let replication_key = key::object::<Replication>(Some(project), replication.name());
     let checks = object::section(state, &replication_key, CHECKS)?.filter(|_| !is_source);
+    let (role, epoch) = reported_ownership(state, ownership.id, ownership.role, ownership.epoch)?;
     Ok(ReportedReplication {
         id: ownership.id,
         name: Name::new(replication.name())?,
-        epoch: ownership.epoch,
-        role: ownership.role,
+        epoch,
+        role,
         selector: replication.spec.selector.clone(),
         rpo: replication.spec.rpo,
         bandwidth: replication.spec.bandwidth,

@@ -17,7 +17,7 @@ use super::{ReplicatedVm, new_section, ownership, put_vm_section, vms_of};
 use crate::admission::{require_unchanged_record, rewrite};
 use crate::compute::vm;
 use crate::conflict::{self, Activity, Operation, Subject};
-use crate::site::{definition, standby};
+use crate::site::{definition, former_standbys, standby};
 
 /// Whether no VM is left that could start although this site is not the source.
 pub(in crate::site) fn is_settled(state: &Snapshot, replication: &Object<Replication>) -> bool {
@@ -212,6 +212,11 @@ impl ReplicationPass<'_> {
         require_unchanged_record(txn, state, &key::section(&vm_key, replicated_vm::SECTION));
         for section in [replicated_vm::SECTION, replicated_vm::REPORT, definition::SECTION] {
             txn.deletes.push(Key::from(key::section(&vm_key, section)));
+        }
+
+        let is_standby_site = self.ownership.role == ReplicationRole::Standby;
+        if is_standby_site && self.replication.meta.deleting.is_some() {
+            former_standbys::mark(txn, state, &vm_key, self.ownership.id)?;
         }
 
         // An outdated or incomplete copy must not be selected, and sent to the other site.

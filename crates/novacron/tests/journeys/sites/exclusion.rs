@@ -25,3 +25,37 @@ fn a_scaling_group_keeps_the_members_that_another_site_has_taken_over() {
     assert_eq!(names(east, &["list"]), members);
     assert_eq!(guests(east), 0);
 }
+
+/// Ends the replication at the standby while the source is off, and lets the source return.
+fn end_at_standby(starts_copy: bool) -> Pair {
+    let mut pair = Pair::start();
+    pair.east.create_writer("db", "");
+    pair.east.line("start db");
+    pair.replicate();
+
+    pair.cut_power_of_east();
+    pair.west.line("replication delete shop --yes");
+    if starts_copy {
+        pair.west.line("start db");
+    }
+
+    pair.wan.heal();
+    pair.east.boot();
+    pair.east.until(&["replication", "list"], "its end", |list| list[0].is_null());
+    pair
+}
+
+#[test]
+fn a_source_waits_for_its_operator_if_the_standby_runs_the_copies_of_an_ended_replication() {
+    let pair = end_at_standby(true);
+    assert_eq!(pair.east.vm("db")["spec"]["run"], "stopped");
+    assert_eq!(pair.east.boots("db"), 1);
+
+    pair.east.line("start db");
+    pair.east.wait_for_records("db");
+}
+
+#[test]
+fn a_source_starts_its_vms_if_the_standby_has_only_ended_the_replication() {
+    end_at_standby(false).east.wait_for_records("db");
+}
