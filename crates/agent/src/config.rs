@@ -49,6 +49,8 @@ pub struct AgentConfig {
     pub backup_cache_dir: Option<PathBuf>,
     /// The file with the last known inputs of the egress rules; absent for a simulated host.
     pub egress_file: Option<PathBuf>,
+    /// The file with the VMs that another site has taken over; absent for a simulated host.
+    pub takeovers_file: Option<PathBuf>,
     /// Source of the host's resource usage.
     pub load: Arc<dyn Load>,
     /// Lease handling; set for a node that may belong to a cluster.

@@ -32,6 +32,7 @@ use crate::monitoring::metrics::MetricsCollector;
 use crate::network::data_path::DataPath;
 use crate::progress::ProgressTracker;
 use crate::progress::remote::RemoteProgress;
+use crate::site::takeovers::Takeovers;
 use crate::storage::pool::{Pool, opening};
 use crate::storage::replica::Replicas;
 use crate::storage::upload::Uploads;
@@ -75,6 +76,7 @@ pub(crate) struct Node {
     pub volume_locks: VolumeLocks,
     pub replicas: Replicas,
     pub site_replication: crate::site::Registry,
+    pub takeovers: Takeovers,
     pub baseline: BaselineCache,
     pub conditions: Conditions,
     /// Notified when a guest could not be started, so that the drivers are probed.
@@ -110,6 +112,7 @@ impl Node {
 
         Arc::new(Self {
             drivers: Drivers::new(&config),
+            takeovers: Takeovers::load(config.takeovers_file.clone()),
             config,
             store,
             progress,

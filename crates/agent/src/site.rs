@@ -10,6 +10,7 @@ mod progress;
 mod source;
 mod standby;
 pub(crate) mod streams;
+pub(crate) mod takeovers;
 
 use std::collections::HashMap;
 use std::num::NonZeroU64;
@@ -22,8 +23,8 @@ use novacron_driver::backup::CapturePurpose;
 use novacron_model::monitoring::collect::Scrape;
 use novacron_model::site::replicated_vm::{self, ReplicatedVmRole, VmReplication};
 use novacron_model::site::{ADMITTED, AdmittedBoots};
-use novacron_model::{Object, Result, Site, Time, Vm, key};
-use novacron_replication::Receiver;
+use novacron_model::{Error, Object, Result, Site, Time, Vm, key};
+use novacron_replication::{Receiver, TakenOver};
 use novacron_store::{Key, ReadExt, Snapshot, object, version};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
@@ -108,6 +109,9 @@ pub(crate) fn start_blocker(
     let site = &section.site;
     if !section.role.may_start() {
         return Ok(Some(format!("runs at site \"{site}\"")));
+    }
+    if node.takeovers.is_pending(vm.meta.uid, section) {
+        return Ok(Some(format!("site \"{site}\" has taken it over")));
     }
     let Some(site_key) = site_key(state, vm_key, section)? else { return Ok(None) };
 
@@ -239,6 +243,7 @@ impl Work<'_> {
 
         while !self.stop.is_cancelled() {
             let result = match (&self.assignment.blocker, self.assignment.section.role) {
+                _ if self.is_taken_over() => self.stop_guest().await,
                 (Some(blocker), _) => {
                     self.release_leftover_capture(&mut source).await.and(Err(blocker.clone()))
                 }
@@ -259,10 +264,39 @@ impl Work<'_> {
                 Err(error) => {
                     tracing::debug!(%error, "replication has failed; retrying");
                     self.update(|progress| progress.fail(&error));
+                    self.note_takeover(&error).await;
                     self.stop.run_until_cancelled(sleep(backoff.next_delay())).await;
                 }
             }
         }
+    }
+
+    fn is_taken_over(&self) -> bool {
+        let Assignment { vm, section, .. } = self.assignment;
+        self.node.takeovers.is_pending(vm.meta.uid, section)
+    }
+
+    /// Records the takeover, if that is why the other site has refused a cycle.
+    async fn note_takeover(&self, error: &Error) {
+        let Assignment { vm, section, .. } = self.assignment;
+        let Some(&TakenOver { epoch }) = error.source_as() else { return };
+        if epoch > section.epoch
+            && let Err(error) = self.node.takeovers.record(vm.meta.uid, section, epoch).await
+        {
+            tracing::warn!(%error, "cannot store that another site has taken the VM over");
+        }
+    }
+
+    /// Kills the guest of a VM that was taken over. It always fails, so that it is repeated: the
+    /// VM's own actor may have been starting a guest just now.
+    async fn stop_guest(&self) -> Result<()> {
+        let Assignment { vm, section, .. } = self.assignment;
+        let hypervisor = &self.node.config.hypervisor;
+        if let Some(handle) = hypervisor.find(vm.meta.uid).await? {
+            tracing::warn!(site = %section.site, "stopping a guest that another site has taken over");
+            hypervisor.destroy(&handle).await?;
+        }
+        Err(Error::conflict(format!("site \"{}\" has taken it over", section.site)))
     }
 
     async fn idle(&self) -> Result<()> {

@@ -77,6 +77,7 @@ pub async fn start_agent(
         host_commands: Some(Arc::new(config.host.commands(data.path()))),
         backup_cache_dir: Some(backup_cache_dir(config, data.path())),
         egress_file: Some(data.path().join("egress.json")),
+        takeovers_file: Some(data.path().join("takeovers.json")),
         load: Arc::new(HostLoad),
         leasing: Some(lease_config(config, data, lessor)?),
         timing: timing(config),

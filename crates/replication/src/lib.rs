@@ -36,7 +36,7 @@ mod scan;
 mod sender;
 
 pub use plan::{DiskState, Plan, plan};
-pub use protocol::{Pass, PassDisk, Position, Status, firmware_digest};
+pub use protocol::{Pass, PassDisk, Position, Status, TakenOver, firmware_digest};
 pub use receiver::{Receiver, Replica, ReplicaDisk};
 pub use scan::SourceDisk;
 pub use sender::{Sender, Transferred};

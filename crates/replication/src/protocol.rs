@@ -1,6 +1,8 @@
 //! The messages between a sender and a receiver. Each is a frame: a 32-bit length, a type, and a
 //! body.
 
+use std::fmt;
+
 use bytes::{BufMut, Bytes, BytesMut};
 use futures::{SinkExt, StreamExt};
 use novacron_driver::Duplex;
@@ -114,6 +116,29 @@ pub(crate) enum Control {
     Commit,
     Done,
     Failed(Error),
+    /// Replaces the status. Only a source that has asked for it gets it.
+    TakenOver(TakenOver),
+}
+
+/// The other site has taken the VM over. It is the source of the error with which a poll fails.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TakenOver {
+    /// The epoch in which that site is the source.
+    pub epoch: u64,
+}
+
+impl fmt::Display for TakenOver {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("the other site has taken the VM over")
+    }
+}
+
+impl std::error::Error for TakenOver {}
+
+impl TakenOver {
+    pub fn into_error(self) -> Error {
+        Error::conflict(self.to_string()).with_source(self)
+    }
 }
 
 impl Control {
@@ -158,7 +183,7 @@ pub(crate) fn split(stream: Box<dyn Duplex>) -> (FrameReader, FrameWriter) {
 pub(crate) struct FrameReader(FramedRead<ReadHalf<Box<dyn Duplex>>, LengthDelimitedCodec>);
 
 impl FrameReader {
-    /// Returns the peer's `Failed` as an error.
+    /// Returns the peer's `Failed` or `TakenOver` as an error.
     pub async fn read(&mut self) -> Result<Frame> {
         let Some(frame) = self.0.next().await else {
             return Err(Error::unavailable("the other site has closed the connection"));
@@ -171,6 +196,7 @@ impl FrameReader {
         match body.split_to(1)[0] {
             CONTROL => match serde_json::from_slice(&body) {
                 Ok(Control::Failed(error)) => Err(Error::new(error.code, shorten(&error.message))),
+                Ok(Control::TakenOver(taken_over)) => Err(taken_over.into_error()),
                 Ok(control) if !control.is_within_limits() => {
                     Err(violation("an oversized message"))
                 }

@@ -13,8 +13,8 @@ use uuid::Uuid;
 use crate::extents::Extents;
 use crate::journal::{Damaged, Header, Journal, Previous, Staged};
 use crate::protocol::{
-    self, Control, Frame, FrameReader, FrameWriter, Pass, Position, Status, firmware_digest,
-    violation,
+    self, Control, Frame, FrameReader, FrameWriter, Pass, Position, Status, TakenOver,
+    firmware_digest, violation,
 };
 use crate::{compute, hashes};
 
@@ -304,9 +304,12 @@ impl Receiver {
 
     /// Tells the source why its cycle has failed, if it still listens.
     pub async fn fail(mut self, error: Error) {
+        let taken_over = error.source_as::<TakenOver>().copied();
+        let message = taken_over.map_or(Control::Failed(error), Control::TakenOver);
+
         // The source may be blocked in a write, and reads the message only if that ends.
         let drain = async { while self.reader.read().await.is_ok() {} };
-        let write = self.writer.write_control(Control::Failed(error));
+        let write = self.writer.write_control(message);
         let both = futures::future::join(write, drain);
         drop(tokio::time::timeout(FAILURE_TIMEOUT, both).await);
     }

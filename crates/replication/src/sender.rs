@@ -44,6 +44,12 @@ impl Sender {
         }
     }
 
+    /// Returns when the connection ends between two cycles. It can be cancelled.
+    pub async fn closed(&mut self) {
+        // The standby sends nothing before the next poll, so any frame also ends it.
+        drop(self.reader.read().await);
+    }
+
     /// Ends a cycle in which the source still has the content of the standby's point.
     pub async fn confirm_unchanged(&mut self, point: Uuid) -> Result<()> {
         self.writer.write_control(Control::Unchanged(point)).await?;

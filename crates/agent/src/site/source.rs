@@ -11,7 +11,7 @@ use novacron_model::{Bytes, Error, Result, Time};
 use novacron_replication::{
     DiskState, Pass, Plan, Position, Sender, SourceDisk, Status, Transferred, firmware_digest, plan,
 };
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use uuid::Uuid;
 
 use super::{LOCK_INTERVAL, Work, bitmaps, streams};
@@ -25,6 +25,8 @@ const CYCLES_PER_RPO: u32 = 3;
 /// How much old data a capture may keep for each disk. When the guest overwrites more, the capture
 /// fails, and the pass is resumed from a new one.
 const SCRATCH_LIMIT: Bytes = Bytes::gib(2);
+/// Keeps a standby that closes each connection from causing cycles without a pause.
+const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 
 /// What a source keeps between cycles. Losing it costs only time.
 #[derive(Default)]
@@ -33,6 +35,18 @@ pub(super) struct SourceState {
     /// The point that was made without a guest, and the generation of the volumes' locks then.
     offline_point: Option<(Uuid, u64)>,
     is_capture_released: bool,
+}
+
+impl SourceState {
+    /// Waits for the next cycle. That begins early if the connection ends, as it does when the other
+    /// site takes the VM over. With a long RPO, hours could pass before the node heard of that.
+    async fn wait_until(&mut self, due_at: Instant) {
+        let Some(sender) = &mut self.sender else { return sleep_until(due_at).await };
+        if timeout_at(due_at, sender.closed()).await.is_ok() {
+            self.sender = None;
+            sleep(RECONNECT_DELAY).await;
+        }
+    }
 }
 
 /// The start of a cycle.
@@ -78,7 +92,7 @@ impl Work<'_> {
         }
 
         let interval = Duration::from_secs(section.rpo.0) / CYCLES_PER_RPO;
-        self.stop.run_until_cancelled(sleep_until(started_at + interval)).await;
+        self.stop.run_until_cancelled(state.wait_until(started_at + interval)).await;
         Ok(())
     }
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 use novacron_model::site::replicated_vm::{self, ReplicatedVmRole, VmReplication};
 use novacron_model::site::report::StreamTarget;
 use novacron_model::{Code, Error, Member, Name, Object, Result, Vm};
-use novacron_replication::Receiver;
+use novacron_replication::{Receiver, TakenOver};
 use novacron_store::object;
 use tokio::io;
 use tokio::time::timeout;
@@ -30,7 +30,7 @@ const RELAY_BUFFER_BYTES: usize = 256 << 10;
 
 pub(super) async fn connect(node: &Node, section: &VmReplication) -> Result<Box<dyn Duplex>> {
     let VmReplication { site_uid, replication_id, vm_id, epoch, .. } = *section;
-    let target = StreamTarget { replication_id, vm_id, epoch };
+    let target = StreamTarget { replication_id, vm_id, epoch, supports_takeover_notice: true };
     if let Some(sites) = &node.config.sites {
         return sites.connect(site_uid, target).await;
     }
@@ -164,7 +164,14 @@ async fn deliver(node: &Node, site_uid: Uuid, target: StreamTarget, connection: 
 fn find_standby(node: &Node, site_uid: Uuid, target: StreamTarget) -> Result<Object<Vm>> {
     let (vm, section) = find_vm(node, site_uid, target)?;
     if target.epoch < section.epoch {
-        return Err(Error::conflict("the other site has taken the VM over"));
+        // The typed notice stops a guest, so only a site that runs the VM may send it.
+        let taken_over = TakenOver { epoch: section.epoch };
+        let is_source =
+            matches!(section.role, ReplicatedVmRole::Source | ReplicatedVmRole::Finishing);
+        if is_source && target.supports_takeover_notice {
+            return Err(taken_over.into_error());
+        }
+        return Err(Error::conflict(taken_over.to_string()));
     }
     match section.role {
         ReplicatedVmRole::Standby => Ok(vm),

@@ -93,6 +93,9 @@ pub struct StreamTarget {
     pub vm_id: Uuid,
     /// The source's epoch.
     pub epoch: u64,
+    /// The source understands a typed notice of a takeover. Release 0.4.0 does not.
+    #[serde(default)]
+    pub supports_takeover_notice: bool,
 }
 
 /// Limits a text from another site, and keeps it on one line.

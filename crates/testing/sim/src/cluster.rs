@@ -123,6 +123,7 @@ impl SimNode {
             host_commands: None,
             backup_cache_dir: None,
             egress_file: None,
+            takeovers_file: None,
             work_runtime: None,
             load: Arc::new(self.world.clone()),
             peers: self.options.peers.of(&self.name),

@@ -22,7 +22,8 @@ fn create_shared_pool(site: &Site) {
 fn replication_continues_after_migrations_and_ha_failovers_at_both_sites() {
     let pair = Pair::start();
     let Pair { east, west, wan, .. } = &pair;
-    let mut workers = [east.add_worker("east-2", wan), west.add_worker("west-2", wan)];
+    let mut workers =
+        [east.add_member("east-2", "worker", wan), west.add_member("west-2", "worker", wan)];
     for site in [east, west] {
         create_shared_pool(site);
     }

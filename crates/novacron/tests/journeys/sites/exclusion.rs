@@ -1,7 +1,10 @@
 //! A VM does not run at both sites once they can talk, and nothing takes its place at the old one.
 
+use std::thread::scope;
+
 use super::fixture::{Pair, fail_over, guests};
 use crate::backup::boot_tests::names;
+use crate::support::daemon::eventually;
 
 #[test]
 fn a_scaling_group_keeps_the_members_that_another_site_has_taken_over() {
@@ -58,4 +61,42 @@ fn a_source_waits_for_its_operator_if_the_standby_runs_the_copies_of_an_ended_re
 #[test]
 fn a_source_starts_its_vms_if_the_standby_has_only_ended_the_replication() {
     end_at_standby(false).east.wait_for_records("db");
+}
+
+#[test]
+fn a_source_without_a_quorum_stops_its_guest_when_it_hears_of_a_takeover() {
+    let mut pair = Pair::start();
+    let mut voters =
+        ["east-2", "east-3"].map(|name| pair.east.add_member(name, "voter", &pair.wan));
+    pair.east.create_writer("db", "--node east --restart always");
+    pair.east.line("start db");
+    pair.east.line("replication create shop --to west --selector app=shop --rpo 1h");
+    pair.west.wait_until("standby", "current");
+
+    // Neither the lost quorum nor a silent site stops it.
+    for voter in &mut voters {
+        voter.daemon.kill();
+    }
+    pair.wan.cut();
+    fail_over(&pair.west, "");
+    assert_eq!(guests(&pair.east), 1);
+
+    pair.wan.heal();
+    eventually("the guest's end", || guests(&pair.east) == 0);
+
+    // The node remembers it, also when its cluster is back and the other site is not.
+    pair.wan.cut();
+    pair.east.daemon.kill();
+    scope(|threads| {
+        threads.spawn(|| voters[0].up());
+        pair.east.up();
+    });
+    pair.east.vm_until("db", "the cause", |vm| {
+        vm["status"]["reason"] == "site \"west\" has taken it over"
+    });
+    assert_eq!(guests(&pair.east), 0);
+    assert_eq!(pair.east.replication()["ownership"]["role"], "source");
+
+    pair.wan.heal();
+    pair.east.wait_until("diverged", "diverged");
 }

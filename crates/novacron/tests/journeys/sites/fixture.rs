@@ -58,11 +58,11 @@ impl Site {
         site
     }
 
-    pub fn add_worker(&self, name: &str, wan: &Wan) -> Self {
-        let token = token(self, &["--role", "worker"]);
-        let worker = Self::start(self.data().parent().unwrap(), name, wan, &["--join", &token]);
+    pub fn add_member(&self, name: &str, role: &str, wan: &Wan) -> Self {
+        let token = token(self, &["--role", role]);
+        let member = Self::start(self.data().parent().unwrap(), name, wan, &["--join", &token]);
         self.until(&["node", "show", name], "ready", |node| state_of(node) == "ready");
-        worker
+        member
     }
 
     /// Starts the daemon as after a reboot of its host.

@@ -147,6 +147,7 @@ fn config() -> AgentConfig {
         host_commands: None,
         backup_cache_dir: None,
         egress_file: None,
+        takeovers_file: None,
         load: Arc::new(Unused),
         leasing: None,
         timing: Timing::default(),
