@@ -139,7 +139,7 @@ async fn copy_driver_state(
     let hypervisor = &node.config.hypervisor;
     hypervisor.inherit(from.vm_uid, to.vm_uid).await?;
 
-    // Unlike a clone, a test's copy of a standby is the same machine, so it needs the TPM too.
+    // Unlike other clones, a copy of a standby stands in for its source, so it needs the TPM too.
     let state = node.store.snapshot();
     let original = object::get::<Vm>(&state, Some(project_of(key)?), from.vm.as_str())?;
     if original.is_some_and(|vm| vm.status.is_standby())

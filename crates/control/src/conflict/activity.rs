@@ -180,8 +180,17 @@ fn check_no_standby(_: &Snapshot, vm: &Object<Vm>) -> Result<()> {
         return Ok(());
     };
 
-    let VmReplication { replication, site, .. } = section;
-    let message = format!("VM \"{}\" is the standby of one at site \"{site}\"", vm.name());
+    let VmReplication { replication, site, orphaned, .. } = section;
+    let name = vm.name();
+    if *orphaned {
+        let message = format!(
+            "VM \"{name}\" is a standby whose source has left replication \"{replication}\""
+        );
+        return Err(Error::conflict(message)
+            .hint(format!("`novacron clone {name} NAME` gives an ordinary VM with its data")));
+    }
+
+    let message = format!("VM \"{name}\" is the standby of one at site \"{site}\"");
     Err(Error::conflict(message).hint(format!(
         "`novacron dr test {replication}` runs a copy of it, and `novacron dr failover \
          {replication}` takes it over"

@@ -118,10 +118,13 @@ impl Operation {
             Self::MigrateDisks => refused_during(&[COPYING]),
 
             // A migration, which is part of `VM_BUSY`, deletes the files that the clone reads.
-            Self::CloneVm => {
-                refused_during(&[VM_BUSY, WRITING, NOT_IN_POOL, MIRRORED, &[MemoryTransfer]])
-                    .waits_for(&[&[Backup]])
-            }
+            Self::CloneVm => refused_during(&[
+                VM_BUSY,
+                WRITING,
+                NOT_IN_POOL,
+                &[MemoryTransfer, StandbyWrites, Handover],
+            ])
+            .waits_for(&[&[Backup]]),
             // This row also applies to each disk when a stopped VM is cloned. `SnapshotRestore`
             // refuses it, because the restore could run between the copies of two disks.
             Self::CloneVolume => refused_during(&[

@@ -52,7 +52,7 @@ pub struct VmReplication {
     /// The share of the replication's bandwidth that the VMs on this VM's node have together.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bandwidth: Option<Bytes>,
-    /// The standby's disks are left unchanged while a test copies them. Changes wait in its journal.
+    /// The standby's disks are left unchanged, so that they can be copied. Changes wait in its journal.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub held: bool,
     /// The source no longer lists this standby. It is kept, but no failover starts it.

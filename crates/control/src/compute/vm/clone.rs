@@ -14,7 +14,7 @@ use novacron_store::{Txn, object};
 
 use super::create::attach_all;
 use super::{
-    check, copy_identity, disks, hardware, is_stopped, max_size, overrides, static_address,
+    check, copy_identity, disks, hardware, is_stopped, max_size, overrides, standby, static_address,
 };
 use crate::admission::{Admitted, ProjectRef, Request};
 use crate::backup::restore::RESTORED_FROM;
@@ -57,6 +57,13 @@ pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) ->
 
     let (mut spec, mut log) = spec_for_clone(vm, body.run);
     log.extend(label_warnings);
+    if let Some(section) = vm.status.replication.as_ref().filter(|_| vm.status.is_standby()) {
+        // A test holds the other standbys too, but only for a moment.
+        if !section.orphaned {
+            return Err(Error::conflict(format!("VM \"{}\" is being tested", vm.name())));
+        }
+        standby::keep_disks_of_point(vm, &mut spec)?;
+    }
     if let Some(temporary) = &temporary {
         log.push(format!("temporary snapshot \"{}\" is taken for the clone", temporary.name()));
     }
@@ -118,7 +125,8 @@ fn spec_for_clone(vm: &Object<Vm>, run: Run) -> (VmSpec, Vec<String>) {
         }
     }
 
-    if spec.tpm {
+    // The clone of a standby stands in for a lost VM, so its node copies the TPM's state too.
+    if spec.tpm && !vm.status.is_standby() {
         log.push("the clone starts with an empty TPM".to_owned());
     }
     (spec, log)

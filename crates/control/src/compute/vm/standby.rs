@@ -203,6 +203,21 @@ pub(crate) fn power_off(request: &mut Request<'_>, vm: &Object<Vm>) -> Result<Tx
     Ok(txn)
 }
 
+/// Leaves in the spec of a held standby's copy only the disks of its recovery point.
+pub(super) fn keep_disks_of_point(standby: &Object<Vm>, spec: &mut VmSpec) -> Result<()> {
+    let report = standby.status.current_replication_report();
+    let point = report.and_then(|report| report.point.as_ref()).ok_or_else(no_point)?;
+
+    for disk in spec.disks.extract_if(.., |disk| !point.disks.contains_key(disk.name.as_str())) {
+        spec.boot.retain(|name| name != disk.name.as_str());
+    }
+    Ok(())
+}
+
+fn no_point() -> Error {
+    Error::conflict("the standby has no recovery point")
+}
+
 /// Creates a stopped copy of a held standby, with its identity and with these NICs. Returns the
 /// copy's UID.
 pub(crate) fn clone_for_test(
@@ -213,16 +228,13 @@ pub(crate) fn clone_for_test(
 ) -> Result<(Txn, Uuid)> {
     let state = request.state;
     let project = request.project_ref()?;
-    let missing = || Error::conflict("it has no recovery point");
-    let section = vm.status.replication.as_ref().ok_or_else(missing)?;
-    let report = vm.status.current_replication_report();
-    let point = report.and_then(|report| report.point.as_ref()).ok_or_else(missing)?;
+    let section = vm.status.replication.as_ref().ok_or_else(no_point)?;
 
     let mut spec = VmSpec { nics: Some(nics), smbios_uuid: Some(section.vm_id), ..vm.spec.clone() };
     spec.reserve_when_stopped = false;
     spec.initial_node = None;
     spec.import_source = None;
-    spec.disks.retain(|disk| point.disks.contains_key(disk.name.as_str()));
+    keep_disks_of_point(vm, &mut spec)?;
     if let Some(cloud_init) = &mut spec.cloud_init {
         cloud_init.hostname.get_or_insert_with(|| vm.name().to_owned());
     }

@@ -125,7 +125,9 @@ impl ReplicationPass<'_> {
                 && entry.uid.is_none()
         });
         let subject = Subject::vm(self.controller.state, vm)?;
-        new.held = awaits_copy || (new.held && subject.has_any(&[Activity::VolumeCopy]));
+        // An orphan gets no more changes, so it stays held and can be cloned at any time.
+        new.held =
+            awaits_copy || new.orphaned || (new.held && subject.has_any(&[Activity::VolumeCopy]));
         Ok(())
     }
 

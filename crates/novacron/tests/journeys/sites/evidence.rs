@@ -117,3 +117,31 @@ fn a_vm_that_leaves_is_a_problem_at_each_site_until_it_is_acknowledged_there() {
         site.wait_until(role, "current");
     }
 }
+
+#[test]
+fn a_deleted_vm_is_cloned_from_its_standby_while_the_others_are_replicated() {
+    let pair = Pair::start();
+    let Pair { east, west, .. } = &pair;
+    for vm in ["db", "web"] {
+        east.create_writer(vm, "");
+    }
+    east.line("start db");
+    pair.replicate();
+    let safe = east.wait_for_records("db");
+    west.wait_for_point_after_now();
+    assert!(west.refuses(4, "clone db early").contains("is the standby of one at site"));
+
+    east.line("delete db --force --yes");
+    west.vm_until("db", "closed disks", |vm| {
+        let status = &vm["status"];
+        status["replication"]["held"] == true
+            && status["replication_report"]["generation"] == status["replication"]["generation"]
+    });
+    assert!(west.refuses(4, "start db").contains("clone db NAME"));
+    west.line("clone db recovered");
+    assert_eq!(west.vm("recovered")["spec"]["disks"].as_array().unwrap().len(), 1);
+    assert!(west.records("recovered-root") >= safe);
+
+    west.line("replication acknowledge shop");
+    west.wait_until("standby", "current");
+}
