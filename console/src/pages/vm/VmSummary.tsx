@@ -33,6 +33,18 @@ export function VmSummary({ vm }: { vm: Vm }) {
       </PageLink>,
     ])
 
+  const { replication } = vm.status
+  if (replication)
+    details.push([
+      'Replication',
+      <PageLink
+        key="replication"
+        to={`/p/${projectOf(vm)}/replications/${replication.replication}`}
+      >
+        {replication.role} in {replication.replication}
+      </PageLink>,
+    ])
+
   if (supports(vm, 'volumes')) {
     const size = diskBytes(vm)
     figures.push(['Storage', size === undefined ? unknown : bytes(size)])

@@ -65,6 +65,7 @@ pub const NOUN: ResourceKind<Vm> = ResourceKind::new(&[
     Column::detail("Restart", |vm| unless_remote(vm, text(&vm.spec.restart))),
     Column::detail("Restarts", restarts),
     Column::wide("HA", |vm| for_local_machine(vm, text(&vm.spec.ha))),
+    Column::wide("Replication", replication),
     Column::detail("Restart order", ha::order),
     Column::detail("Later VMs wait for", ha::start_wait),
     Column::detail("Timeouts", ha::timeouts),
@@ -86,6 +87,12 @@ pub const NOUN: ResourceKind<Vm> = ResourceKind::new(&[
     Column::OWNER,
     Column::UID,
 ]);
+
+fn replication(vm: &Object<Vm>) -> String {
+    let Some(section) = &vm.status.replication else { return NONE.to_owned() };
+    let direction = if section.role.is_copy() { "from" } else { "to" };
+    format!("{} in {}, {direction} {}", text(&section.role), section.replication, section.site)
+}
 
 /// Hides a setting that has no effect on a remote hypervisor.
 fn unless_remote(vm: &Object<Vm>, value: String) -> String {

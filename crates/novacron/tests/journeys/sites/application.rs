@@ -103,6 +103,8 @@ fn two_vms_go_through_a_test_a_failover_a_failback_and_the_loss_of_their_site() 
     }
     pair.replicate();
     assert!(west.refuses(4, "start db").contains("is the standby of one at site \"east\""));
+    assert!(east.line("show db").contains("source in shop, to west"));
+    assert!(west.line("list -o wide").contains("standby in shop, from east"));
     assert_eq!(names(west, &["list", "--selector", "app=shop"]), [""; 0]);
     assert!(east.refuses(4, "dr failover shop --planned").contains("run this at site \"west\""));
 
