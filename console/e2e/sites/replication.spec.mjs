@@ -100,3 +100,27 @@ test('the VM fails over, and the former source discards its writes after a takeo
   await west.page.setViewportSize({ width: 390, height: 800 })
   await saveScreenshot(west.page, 'standby-phone')
 })
+
+test('a VM that has left is acknowledged, and its page names its replication', async () => {
+  await west.page.setViewportSize({ width: 1280, height: 800 })
+  await east.server.cli('create', 'web', '--disk', '64MiB', '--label', 'app=shop')
+  await open(east, 'vms/web')
+  await east.page.getByRole('link', { name: 'source in shop' }).waitFor()
+  await open(west, 'replications/shop')
+  await west.page.getByRole('row', { name: /^web current/ }).waitFor()
+
+  await east.server.cli('set', 'web', '--label', 'app-')
+  await click(west.page, 'Acknowledge')
+  await saveScreenshot(west.page, 'acknowledge')
+  await submit(west, 'Acknowledge')
+  await waitUntil(west, 'standby', 'current')
+})
+
+test('no planned failover is proposed while the source does not answer', async () => {
+  await east.server.cli('site', 'delete', 'dr', '--yes')
+  await click(west.page, 'Fail over')
+  await dialog(west).getByText('does not answer').waitFor()
+  await dialog(west).getByText('The oldest data is from').waitFor()
+  await saveScreenshot(west.page, 'failover-without-source')
+  assert.doesNotMatch(await dialog(west).innerText(), /--planned/)
+})

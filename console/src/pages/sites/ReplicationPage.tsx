@@ -16,9 +16,10 @@ import { Reason } from '../../components/Problem'
 import { StateMark } from '../../components/StateMark'
 import { Rows } from '../../components/table/Rows'
 import { AcknowledgeDialog, departedVms } from './AcknowledgeDialog'
+import { FailoverDialog } from './FailoverDialog'
 import { ReplicationDialog } from './ReplicationDialog'
 import { direction } from './ReplicationsPage'
-import { DiscardDialog, FailoverDialog, StandbyDialog, TestDialog } from './StandbyDialogs'
+import { DiscardDialog, StandbyDialog, TestDialog } from './StandbyDialogs'
 
 export function ReplicationPage() {
   const { project = 'default', name = '' } = useParams({ strict: false })

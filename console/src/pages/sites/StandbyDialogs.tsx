@@ -4,9 +4,7 @@ import { resetUndefined } from '../../api/mergePatch'
 import { patchSpec, startVerb } from '../../api/objects'
 import { projectOf } from '../../api/refs'
 import type { DrPlan, Replication } from '../../api/types'
-import { commandLine } from '../../components/command'
 import { CommandLine } from '../../components/Copy'
-import { Checkbox } from '../../components/form/Checkbox'
 import { choices, useOptions } from '../../components/form/choices'
 import { SelectField, TextField } from '../../components/form/Field'
 import { errorAt, FormDialog } from '../../components/form/FormDialog'
@@ -36,60 +34,6 @@ export function TestDialog({ plan, onClose }: PlanProps) {
             the copies. Replication continues.
           </p>
           <CommandLine text={`novacron dr test ${plan.meta.name}`} />
-        </>
-      )}
-    </FormDialog>
-  )
-}
-
-export function FailoverDialog({
-  replication,
-  plan,
-  onClose,
-}: PlanProps & { replication: Replication }) {
-  const { name } = plan.meta
-  const { site } = replication.spec
-  const canBePlanned = replication.status.ownership?.role === 'standby'
-  const { values, set, bind } = useForm({ planned: canBePlanned, force: false, confirmation: '' })
-
-  const { planned } = values
-  const force = planned && values.force
-  return (
-    <FormDialog
-      title={`Fail over ${name}?`}
-      submit="Fail over"
-      danger
-      disabled={values.confirmation.trim() !== name}
-      onSubmit={() => startVerb('dr-plan', plan, 'failover', { planned, force })}
-      onClose={onClose}
-    >
-      {() => (
-        <>
-          {canBePlanned && (
-            <Checkbox label="Planned" checked={planned} onChange={(on) => set({ planned: on })} />
-          )}
-          <p>
-            {planned
-              ? `Site ${site} shuts the VMs down and sends their last writes. They then start here, and replicate back.`
-              : `The VMs start from the data that is here. Writes that ${site} has not sent stay there, and its VMs run until it hears of this.`}
-          </p>
-          {planned && (
-            <Checkbox
-              label="Power off guests that do not shut down in time"
-              checked={force}
-              onChange={(on) => set({ force: on })}
-            />
-          )}
-          <TextField label={`Type “${name}” to confirm`} {...bind('confirmation')} />
-          <CommandLine
-            text={commandLine(
-              ['dr', 'failover', name],
-              [
-                ['planned', planned],
-                ['force', force],
-              ],
-            )}
-          />
         </>
       )}
     </FormDialog>

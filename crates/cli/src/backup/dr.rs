@@ -11,6 +11,7 @@ use crate::failure::{Failure, Result};
 use crate::partial::{Partial, field};
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
+use crate::site::replication::failover_warnings;
 use crate::table::{Column, duration, lines, seconds, text};
 use crate::verbs::{Help, Resource, StandardCommand};
 use crate::{prompt, task};
@@ -170,7 +171,12 @@ pub async fn run(session: &Session, command: DrCommand) -> Result<()> {
         DrCommand::Test(args) => ("test", args),
         DrCommand::Failover { args, planned, force, yes } => {
             let plan = session.get(&noun, &args.plan).await?;
-            prompt::confirm_on_terminal(&failover_question(&plan.spec, planned), yes)?;
+            let mut question = failover_question(&plan.spec, planned);
+            if let Some(name) = plan.spec.replication.as_ref().filter(|_| !yes) {
+                let warnings = failover_warnings(session, name.as_str()).await;
+                question = lines(warnings.into_iter().chain([question]));
+            }
+            prompt::confirm_on_terminal(&question, yes)?;
             body = DrRequest { planned, force, ..body };
             ("failover", args)
         }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use novacron_model::monitoring::query::{QueryResult, Series};
+use novacron_model::site::SiteLink;
 use novacron_model::site::replication::{ReplicatedVmHealth, ReplicationSpec, ReplicationState};
 use novacron_model::{Bytes, Object, Replication, Seconds};
 
@@ -178,6 +179,38 @@ async fn print_lag(session: &Session, replication: &Object<Replication>) -> Resu
         }
     };
     session.report(&lines(vms(replication).iter().map(describe)), &response)
+}
+
+/// What an operator should know before a failover, as far as the caller may read it: whether the
+/// source answers, the age of the data, and the VMs that would not start. A failed read only leaves
+/// its part out, because nothing must hold up a failover.
+pub async fn failover_warnings(session: &Session, name: &str) -> Vec<String> {
+    let replications = ResourceKind::new(Replication::COLUMNS);
+    let Ok(replication) = session.get(&replications, name).await else { return Vec::new() };
+
+    let mut warnings = Vec::new();
+    let site = &replication.spec.site;
+    let found = session.get(&super::NOUN, site.as_str()).await;
+    match found.ok().and_then(|found| found.status.link) {
+        Some(SiteLink { changed_at, error: Some(_) }) => warnings.push(format!(
+            "Site \"{site}\" has not answered since {}, so a planned failover cannot work.",
+            seconds(changed_at)
+        )),
+        Some(_) => {
+            warnings
+                .push(format!("Site \"{site}\" answers, so a planned failover loses no write."));
+        }
+        None => {}
+    }
+
+    if replication.status.state == ReplicationState::Current {
+        warnings.push(format!("The data is at most {} old.", interval(replication.spec.rpo)));
+    }
+
+    let is_notable =
+        |vm: &&ReplicatedVmHealth| vm.state != ReplicationState::Current || vm.obstacle().is_some();
+    warnings.extend(vms(&replication).iter().filter(is_notable).map(describe_vm));
+    warnings
 }
 
 fn vms(replication: &Object<Replication>) -> &[ReplicatedVmHealth] {

@@ -1,0 +1,115 @@
+// Fails a replication over to this site. It proposes a planned failover only while that can work.
+import { startVerb } from '../../api/objects'
+import { useObject } from '../../api/queries'
+import { projectOf } from '../../api/refs'
+import type { DrPlan, Replication } from '../../api/types'
+import { Ago } from '../../components/cells'
+import { commandLine } from '../../components/command'
+import { CommandLine } from '../../components/Copy'
+import { Checkbox } from '../../components/form/Checkbox'
+import { TextField } from '../../components/form/Field'
+import { FormDialog } from '../../components/form/FormDialog'
+import { useForm } from '../../components/form/useForm'
+import { interval } from '../../components/format'
+
+interface Props {
+  replication: Replication
+  plan: DrPlan
+  onClose: () => void
+}
+
+export function FailoverDialog(props: Props) {
+  const { replication } = props
+  const link = useObject('site', projectOf(replication), replication.spec.site).data?.status.link
+  const silentSince = link?.error ? link.changed_at : undefined
+  const canBePlanned = replication.status.ownership?.role === 'standby' && !silentSince
+
+  // The key clears the form, so that the confirmation of one kind of failover never starts the other.
+  return <Form key={String(canBePlanned)} {...props} {...{ canBePlanned, silentSince }} />
+}
+
+function Form({
+  replication,
+  plan,
+  onClose,
+  canBePlanned,
+  silentSince,
+}: Props & { canBePlanned: boolean; silentSince?: string }) {
+  const { name } = plan.meta
+  const { site } = replication.spec
+  const { values, set, bind } = useForm({ planned: canBePlanned, force: false, confirmation: '' })
+
+  const { planned } = values
+  const force = planned && values.force
+  return (
+    <FormDialog
+      title={`Fail over ${name}?`}
+      submit="Fail over"
+      danger
+      disabled={values.confirmation.trim() !== name}
+      onSubmit={() => startVerb('dr-plan', plan, 'failover', { planned, force })}
+      onClose={onClose}
+    >
+      {() => (
+        <>
+          {silentSince && (
+            <p className="text-warn">
+              Site {site} does not answer, as noticed <Ago time={silentSince} />. Make sure that it
+              is down, and that it is not only the link.
+            </p>
+          )}
+          {canBePlanned && (
+            <Checkbox label="Planned" checked={planned} onChange={(on) => set({ planned: on })} />
+          )}
+          <p>
+            {planned
+              ? `Site ${site} shuts the VMs down and sends their last writes. They then start here, and replicate back.`
+              : `The VMs start from the data that is here. Writes that ${site} has not sent stay there, and its VMs run until it hears of this.`}
+          </p>
+          <Warnings replication={replication} />
+          {planned && (
+            <Checkbox
+              label="Power off guests that do not shut down in time"
+              checked={force}
+              onChange={(on) => set({ force: on })}
+            />
+          )}
+          <TextField label={`Type “${name}” to confirm`} {...bind('confirmation')} />
+          <CommandLine
+            text={commandLine(
+              ['dr', 'failover', name],
+              [
+                ['planned', planned],
+                ['force', force],
+              ],
+            )}
+          />
+        </>
+      )}
+    </FormDialog>
+  )
+}
+
+/** The age of the oldest data, and the VMs that the failover would not start. */
+function Warnings({ replication }: { replication: Replication }) {
+  const vms = replication.status.health?.vms ?? []
+  const times = vms.flatMap((vm) => vm.captured_at ?? [])
+  const [oldest] = times.toSorted((first, second) => Date.parse(first) - Date.parse(second))
+  const left = vms.filter((vm) => vm.left_at ?? vm.standby?.obstacle).map((vm) => vm.name)
+  return (
+    <>
+      {vms.some((vm) => vm.state === 'behind' && !vm.captured_at) ? (
+        <p>The age of the data is unknown.</p>
+      ) : oldest ? (
+        <p>
+          The oldest data is from <Ago time={oldest} />.
+        </p>
+      ) : (
+        replication.status.state === 'current' && (
+          <p>The data is at most {interval(replication.spec.rpo)} old.</p>
+        )
+      )}
+      {left.length > 0 && <p className="text-bad">These VMs would not start: {left.join(', ')}.</p>}
+    </>
+  )
+}
