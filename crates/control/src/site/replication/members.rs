@@ -1,4 +1,45 @@
 //! Adds VMs to a replication, moves each from role to role, and releases it.
+//!
+//! The replication's *ownership* says which site runs the VMs, and changes in one commit. Each VM's
+//! role then follows it, one commit at a time. Only `Source` and `Ending` let a guest start.
+//!
+//! ```text
+//!  ordinary ──▶ Source ◀──▶ Finishing ──▶ Standby ──▶ Promoting ──▶ Source
+//!                │ │ ▲          │            ▲            │
+//!                │ ▼ │          │            │            │
+//!                │ Diverged ◀───┘            │            │
+//!                │ │ └───────────────────────┘            │
+//!                ▼ ▼                                      │
+//!  ordinary ◀── Ending ◀──────────────────────────────────┘
+//! ```
+//!
+//! | From | To | When |
+//! |---|---|---|
+//! | `Source` | `Finishing` | The other site has asked for a handover |
+//! | `Source`, `Finishing` | `Diverged` | It has taken over without one |
+//! | `Source` | `Ending` | The VM is no longer selected, or the replication is deleted |
+//! | `Finishing` | `Source` | The handover was given up |
+//! | `Finishing` | `Standby` | It has completed |
+//! | `Standby` | `Promoting` | This site has taken over, or the replication is deleted |
+//! | `Promoting` | `Source` | The journal is applied, and the VM has a recovery point |
+//! | `Promoting` | `Ending` | It has none or is an orphan, or the replication is deleted |
+//! | `Diverged` | `Standby` | A person has discarded the unsent writes |
+//! | `Diverged` | `Source` | A person has failed back to them instead |
+//! | `Diverged` | `Ending` | The replication is deleted, or an orphan's writes were to be discarded |
+//!
+//! An *orphan* is a copy whose VM the source no longer lists.
+//!
+//! Three rules hold whenever the leader dies:
+//!
+//! * A guest runs at one site. Its role forbids a start before its power is cut, and a standby
+//!   becomes a source only after the ownership has come here.
+//! * Data is overwritten only in the role `Standby`. A VM enters it after its last changes have
+//!   reached the other site, or after a person has discarded them.
+//! * No guest boots from an incomplete copy. A standby leaves its role through `Promoting`, which
+//!   applies its journal and detaches the disks that are not in its recovery point.
+//!
+//! A change of role raises the section's `generation`. The node reports the generation that it has
+//! acted on, so a report about an earlier role is never taken for the end of this one's work.
 
 use std::collections::BTreeSet;
 
@@ -26,7 +67,8 @@ pub(in crate::site) fn is_settled(state: &Snapshot, replication: &Object<Replica
 }
 
 impl ReplicationPass<'_> {
-    /// Takes the next step for the first VM that has one.
+    /// Takes the next step for the first VM that has one. A step that is refused is recorded, and
+    /// does not hold up the other VMs.
     pub(super) fn update_members(&mut self) {
         for member in self.vms.clone() {
             if member.vm.meta.deleting.is_some() {
@@ -44,6 +86,10 @@ impl ReplicationPass<'_> {
 
     fn update_member(&mut self, member: &ReplicatedVm) -> Result<()> {
         let ReplicatedVm { vm, section } = member;
+
+        // The guest runs at the other site, so every further write here would be lost. There is no
+        // clean shutdown, because it would only add writes, and answer clients meanwhile. This comes
+        // first, so that the VM cannot move on to `Ending`, which would let it keep running.
         let is_elsewhere = matches!(section.role, VmRole::Standby | VmRole::Diverged);
         if is_elsewhere && vm.spec.run != Run::Stopped {
             return self.controller.submit(|request| Ok((vm::power_off(request, vm)?, ())));
@@ -61,6 +107,7 @@ impl ReplicationPass<'_> {
             VmRole::Standby => self.update_standby(vm, &mut new)?,
             VmRole::Promoting => self.update_promoting(vm, &mut new)?,
             VmRole::Diverged => self.update_diverged(vm, &mut new)?,
+            // A node that is down is not awaited: a bitmap that it leaves costs only memory.
             VmRole::Ending if is_done(vm) || !self.has_live_node(vm) => return self.release(vm),
             VmRole::Ending => {}
         }
@@ -74,12 +121,15 @@ impl ReplicationPass<'_> {
             return Ok(());
         }
 
+        // These submit requests, so they run only in a pass that leaves the section as it is.
         if section.role == VmRole::Standby {
             standby::update_journal(&mut self.controller, vm)?;
         }
         self.start_if_left_stopped(member)
     }
 
+    /// A takeover is checked first. A VM that was deselected or deleted in the meantime must still
+    /// stop, because the other site runs it.
     fn update_source(&self, vm: &Object<Vm>, new: &mut VmReplication) {
         if self.ownership.role != ReplicationRole::Source {
             new.role = VmRole::Diverged;
@@ -87,11 +137,13 @@ impl ReplicationPass<'_> {
         } else if self.is_deleting() || !self.selects(vm) {
             new.role = VmRole::Ending;
         } else if self.ownership.active_handover().is_some() {
+            // One that is still waiting for its start after the last failover starts at the other site.
             new.role = VmRole::Finishing;
             new.was_running |= vm.spec.run != Run::Stopped;
         }
     }
 
+    /// The handover stops the guest and waits for its last changes. This acts on its outcome.
     fn update_finishing(&mut self, vm: &Object<Vm>, new: &mut VmReplication) -> Result<()> {
         if self.ownership.active_handover().is_some() {
             return Ok(());
@@ -106,11 +158,14 @@ impl ReplicationPass<'_> {
                 new.failover_point = reported_point(vm);
                 definition::record_demotion(&mut self.controller, self.replication, vm)?;
             }
+            // The other site may lack the last changes, so they must not be overwritten.
             ReplicationRole::Standby | ReplicationRole::Diverged => new.role = VmRole::Diverged,
         }
         Ok(())
     }
 
+    /// A deletion also promotes, because the disks are between two points until the journal is
+    /// applied. Otherwise this decides whether the disks are held for a copy.
     fn update_standby(&self, vm: &Object<Vm>, new: &mut VmReplication) -> Result<()> {
         if self.ownership.role == ReplicationRole::Source || self.is_deleting() {
             new.role = VmRole::Promoting;
@@ -150,6 +205,7 @@ impl ReplicationPass<'_> {
             new.failover_point = point;
         }
 
+        // Such a VM must not become a source: it would be sent to the other site, over the original.
         if new.failover_point.is_none() || new.orphaned || self.is_deleting() {
             new.role = VmRole::Ending;
             new.orphaned = true;
@@ -160,9 +216,11 @@ impl ReplicationPass<'_> {
         Ok(())
     }
 
+    /// A diverged VM keeps its disks until a person chooses between the two sites' data.
     fn update_diverged(&mut self, vm: &Object<Vm>, new: &mut VmReplication) -> Result<()> {
         match self.ownership.role {
             ReplicationRole::Source => {
+                // The disks match no point of the other site, so the next cycle compares them.
                 new.role = VmRole::Source;
                 new.orphaned = false;
                 new.failover_point = None;
@@ -172,6 +230,8 @@ impl ReplicationPass<'_> {
             // The other site does not have this VM, so nothing replaces its data.
             ReplicationRole::Standby if new.orphaned => new.role = VmRole::Ending,
             ReplicationRole::Standby => {
+                // A clone or a backup may still be saving the unsent writes. Saved memory would not
+                // match the disks afterwards.
                 let state = self.controller.state;
                 let txn = &mut self.controller.txn;
                 txn.merge(conflict::admit_vm(state, Operation::UpdateStandby, vm)?);
@@ -216,6 +276,7 @@ impl ReplicationPass<'_> {
             txn.deletes.push(Key::from(key::section(&vm_key, section)));
         }
 
+        // The source may not have heard of the deletion when someone starts this copy.
         let is_standby_site = self.ownership.role == ReplicationRole::Standby;
         if is_standby_site && self.replication.meta.deleting.is_some() {
             former_standbys::mark(txn, state, &vm_key, self.ownership.id)?;
@@ -234,6 +295,7 @@ impl ReplicationPass<'_> {
     /// Adds the VMs that the selector matches.
     pub(super) fn add_members(&mut self) -> Result<()> {
         let is_source = self.ownership.role == ReplicationRole::Source;
+        // A VM that joined during a handover would have no recovery point when it ends.
         if !is_source || self.is_deleting() || self.ownership.active_handover().is_some() {
             return Ok(());
         }
