@@ -272,7 +272,9 @@ impl Mirror<'_> {
         if is_contested && self.loses_to(ended.epoch) {
             return self.change_ownership(&self.diverged(ended.epoch));
         }
-        if self.replication.meta.deleting.is_some() {
+
+        // VMs with unsent writes stay locked, and a problem, until a person here has decided on them.
+        if self.replication.meta.deleting.is_some() || self.ownership.role == Role::Diverged {
             return Ok(());
         }
 

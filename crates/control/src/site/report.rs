@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use novacron_model::backup::dr_plan::DrMode;
 use novacron_model::compute::vm::Run;
-use novacron_model::site::replication::{Handover, ReplicationRole};
+use novacron_model::site::replication::{Handover, ReplicationOwnership, ReplicationRole};
 use novacron_model::site::report::{
     EndedReplication, ReportedDisk, ReportedReplication, ReportedVm, SiteReport,
 };
@@ -13,10 +13,9 @@ use novacron_store::{Snapshot, Txn, object};
 use uuid::Uuid;
 
 use super::definition::{self, Mappings};
-use super::former_standbys::reported_ownership;
 use super::readiness::{CHECKS, Services};
 use super::replication::{self, ReplicatedVm, ownership, plan_of};
-use super::{key_of, own_addresses};
+use super::{former_standbys, key_of, own_addresses};
 use crate::admission::{ProjectRef, require_unchanged_record};
 
 /// The hidden sections of a site that its report repeats.
@@ -32,7 +31,7 @@ pub fn build(state: &Snapshot, site: &Object<Site>) -> Result<SiteReport> {
 
     let mut ended = ended(state, site)?;
     for entry in &mut ended {
-        (entry.role, entry.epoch) = reported_ownership(state, entry.id, entry.role, entry.epoch)?;
+        *entry = former_standbys::as_reported(state, site.meta.uid, *entry)?;
     }
 
     let refusals = object::section(state, &key_of(state, site)?, REFUSALS)?.unwrap_or_default();
@@ -86,9 +85,17 @@ fn report_replication(
     };
     let replication_key = key::object::<Replication>(Some(project), replication.name());
     let checks = object::section(state, &replication_key, CHECKS)?.filter(|_| !is_source);
-    let (role, epoch) = reported_ownership(state, ownership.id, ownership.role, ownership.epoch)?;
+
+    // A deletion can wait for one VM's node while the other copies already run.
+    let ReplicationOwnership { id, site_uid, mut epoch, mut role, .. } = *ownership;
+    if replication.meta.deleting.is_some() {
+        let ended = EndedReplication { id, epoch, role };
+        EndedReplication { epoch, role, .. } =
+            former_standbys::as_reported(state, site_uid, ended)?;
+    }
+
     Ok(ReportedReplication {
-        id: ownership.id,
+        id,
         name: Name::new(replication.name())?,
         epoch,
         role,

@@ -43,6 +43,7 @@
 
 use std::collections::BTreeSet;
 
+use novacron_model::autoscaling::group;
 use novacron_model::backup::boot_test;
 use novacron_model::backup::dr_plan::{DrMode, DrVmState};
 use novacron_model::compute::vm::Run;
@@ -205,6 +206,12 @@ impl ReplicationPass<'_> {
             new.failover_point = point;
         }
 
+        // The source may not have heard of the deletion when someone starts this copy. An orphan has
+        // no original that it could run beside.
+        if self.is_deleting() && !new.orphaned {
+            former_standbys::mark(&mut self.controller, vm)?;
+        }
+
         // Such a VM must not become a source: it would be sent to the other site, over the original.
         if new.failover_point.is_none() || new.orphaned || self.is_deleting() {
             new.role = VmRole::Ending;
@@ -276,17 +283,18 @@ impl ReplicationPass<'_> {
             txn.deletes.push(Key::from(key::section(&vm_key, section)));
         }
 
-        // The source may not have heard of the deletion when someone starts this copy.
-        let is_standby_site = self.ownership.role == ReplicationRole::Standby;
-        if is_standby_site && self.replication.meta.deleting.is_some() {
-            former_standbys::mark(txn, state, &vm_key, self.ownership.id)?;
-        }
+        // A scaling group would delete a stopped member, and with it the writes that it never sent.
+        let mut new = vm.clone();
+        let is_diverged = self.ownership.role == ReplicationRole::Diverged;
+        new.spec.protected |= is_diverged && vm.meta.labels.contains_key(group::LABEL);
 
         // An outdated or incomplete copy must not be selected, and sent to the other site.
         let is_orphaned = vm.status.replication.as_ref().is_some_and(|section| section.orphaned);
         if is_orphaned && self.replication.meta.deleting.is_none() {
-            let mut new = vm.clone();
             new.meta.labels.retain(|label, _| !self.replication.spec.selector.contains_key(label));
+        }
+
+        if new != *vm {
             rewrite(txn, state, scope, vm, &new, None)?;
         }
         Ok(())

@@ -24,9 +24,13 @@ fn a_scaling_group_keeps_the_members_that_another_site_has_taken_over() {
     });
     east.vm_until(&members[0], "a stop", |vm| vm["status"]["state"] == "stopped");
 
-    east.line("scaling-group delete web --yes");
     assert_eq!(names(east, &["list"]), members);
     assert_eq!(guests(east), 0);
+
+    // Neither the end of the replication nor that of the group deletes the unsent writes.
+    east.line("replication delete shop --yes");
+    east.line("scaling-group delete web --yes");
+    assert_eq!(names(east, &["list"]), members);
 }
 
 /// Ends the replication at the standby while the source is off, and lets the source return.
@@ -40,17 +44,19 @@ fn end_at_standby(starts_copy: bool) -> Pair {
     pair.west.line("replication delete shop --yes");
     if starts_copy {
         pair.west.line("start db");
+        pair.west.line("stop db --force");
     }
 
     pair.wan.heal();
     pair.east.boot();
-    pair.east.until(&["replication", "list"], "its end", |list| list[0].is_null());
     pair
 }
 
 #[test]
-fn a_source_waits_for_its_operator_if_the_standby_runs_the_copies_of_an_ended_replication() {
+fn a_source_waits_for_its_operator_if_the_standby_has_run_the_copies_of_an_ended_replication() {
     let pair = end_at_standby(true);
+    pair.east.wait_until("diverged", "diverged");
+    pair.east.line("replication delete shop --yes");
     assert_eq!(pair.east.vm("db")["spec"]["run"], "stopped");
     assert_eq!(pair.east.boots("db"), 1);
 
@@ -60,7 +66,9 @@ fn a_source_waits_for_its_operator_if_the_standby_runs_the_copies_of_an_ended_re
 
 #[test]
 fn a_source_starts_its_vms_if_the_standby_has_only_ended_the_replication() {
-    end_at_standby(false).east.wait_for_records("db");
+    let pair = end_at_standby(false);
+    pair.east.until(&["replication", "list"], "its end", |list| list[0].is_null());
+    pair.east.wait_for_records("db");
 }
 
 #[test]
