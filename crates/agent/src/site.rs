@@ -22,9 +22,10 @@ use novacron_base::Backoff;
 use novacron_driver::backup::CapturePurpose;
 use novacron_model::monitoring::collect::Scrape;
 use novacron_model::site::replicated_vm::{self, ReplicatedVmRole, VmReplication};
+use novacron_model::site::replication::EPOCH_MAX;
 use novacron_model::site::{ADMITTED, AdmittedBoots};
 use novacron_model::{Error, Object, Result, Site, Time, Vm, key};
-use novacron_replication::{Receiver, TakenOver};
+use novacron_replication::{Receiver, Sender, TakenOver};
 use novacron_store::{Key, ReadExt, Snapshot, object, version};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
@@ -111,7 +112,9 @@ pub(crate) fn start_blocker(
         return Ok(Some(format!("runs at site \"{site}\"")));
     }
     if node.takeovers.is_pending(vm.meta.uid, section) {
-        return Ok(Some(format!("site \"{site}\" has taken it over")));
+        return Ok(Some(format!(
+            "site \"{site}\" has taken it over; if that site is lost, take the VM out of its replication"
+        )));
     }
     let Some(site_key) = site_key(state, vm_key, section)? else { return Ok(None) };
 
@@ -240,6 +243,8 @@ impl Work<'_> {
         let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
         let mut source = source::SourceState::default();
         let mut connection = None;
+        let Assignment { vm, section, .. } = self.assignment;
+        self.node.takeovers.forget_if_settled(vm.meta.uid, section).await;
 
         while !self.stop.is_cancelled() {
             let result = match (&self.assignment.blocker, self.assignment.section.role) {
@@ -265,6 +270,7 @@ impl Work<'_> {
                     tracing::debug!(%error, "replication has failed; retrying");
                     self.update(|progress| progress.fail(&error));
                     self.note_takeover(&error).await;
+                    Box::pin(self.ask_while_blocked()).await;
                     self.stop.run_until_cancelled(sleep(backoff.next_delay())).await;
                 }
             }
@@ -280,10 +286,23 @@ impl Work<'_> {
     async fn note_takeover(&self, error: &Error) {
         let Assignment { vm, section, .. } = self.assignment;
         let Some(&TakenOver { epoch }) = error.source_as() else { return };
-        if epoch > section.epoch
-            && let Err(error) = self.node.takeovers.record(vm.meta.uid, section, epoch).await
-        {
-            tracing::warn!(%error, "cannot store that another site has taken the VM over");
+        if epoch > section.epoch && epoch <= EPOCH_MAX {
+            self.node.takeovers.record(vm.meta.uid, section, epoch).await;
+        }
+    }
+
+    /// A source that cannot send, as during a migration, must still hear of a takeover.
+    async fn ask_while_blocked(&self) {
+        let Assignment { section, blocker, is_stopped, .. } = self.assignment;
+        if blocker.is_none() || *is_stopped || section.role != ReplicatedVmRole::Source {
+            return;
+        }
+
+        // No standby accepts this epoch, so the connection never replaces one that sends changes.
+        let outdated = VmReplication { epoch: 0, ..section.clone() };
+        let ask = async { Sender::new(streams::connect(self.node, &outdated).await?).poll().await };
+        if let Some(Err(error)) = self.stop.run_until_cancelled(ask).await {
+            self.note_takeover(&error).await;
         }
     }
 

@@ -81,7 +81,7 @@ pub(crate) async fn relay_to_site(
         let refusal = || Error::new(Code::Denied, "the node does not run this VM");
         sites
             .ok_or_else(refusal)?
-            .connect(site_uid, StreamTarget { epoch: section.epoch, ..target })
+            .connect(site_uid, StreamTarget { epoch: target.epoch.min(section.epoch), ..target })
             .await
     };
 

@@ -49,16 +49,27 @@ impl Takeovers {
     }
 
     /// The takeover counts from now on, also if it cannot be stored.
-    pub async fn record(&self, vm: Uuid, section: &VmReplication, epoch: u64) -> io::Result<()> {
-        let _writing = self.writing.lock().await;
-        let content = {
-            let mut known = self.known.lock();
-            known.insert(vm, Takeover { replication_id: section.replication_id, epoch });
-            serde_json::to_vec(&*known)?
-        };
+    pub async fn record(&self, vm: Uuid, section: &VmReplication, epoch: u64) {
+        self.known.lock().insert(vm, Takeover { replication_id: section.replication_id, epoch });
+        self.store().await;
+    }
 
-        let Some(file) = self.file.clone() else { return Ok(()) };
-        spawn_blocking(move || AtomicFile::new(&file).write(content)).await?
+    /// Forgets a takeover that is no longer pending. It must not stop a VM that rejoins later.
+    pub async fn forget_if_settled(&self, vm: Uuid, section: &VmReplication) {
+        if !self.is_pending(vm, section) && self.known.lock().remove(&vm).is_some() {
+            self.store().await;
+        }
+    }
+
+    async fn store(&self) {
+        let Some(file) = self.file.clone() else { return };
+        let _writing = self.writing.lock().await;
+        let known = self.known.lock().clone();
+
+        let write = move || AtomicFile::new(&file).write(serde_json::to_vec(&known)?);
+        if let Err(error) = spawn_blocking(write).await.map_err(io::Error::other).flatten() {
+            tracing::warn!(%error, "cannot store which VMs another site has taken over");
+        }
     }
 }
 

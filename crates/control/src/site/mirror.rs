@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use novacron_model::request::{Draft, DraftMeta};
 use novacron_model::site::replicated_vm::{ReplicatedVmRole, VmReplication};
 use novacron_model::site::replication::{
-    Handover, ReplicationOwnership, ReplicationPeer, ReplicationRole as Role, ReplicationSpec,
-    VMS_MAX,
+    EPOCH_MAX, Handover, ReplicationOwnership, ReplicationPeer, ReplicationRole as Role,
+    ReplicationSpec, VMS_MAX,
 };
 use novacron_model::site::report::{ReportedReplication, ReportedVm, SiteReport, shorten};
 use novacron_model::{Code, Error, Level, Name, Object, Replication, Result, Site, Time};
@@ -19,9 +19,6 @@ use super::report::{self, REFUSALS, REPLICATIONS_MAX};
 use super::{PeerIdentity, admit_boots, authenticate, readiness, standby};
 use crate::admission::{self, rewrite};
 use crate::controller::Controller;
-
-/// No site counts this far, and it leaves room for the failovers of this one.
-const EPOCH_MAX: u64 = 1 << 48;
 
 /// The next step that a report calls for; `None` when all of it is applied. The report must be the
 /// answer to a request that was sent after the hosts in `state` had booted.

@@ -24,6 +24,8 @@ use crate::units::{Bytes, Seconds, Time};
 
 /// The most VMs of a replication.
 pub const VMS_MAX: usize = 256;
+/// The highest epoch that another site may report. It leaves room for the failovers of this one.
+pub const EPOCH_MAX: u64 = 1 << 48;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Replication;

@@ -100,7 +100,7 @@ fn a_source_without_a_quorum_stops_its_guest_when_it_hears_of_a_takeover() {
         pair.east.up();
     });
     pair.east.vm_until("db", "the cause", |vm| {
-        vm["status"]["reason"] == "site \"west\" has taken it over"
+        vm["status"]["reason"].to_string().contains("has taken it over")
     });
     assert_eq!(guests(&pair.east), 0);
     assert_eq!(pair.east.replication()["ownership"]["role"], "source");
