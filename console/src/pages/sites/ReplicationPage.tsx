@@ -143,7 +143,7 @@ function Vms({ replication }: { replication: Replication }) {
         label="VMs"
         titles={['VM', 'State', 'Details']}
         rows={(replication.status.health?.vms ?? []).map((vm) => [
-          vm.name,
+          vm.id ?? vm.name,
           [
             <PageLink to={`/p/${projectOf(replication)}/vms/${vm.name}`}>{vm.name}</PageLink>,
             <StateMark state={vm.state} />,

@@ -49,20 +49,19 @@ pub(super) fn readiness(controller: &Controller<'_>, name: &Name) -> DrReadiness
     };
 
     let status = replication.status;
+    let vms = status.health.map_or_default(|health| health.vms);
+    let has_late_vm = vms.iter().any(|vm| vm.state == ReplicationState::Behind);
     let replication_error = match status.state {
-        ReplicationState::Current => {
-            let mut vms = status.health.iter().flat_map(|health| &health.vms);
-            vms.find_map(|vm| {
-                Some(format!("VM \"{}\" would not start: {}", vm.name, vm.obstacle()?))
-            })
-        }
+        ReplicationState::Current => vms
+            .iter()
+            .find_map(|vm| Some(format!("VM \"{}\" would not start: {}", vm.name, vm.obstacle()?))),
         ReplicationState::FailingOver => None,
         ReplicationState::Behind => status.reason.or(Some("the RPO is missed".to_owned())),
         _ => status.reason.or(Some("the VMs are not synchronized yet".to_owned())),
     };
     DrReadiness {
         scanned: Some(replication.meta.created),
-        rpo_missed: status.state == ReplicationState::Behind,
+        rpo_missed: has_late_vm || status.state == ReplicationState::Behind,
         is_source: status.ownership.is_some_and(|owner| owner.role == ReplicationRole::Source),
         replication_error,
         ..DrReadiness::default()

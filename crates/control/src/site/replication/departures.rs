@@ -3,7 +3,7 @@
 //! A mistyped label is enough to end a VM's protection. Each site notices and acknowledges for
 //! itself, so that whoever controls the source cannot silence the standby.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use novacron_model::site::replication::{ReplicatedVmHealth, ReplicationState, VMS_MAX};
 use novacron_model::{Error, Level, Object, Replication, Result, Time};
@@ -52,16 +52,14 @@ pub fn acknowledge(
 }
 
 impl ReplicationPass<'_> {
-    /// Adds to `vms` the stored entries of the VMs that are no longer members.
-    pub(super) fn add_departures(
-        &mut self,
-        vms: &mut BTreeMap<String, ReplicatedVmHealth>,
-    ) -> Result<()> {
+    /// Adds to `vms` the stored entries of the VMs that are no longer members. A new VM may have the
+    /// same name as one of them.
+    pub(super) fn add_departures(&mut self, vms: &mut Vec<ReplicatedVmHealth>) -> Result<()> {
         if self.is_deleting() {
             return Ok(());
         }
 
-        let members: BTreeSet<Uuid> = vms.values().filter_map(|vm| vm.id).collect();
+        let members: BTreeSet<Uuid> = vms.iter().filter_map(|vm| vm.id).collect();
         let acknowledged: Departures = self.controller.section(ACKNOWLEDGED)?.unwrap_or_default();
         let is_missing = |vm: &&ReplicatedVmHealth| {
             vm.id.is_some_and(|id| !members.contains(&id))
@@ -69,17 +67,12 @@ impl ReplicationPass<'_> {
         };
 
         for stored in stored_entries(self.replication).iter().filter(is_missing).take(VMS_MAX) {
-            // Another VM has taken the name, and with it the role.
-            if vms.contains_key(&stored.name) {
-                continue;
-            }
-
-            let entry = match stored.left_at {
+            vms.push(match stored.left_at {
                 Some(_) => stored.clone(),
                 None => self.record_departure(stored)?,
-            };
-            vms.insert(entry.name.clone(), entry);
+            });
         }
+        vms.sort_by(|first, second| first.name.cmp(&second.name));
         Ok(())
     }
 
@@ -89,8 +82,8 @@ impl ReplicationPass<'_> {
         self.controller.record_event(Level::Warning, "replication.vm-left", text)?;
 
         let reason = format!(
-            "it was deleted or lost its labels, and is no longer replicated; if that was intended, \
-             run `novacron replication acknowledge {name}`"
+            "it has left the replication, as after a deletion or a change of its labels; if that was \
+             intended, run `novacron replication acknowledge {name}`"
         );
         Ok(ReplicatedVmHealth {
             name: member.name.clone(),

@@ -35,9 +35,9 @@ impl ReplicationPass<'_> {
             vm.state = State::Failed;
             vm.reason = Some(error.clone());
         }
-        self.add_departures(&mut vms)?;
 
-        let vms: Vec<ReplicatedVmHealth> = vms.into_values().collect();
+        let mut vms: Vec<ReplicatedVmHealth> = vms.into_values().collect();
+        self.add_departures(&mut vms)?;
         let (state, reason) = self.overall_state(&vms)?;
         let health = ReplicationHealth { state, reason, vms };
         self.controller.store("health", Some(&health), Vec::new())
