@@ -95,7 +95,7 @@ function Warnings({ replication }: { replication: Replication }) {
   const vms = replication.status.health?.vms ?? []
   const times = vms.flatMap((vm) => vm.captured_at ?? [])
   const [oldest] = times.toSorted((first, second) => Date.parse(first) - Date.parse(second))
-  const left = vms.filter((vm) => vm.left_at ?? vm.standby?.obstacle).map((vm) => vm.name)
+  const left = vms.filter((vm) => vm.left_at ?? vm.standby?.start_error).map((vm) => vm.name)
   return (
     <>
       {vms.some((vm) => vm.state === 'behind' && !vm.captured_at) ? (

@@ -155,8 +155,10 @@ function Vms({ replication }: { replication: Replication }) {
               )}
               {vm.state === 'behind' && !vm.captured_at && <div>Data of unknown age</div>}
               {vm.reason}
-              {vm.standby?.obstacle && (
-                <div className="text-bad">The standby would not start: {vm.standby.obstacle}</div>
+              {vm.standby?.start_error && (
+                <div className="text-bad">
+                  The standby would not start: {vm.standby.start_error}
+                </div>
               )}
               {vm.standby?.differences.map((difference) => (
                 <div key={difference} className="text-warn">

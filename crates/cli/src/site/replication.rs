@@ -207,8 +207,9 @@ pub async fn failover_warnings(session: &Session, name: &str) -> Vec<String> {
         warnings.push(format!("The data is at most {} old.", interval(replication.spec.rpo)));
     }
 
-    let is_notable =
-        |vm: &&ReplicatedVmHealth| vm.state != ReplicationState::Current || vm.obstacle().is_some();
+    let is_notable = |vm: &&ReplicatedVmHealth| {
+        vm.state != ReplicationState::Current || vm.start_error().is_some()
+    };
     warnings.extend(vms(&replication).iter().filter(is_notable).map(describe_vm));
     warnings
 }
@@ -227,7 +228,7 @@ fn describe_vm(vm: &ReplicatedVmHealth) -> String {
     let reason = vm.reason.as_ref().map(|reason| format!(": {reason}"));
     let title = format!("{}: {state}{data}{}", vm.name, reason.unwrap_or_default());
 
-    let obstacle = vm.obstacle().map(|why| format!("  the standby would not start: {why}"));
+    let obstacle = vm.start_error().map(|why| format!("  the standby would not start: {why}"));
     let differences = vm.standby.iter().flat_map(|check| &check.differences);
     let differences = differences.map(|difference| format!("  at the standby, {difference}"));
     lines(std::iter::once(title).chain(obstacle).chain(differences))

@@ -61,7 +61,7 @@ fn replicated(
 
 /// The verdict of a VM whose standby has recent data.
 fn current(replication: &Object<Replication>, vm: &ReplicatedVmHealth) -> Verdict {
-    if let Some(obstacle) = vm.obstacle() {
+    if let Some(obstacle) = vm.start_error() {
         let remedy = "give the standby site what the VM needs, or change the standby VM";
         let verdict = Verdict::at_risk(Risk::NoNode, "the standby would not start", remedy);
         return verdict.because(format!("its standby would not start: {obstacle}"));

@@ -48,7 +48,7 @@ pub(super) fn store(controller: &mut Controller<'_>, checks: &StandbyChecks) -> 
     }
 
     let limit = |check: &StandbyCheck| StandbyCheck {
-        obstacle: check.obstacle.as_deref().map(shorten),
+        start_error: check.start_error.as_deref().map(shorten),
         differences: check.differences.iter().take(DIFFERENCES_MAX).map(|it| shorten(it)).collect(),
     };
     let checks: StandbyChecks = checks.iter().map(|(id, check)| (*id, limit(check))).collect();
@@ -82,7 +82,7 @@ fn check_standbys(
     let mut checks = StandbyChecks::new();
     for (member, obstacle) in members.iter().zip(obstacles(state, replication, &members, now)) {
         let differences = differences::of(state, member, services.of(&member.vm))?;
-        checks.insert(member.section.vm_id, StandbyCheck { obstacle, differences });
+        checks.insert(member.section.vm_id, StandbyCheck { start_error: obstacle, differences });
     }
     Ok(checks)
 }

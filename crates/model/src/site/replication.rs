@@ -244,7 +244,7 @@ pub struct ReplicatedVmHealth {
 pub struct StandbyCheck {
     /// Why the VM would not start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub obstacle: Option<String>,
+    pub start_error: Option<String>,
     /// How it would differ from the VM at the source.
     #[serde(default)]
     pub differences: Vec<String>,
@@ -252,7 +252,7 @@ pub struct StandbyCheck {
 
 impl ReplicatedVmHealth {
     /// Why its standby would not start.
-    pub fn obstacle(&self) -> Option<&str> {
-        self.standby.as_ref()?.obstacle.as_deref()
+    pub fn start_error(&self) -> Option<&str> {
+        self.standby.as_ref()?.start_error.as_deref()
     }
 }

@@ -52,9 +52,9 @@ pub(super) fn readiness(controller: &Controller<'_>, name: &Name) -> DrReadiness
     let vms = status.health.map_or_default(|health| health.vms);
     let has_late_vm = vms.iter().any(|vm| vm.state == ReplicationState::Behind);
     let replication_error = match status.state {
-        ReplicationState::Current => vms
-            .iter()
-            .find_map(|vm| Some(format!("VM \"{}\" would not start: {}", vm.name, vm.obstacle()?))),
+        ReplicationState::Current => vms.iter().find_map(|vm| {
+            Some(format!("VM \"{}\" would not start: {}", vm.name, vm.start_error()?))
+        }),
         ReplicationState::FailingOver => None,
         ReplicationState::Behind => status.reason.or(Some("the RPO is missed".to_owned())),
         _ => status.reason.or(Some("the VMs are not synchronized yet".to_owned())),

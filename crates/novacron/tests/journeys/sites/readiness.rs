@@ -37,7 +37,7 @@ fn pair_without_room_for_web() -> Pair {
     limit_memory(&pair.west, "west", 1800);
     for site in [&pair.east, &pair.west] {
         wait_for_checks(site, |checks| {
-            checks[0]["obstacle"].is_null() && checks[1]["obstacle"].is_string()
+            checks[0]["start_error"].is_null() && checks[1]["start_error"].is_string()
         });
     }
     pair
