@@ -116,6 +116,28 @@ test('a VM that has left is acknowledged, and its page names its replication', a
   await waitUntil(west, 'standby', 'current')
 })
 
+test('the copies of a test are kept until it is ended', async () => {
+  await east.server.cli('start', 'db')
+  await west.server.cli('dr', 'set', 'shop', '--boot-timeout', '1s')
+  await until('a guest at the source', async () => {
+    const vms = await west.server.list('vm')
+    return vms.some((vm) => vm.status.replication?.was_running)
+  })
+
+  await click(west.page, 'Test')
+  await fill(west, 'Keep the copies for', '2h')
+  await submit(west, 'Start the test')
+  await west.page
+    .getByRole('link', { name: /^db-test-/ })
+    .first()
+    .waitFor()
+  await saveScreenshot(west.page, 'kept-test')
+
+  await click(west.page, 'End the test')
+  await submit(west, 'Delete the copies')
+  await west.page.getByText('Test copies, kept until').waitFor({ state: 'hidden' })
+})
+
 test('no planned failover is proposed while the source does not answer', async () => {
   await east.server.cli('site', 'delete', 'dr', '--yes')
   await click(west.page, 'Fail over')

@@ -224,6 +224,7 @@ enum VerbCommand {
     RecallVolume(RecallRequest),
     Volume(Box<VolumeVerb>),
     RunDrPlan(DrMode, DrRequest),
+    EndDrTest,
     AllowStarts,
     DiscardWrites,
     AcknowledgeDepartures,
@@ -329,6 +330,7 @@ impl VerbCommand {
             (DrPlan::KIND, "failover") => {
                 Ok(Self::RunDrPlan(DrMode::Failover, body::strict(body)?))
             }
+            (DrPlan::KIND, "end-test") => Ok(Self::EndDrTest),
             (Site::KIND, "allow-starts") => Ok(Self::AllowStarts),
             (Replication::KIND, "discard") => Ok(Self::DiscardWrites),
             (Replication::KIND, "acknowledge") => Ok(Self::AcknowledgeDepartures),
@@ -477,6 +479,7 @@ impl VerbCommand {
             Self::RunDrPlan(mode, body) => {
                 Ok(dr_plan::start(request, &expect(state, scope, name)?, *mode, *body)?)
             }
+            Self::EndDrTest => Ok(dr_plan::end_test(request, &expect(state, scope, name)?)?),
             Self::AllowStarts => Ok(site::allow_starts(request, &expect(state, scope, name)?)?),
             Self::DiscardWrites => {
                 Ok(site::replication::discard(request, &expect(state, scope, name)?)?)

@@ -211,7 +211,7 @@ pub const RECOVERY: u32 = 7;
 /// restores into another project, and VMs that are not quiesced.
 pub const BACKUP_SAFEGUARDS: u32 = 7;
 /// Added the checks of standbys, the VMs that have left a replication, the unknown age of a standby's
-/// data, guests that are not confirmed to be up, and the record of former standbys.
+/// data, guests that are not confirmed to be up, the record of former standbys, and kept DR tests.
 pub const SITE_READINESS: u32 = 7;
 
 /// Key of the record that holds the active version.

@@ -7,6 +7,7 @@ import { dateTime, span } from '../format'
 import { Panel } from '../Page'
 import { StateMark } from '../StateMark'
 import { Rows } from '../table/Rows'
+import { KeptCopies } from './KeptCopies'
 
 type Run = NonNullable<DrPlan['status']['run']>
 
@@ -17,6 +18,7 @@ export function RunPanels({ plan }: { plan: DrPlan }) {
     <>
       {run && <RunPanel title={`Running ${run.mode}`} project={project} run={run} />}
       {failover && <RunPanel title="Last failover" project={project} run={failover} />}
+      <KeptCopies plan={plan} />
       {test && <RunPanel title="Last test" project={project} run={test} />}
     </>
   )

@@ -4,6 +4,7 @@ import { resetUndefined } from '../../api/mergePatch'
 import { patchSpec, startVerb } from '../../api/objects'
 import { projectOf } from '../../api/refs'
 import type { DrPlan, Replication } from '../../api/types'
+import { commandLine } from '../../components/command'
 import { CommandLine } from '../../components/Copy'
 import { choices, useOptions } from '../../components/form/choices'
 import { SelectField, TextField } from '../../components/form/Field'
@@ -20,20 +21,31 @@ interface PlanProps {
 }
 
 export function TestDialog({ plan, onClose }: PlanProps) {
+  const { values, bind } = useForm({ keep: '' })
+  const keep = values.keep.trim()
+  const submit = () => {
+    const body = keep ? { keep: quantityField('keep', keep, 'duration') } : {}
+    return startVerb('dr-plan', plan, 'test', body)
+  }
   return (
     <FormDialog
       title={`Test ${plan.meta.name}`}
       submit="Start the test"
-      onSubmit={() => startVerb('dr-plan', plan, 'test', {})}
+      onSubmit={submit}
       onClose={onClose}
     >
-      {() => (
+      {(problem) => (
         <>
           <p>
             This boots copies of the standby VMs on isolated networks, measures the RTO, and deletes
             the copies. Replication continues.
           </p>
-          <CommandLine text={`novacron dr test ${plan.meta.name}`} />
+          <TextField
+            label="Keep the copies for"
+            placeholder="2h, to log in to them"
+            {...bind('keep', problem, 'keep')}
+          />
+          <CommandLine text={commandLine(['dr', 'test', plan.meta.name], [['keep', keep]])} />
         </>
       )}
     </FormDialog>

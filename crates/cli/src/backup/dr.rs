@@ -131,7 +131,18 @@ pub enum DrCommand {
     #[command(flatten)]
     Standard(StandardCommand<DrPlan>),
     /// Boot isolated copies of a plan's VMs, measure the RTO, and delete them
-    Test(RunArgs),
+    Test {
+        #[command(flatten)]
+        args: RunArgs,
+        /// Leave the copies running for this long, up to 7d, to log in to them
+        #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
+        keep: Option<Seconds>,
+    },
+    /// Delete the copies that a test has kept
+    EndTest {
+        /// Name of the DR plan
+        plan: String,
+    },
     /// Restore or take over a plan's VMs, and start them on their networks
     Failover {
         #[command(flatten)]
@@ -168,7 +179,15 @@ pub async fn run(session: &Session, command: DrCommand) -> Result<()> {
     let mut body = DrRequest::default();
     let (verb, args) = match command {
         DrCommand::Standard(command) => return command.run(session).await,
-        DrCommand::Test(args) => ("test", args),
+        DrCommand::EndTest { plan } => {
+            let path = format!("{}/end-test", noun.path(&session.project, &plan));
+            let response = session.client.call(ApiRequest::post_empty(path)).await?;
+            return session.report("the copies of the test are being deleted", &response.value);
+        }
+        DrCommand::Test { args, keep } => {
+            body.keep = keep;
+            ("test", args)
+        }
         DrCommand::Failover { args, planned, force, yes } => {
             let plan = session.get(&noun, &args.plan).await?;
             let mut question = failover_question(&plan.spec, planned);
@@ -224,7 +243,14 @@ fn describe_run(run: &DrRun) -> String {
     let took = run.finished.map(|end| format!(", took {}", duration(end.since(run.started))));
     let title = format!("started {}{}", seconds(run.started), took.unwrap_or_default());
     let warning = run.network_error.as_ref().map(|error| format!("without NICs: {error}"));
-    lines(std::iter::once(title).chain(warning).chain(run.vms.iter().map(describe_entry)))
+    let entries = run.vms.iter().map(describe_entry);
+    lines(std::iter::once(title).chain(warning).chain(entries).chain(describe_copies(run)))
+}
+
+fn describe_copies(run: &DrRun) -> Option<String> {
+    let until = seconds(run.kept_until?);
+    let copies = run.vms.iter().filter_map(|vm| Some(vm.restored_as.as_ref()?.as_str()));
+    Some(format!("copies kept until {until}: {}", copies.collect::<Vec<_>>().join(", ")))
 }
 
 fn describe_entry(vm: &DrRunVm) -> String {

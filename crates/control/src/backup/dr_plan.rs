@@ -1,5 +1,6 @@
 //! DR plans: admission, and the controller that tracks their recovery points and runs them.
 
+mod kept_test;
 mod readiness;
 mod replicated;
 mod run;
@@ -20,6 +21,7 @@ use novacron_model::{
 use novacron_store::version::DR_IDENTITY;
 use novacron_store::{Snapshot, Txn, object};
 
+pub use self::kept_test::end_test;
 use super::boot_test;
 use crate::admission::{
     Admitted, DeleteOptions, ProjectRef, Request, Resource, check_immutable, require_unchanged,
@@ -34,6 +36,7 @@ use crate::{reference, task};
 
 const READINESS: &str = "readiness";
 const RUN: &str = "run";
+const LAST_TEST: &str = "last_test";
 const VMS_MAX: usize = 256;
 const NETWORKS_MAX: usize = 64;
 const INTERVAL_MIN: Seconds = Seconds(60);
@@ -85,6 +88,12 @@ impl Resource for DrPlan {
         if let Some(replication) = &old.spec.replication {
             return Err(Error::conflict(format!("DR plan \"{}\" has a replication", old.name()))
                 .hint(format!("`novacron replication delete {replication}` deletes both")));
+        }
+
+        if old.status.kept_test().is_some() {
+            let name = old.name();
+            return Err(Error::conflict(format!("DR plan \"{name}\" keeps the copies of a test"))
+                .hint(format!("`novacron dr end-test {name}` deletes them")));
         }
 
         let mut txn = Txn::new();
@@ -209,6 +218,8 @@ pub fn start(
         return Err(Error::invalid("planned", "only the failover of a replication can be planned"));
     }
 
+    kept_test::check_request(state, mode, body)?;
+
     let mut vms = match &plan.spec.replication {
         Some(replication) => replicated::admit(request, &mut txn, replication, mode, body)?,
         None => entries_for_restore(request, plan, mode)?,
@@ -228,6 +239,8 @@ pub fn start(
         before: body.before,
         planned: body.planned,
         force: body.force,
+        keep: body.keep,
+        kept_until: None,
         networks: Vec::new(),
         network_error: None,
         finished: None,
@@ -317,17 +330,22 @@ pub(crate) fn plan(state: &Snapshot, plan_key: &str, now: Time) -> Result<Plan> 
     controller.store(READINESS, Some(&readiness), rows)?;
 
     // The update may have started a scan, and one reconciliation submits at most one request.
+    let mut kept = kept_test::KeptTest::default();
+    if controller.txn.is_empty() {
+        kept = kept_test::advance(&mut controller, &plan)?;
+    }
     if controller.txn.is_empty()
+        && !kept.delays_run
         && let Some(run) = plan.status.run.clone()
     {
         run::advance(&mut controller, &plan, &readiness, run)?;
     }
 
-    if let Some(txn) = controller.finish(&[RUN, READINESS]) {
+    if let Some(txn) = controller.finish(&[RUN, READINESS, LAST_TEST]) {
         return Ok(Plan::commit(txn));
     }
-    let interval = if plan.status.run.is_some() { Seconds(5) } else { POLL_INTERVAL };
-    Ok(Plan::wake(now.plus(interval)))
+    let poll_at = now.plus(if plan.status.run.is_some() { Seconds(5) } else { POLL_INTERVAL });
+    Ok(Plan::wake(kept.wake_at.map_or(poll_at, |wake_at| wake_at.min(poll_at))))
 }
 
 pub(crate) fn goal(state: &Snapshot, project: &ProjectRef, task: &Object<Task>) -> Result<Verdict> {

@@ -17,7 +17,7 @@ use super::replication::{self, OWNERSHIP, ReplicatedVm, ownership};
 use crate::admission::{self, ProjectRef, commit_error};
 use crate::cluster::member::version;
 use crate::compute::scheduler::placement_constraints;
-use crate::compute::vm;
+use crate::compute::{capacity, vm};
 use crate::controller::Controller;
 
 /// The hidden section of a replication with its [`StandbyChecks`]. Writer: the leader, which at the
@@ -105,7 +105,7 @@ fn obstacles(
     now: Time,
 ) -> Vec<Option<String>> {
     // Each VM finds only the room that the earlier ones have left.
-    let mut state = state.clone();
+    let mut state = without_kept_test(state, replication).unwrap_or_else(|_| state.clone());
     let mut try_start = |member: &ReplicatedVm| {
         state = after_start(&state, replication, &member.vm, now)?;
         Ok::<(), Error>(())
@@ -117,6 +117,24 @@ fn obstacles(
         obstacles.push(result.err().map(|error| cause_of(&error, &member.vm)));
     }
     obstacles
+}
+
+/// The state with the room that a failover gains by deleting the copies of a kept test.
+fn without_kept_test(state: &Snapshot, replication: &Object<Replication>) -> Result<Snapshot> {
+    let plan = replication::plan_of(state, replication)?;
+    let test = plan.as_ref().and_then(|plan| plan.status.kept_test());
+    let scope = Some(ProjectRef::of(state, replication)?.uid);
+
+    let mut txn = Txn::new();
+    for entry in test.iter().flat_map(|test| &test.vms) {
+        let Some(name) = &entry.restored_as else { continue };
+        let copy = object::get::<Vm>(state, scope, name.as_str())?;
+        let copy = copy.filter(|copy| Some(copy.meta.uid) == entry.uid);
+        if let Some(placement) = copy.and_then(|copy| copy.status.placement) {
+            txn.counters.extend(capacity::release(&placement));
+        }
+    }
+    state.after(&txn).map_err(|error| commit_error(&error))
 }
 
 /// The state after the start of a standby that is no longer one.

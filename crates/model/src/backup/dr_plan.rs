@@ -79,6 +79,12 @@ const VERBS: &[Verb] = &[
         VerbResponse::Task,
     ),
     Verb::new(
+        "end-test",
+        "Has the copies deleted that the last test has kept.",
+        None,
+        VerbResponse::Object,
+    ),
+    Verb::new(
         "failover",
         "Restores or takes over the VMs, and starts them in the plan's order.",
         Some(Body::optional::<DrRequest>()),
@@ -169,9 +175,12 @@ pub struct DrRequest {
     /// With `planned`: power off the guests that do not shut down in time, instead of giving up.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub force: bool,
+    /// For a test: leave the copies running for this long, up to a week, so that one can log in.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keep: Option<Seconds>,
 }
 
-/// Writer of all sections: the DR plan controller. Admission of a verb creates `run`.
+/// Writer of all sections: the DR plan controller. Admission creates `run`, and ends a kept test.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DrPlanStatus {
     /// The overall state, derived from the other fields.
@@ -195,6 +204,13 @@ pub struct DrPlanStatus {
     /// The last run in which every VM was restored and came up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rto: Option<MeasuredRto>,
+}
+
+impl DrPlanStatus {
+    /// The last test, while its copies exist.
+    pub fn kept_test(&self) -> Option<&DrRun> {
+        self.last_test.as_ref().filter(|test| test.kept_until.is_some())
+    }
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -304,6 +320,12 @@ pub struct DrRun {
     /// It powers off the guests that do not shut down in time.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub force: bool,
+    /// How long a test leaves its copies running.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keep: Option<Seconds>,
+    /// When the copies of a finished test are deleted; absent once they are gone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kept_until: Option<Time>,
     /// The isolated networks of a replication's test, each with the network that it stands for.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub networks: Vec<NetworkMapping>,

@@ -16,7 +16,7 @@ use novacron_store::version::SITE_READINESS;
 use novacron_store::{ReadExt, Txn, object};
 
 use super::readiness::newest_backups;
-use super::{RUN, replicated, test_networks};
+use super::{LAST_TEST, RUN, replicated, test_networks};
 use crate::admission::Request;
 use crate::backup::boot_test::StartedTest;
 use crate::backup::usable::taken_at_if_usable;
@@ -27,7 +27,7 @@ use crate::controller::Controller;
 /// The most failed VMs that a run's error names.
 const NAMED_MAX: usize = 5;
 
-/// Takes the next step of a run. A test ends only after its VMs have been deleted.
+/// Takes the next step of a run. A test ends only after its VMs have been deleted, unless it keeps them.
 pub(super) fn advance(
     controller: &mut Controller<'_>,
     plan: &Object<DrPlan>,
@@ -36,9 +36,10 @@ pub(super) fn advance(
 ) -> Result<()> {
     if run.finished.is_none() {
         recover_vms(controller, plan, readiness, &mut run);
-    } else if run.mode == DrMode::Failover
-        || (delete_test_vms(controller, &run) && test_networks::delete(controller, &run))
-    {
+    } else if let Some(keep) = run.keep.filter(|_| !controller.is_cancelled(run.task)) {
+        run.kept_until = Some(controller.now.plus(keep));
+        return finish(controller, plan, &run);
+    } else if run.mode == DrMode::Failover || delete_copies(controller, &run) {
         return finish(controller, plan, &run);
     }
 
@@ -268,6 +269,11 @@ fn summarize_failures(run: &DrRun) -> Option<String> {
     Some(format!("{failed} of {total} VMs {outcome}: {}", failures.join("; ")))
 }
 
+/// Requests the deletion of one VM or network of a test. Returns whether all are gone.
+pub(super) fn delete_copies(controller: &mut Controller<'_>, test: &DrRun) -> bool {
+    delete_test_vms(controller, test) && test_networks::delete(controller, test)
+}
+
 /// Requests the deletion of one VM. Returns whether all are gone.
 fn delete_test_vms(controller: &mut Controller<'_>, run: &DrRun) -> bool {
     let mut all_gone = true;
@@ -285,7 +291,7 @@ fn delete_test_vms(controller: &mut Controller<'_>, run: &DrRun) -> bool {
 /// Stores the run as the last test or failover, with its recovery time, and reports its outcome.
 fn finish(controller: &mut Controller<'_>, plan: &Object<DrPlan>, run: &DrRun) -> Result<()> {
     let (section, noun) = match run.mode {
-        DrMode::Test => ("last_test", "test"),
+        DrMode::Test => (LAST_TEST, "test"),
         DrMode::Failover => ("last_failover", "failover"),
     };
     // Storing `None` deletes the current run, which lets the plan start another one.

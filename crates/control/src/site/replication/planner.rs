@@ -74,7 +74,8 @@ impl ReplicationPass<'_> {
 
     /// Removes a deleted replication and its DR plan, once all its VMs are ordinary ones.
     fn finish_deletion(&mut self) -> Result<()> {
-        if !self.is_deleting() || !self.vms.is_empty() || self.run().is_some() {
+        let has_copies = self.plan.as_ref().is_some_and(|plan| plan.status.kept_test().is_some());
+        if !self.is_deleting() || !self.vms.is_empty() || self.run().is_some() || has_copies {
             return Ok(());
         }
 

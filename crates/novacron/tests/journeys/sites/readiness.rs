@@ -5,6 +5,7 @@ use std::fs;
 use serde_json::{Value, json};
 
 use super::fixture::{Pair, Site, fail_over};
+use crate::backup::boot_tests::names;
 use crate::support::daemon::{pid_of, state_of};
 
 /// Waits until the checks of a site's VMs, in the order of their names, meet a condition.
@@ -106,4 +107,43 @@ fn both_sites_list_what_a_failover_would_change() {
     west.line("set db --memory 64MiB");
     west.line(policy);
     wait_for_checks(east, |checks| checks[0]["differences"] == json!([]));
+}
+
+#[test]
+fn a_kept_test_runs_until_it_is_ended_and_makes_room_for_a_failover() {
+    let pair = Pair::start();
+    let Pair { east, west, .. } = &pair;
+    east.create_writer("db", "");
+    east.line("set db --memory 1GiB");
+    east.line("start db");
+    pair.replicate();
+    limit_memory(west, "west", 1800);
+    west.line("dr set shop --boot-timeout 1s");
+
+    let start_test = |keep: &str| {
+        west.line_without_boot(&format!("dr test shop --keep {keep}"));
+        let test = &west.json(&["dr", "show", "shop"])["status"]["last_test"];
+        test["vms"][0]["restored_as"].as_str().unwrap().to_owned()
+    };
+    let wait_for_end = || {
+        west.until(&["dr", "show", "shop"], "the test's end", |plan| {
+            plan["status"]["last_test"]["kept_until"].is_null()
+        });
+        assert_eq!(names(west, &["list"]), ["db"]);
+    };
+
+    start_test("1s");
+    wait_for_end();
+    assert!(west.refuses(4, "dr end-test shop").contains("keeps no copies"));
+
+    west.wait_for_records(&start_test("2h"));
+    west.wait_for_point_after_now();
+    west.line("dr end-test shop");
+    wait_for_end();
+
+    // The site has room for the copy or for the VM, and not for both.
+    assert_eq!(state_of(&west.vm(&start_test("2h"))), "running");
+    fail_over(west, "--planned --force");
+    assert_eq!(state_of(&west.vm("db")), "running");
+    wait_for_end();
 }
