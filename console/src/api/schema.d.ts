@@ -2788,6 +2788,26 @@ export interface paths {
         patch: operations["patch_dr_plan"];
         trace?: never;
     };
+    "/v1/projects/{project}/dr-plans/{name}/end-test": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Has the copies deleted that the last test has kept. */
+        post: operations["end_test_dr_plan"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/projects/{project}/dr-plans/{name}/failover": {
         parameters: {
             query?: never;
@@ -3508,6 +3528,26 @@ export interface paths {
          * @description The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.
          */
         patch: operations["patch_replication"];
+        trace?: never;
+    };
+    "/v1/projects/{project}/replications/{name}/acknowledge": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Confirms at this site that the VMs which have left are no longer to be replicated. */
+        post: operations["acknowledge_replication"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
         trace?: never;
     };
     "/v1/projects/{project}/replications/{name}/discard": {
@@ -9719,7 +9759,7 @@ export interface components {
         };
         /** @enum {string} */
         DrPlanState: "pending" | "ready" | "at_risk" | "testing" | "failing_over" | "failed_over" | "failed";
-        /** @description Writer of all sections: the DR plan controller. Admission of a verb creates `run`. */
+        /** @description Writer of all sections: the DR plan controller. Admission creates `run`, and ends a kept test. */
         DrPlanStatus: {
             /** @description The last failover that has ended. */
             last_failover?: components["schemas"]["DrRun"] | null;
@@ -9746,7 +9786,7 @@ export interface components {
             is_source?: boolean;
             /** @description The oldest of the VMs' newest backups; its age is the current RPO. Absent while a VM has no backup, or its newest one is dated in the future. */
             recovery_point?: components["schemas"]["Time"] | null;
-            /** @description Why the plan's replication is not current. */
+            /** @description Why the plan's replication is not current, or why a standby would not start. */
             replication_error?: string | null;
             /** @description Whether `recovery_point` is older than the plan's `rpo_target`. */
             rpo_missed: boolean;
@@ -9768,6 +9808,8 @@ export interface components {
             before?: components["schemas"]["Time"] | null;
             /** @description With `planned`: power off the guests that do not shut down in time, instead of giving up. */
             force?: boolean;
+            /** @description For a test: leave the copies running for this long, up to a week, so that one can log in. */
+            keep?: components["schemas"]["SecondsInput"] | null;
             /** @description For the failover of a replication: the source shuts its guests down and sends their last writes, so that none is lost. */
             planned?: boolean;
         };
@@ -9780,6 +9822,10 @@ export interface components {
             finished?: components["schemas"]["Time"] | null;
             /** @description It powers off the guests that do not shut down in time. */
             force?: boolean;
+            /** @description How long a test leaves its copies running. */
+            keep?: components["schemas"]["Seconds"] | null;
+            /** @description When the copies of a finished test are deleted; absent once they are gone. */
+            kept_until?: components["schemas"]["Time"] | null;
             /** @description Whether the run is a test or a failover. */
             mode: components["schemas"]["DrMode"];
             /** @description Why the copies of a replication's test have no NICs. */
@@ -9828,6 +9874,8 @@ export interface components {
              * @description The UID of the restored VM.
              */
             uid?: string | null;
+            /** @description The state is `failed` although the guest runs, because it has given no sign that it is up. */
+            unconfirmed?: boolean;
             /**
              * Format: int64
              * @description From the start of the run until the guest was up.
@@ -15136,12 +15184,21 @@ export interface components {
             mismatched_bytes: components["schemas"]["Bytes"];
         };
         ReplicatedVmHealth: {
-            /** @description While it is behind: the time of the standby's data. Otherwise the metric `novacron_replication_lag_seconds` has its age. */
+            /** @description While it is behind: the time of the standby's data, if that is known. Otherwise the metric `novacron_replication_lag_seconds` has its age. */
             captured_at?: components["schemas"]["Time"] | null;
+            /**
+             * Format: uuid
+             * @description Identifies the VM at both sites; absent if it could not join the replication.
+             */
+            id?: string | null;
+            /** @description When the VM left the replication. It is listed as `failed` until that is acknowledged. */
+            left_at?: components["schemas"]["Time"] | null;
             /** @description The VM's name. */
             name: string;
             /** @description Explains the state, if needed. */
             reason?: string | null;
+            /** @description What a failover would do with it; absent until the standby has checked that. */
+            standby?: components["schemas"]["StandbyCheck"] | null;
             /** @description The state of its replication. */
             state: components["schemas"]["ReplicationState"];
         };
@@ -17073,6 +17130,13 @@ export interface components {
             /** @description When it left the set. */
             outdated_at: components["schemas"]["Time"];
         };
+        /** @description The result of a dry run of a VM's failover, at the standby. */
+        StandbyCheck: {
+            /** @description How it would differ from the VM at the source. */
+            differences?: string[];
+            /** @description Why the VM would not start. */
+            start_error?: string | null;
+        };
         StopOrder: {
             /** @description Force the VM off when the timeout expires; otherwise the task fails and the guest keeps running. */
             force?: boolean;
@@ -18556,7 +18620,7 @@ export interface components {
              * @description Rises when `role` or `held` changes.
              */
             generation: number;
-            /** @description The standby's disks are left unchanged while a test copies them. Changes wait in its journal. */
+            /** @description The standby's disks are left unchanged, so that they can be copied. Changes wait in its journal. */
             held?: boolean;
             /** @description The source no longer lists this standby. It is kept, but no failover starts it. */
             orphaned?: boolean;
@@ -18578,6 +18642,8 @@ export interface components {
              * @description The UID of that site.
              */
             site_uid: string;
+            /** @description What serves the VM at the source. A standby compares it with what would serve it here. */
+            source_services?: components["schemas"]["VmServices"];
             /**
              * Format: uuid
              * @description The task that stops the guest for a planned failover.
@@ -18600,10 +18666,30 @@ export interface components {
              * @description The generation of the VM's `replication` that the node has acted on.
              */
             generation: number;
+            /** @description The standby may have a newer point. The node has restarted, and has not seen it since. */
+            is_age_unknown?: boolean;
             /** @description The standby's point when this was written. */
             point?: components["schemas"]["ReplicationPoint"] | null;
             /** @description The state of the standby's data, or of the role's work. */
             state: components["schemas"]["ReplicationProgress"];
+        };
+        /** @description The kinds of objects that serve a VM at one site, and that a replication does not copy. */
+        VmServices: {
+            /**
+             * @description A backup policy selects it.
+             * @default false
+             */
+            backup_policy: boolean;
+            /**
+             * @description A floating IP leads to it.
+             * @default false
+             */
+            floating_ip: boolean;
+            /**
+             * @description A load balancer selects it.
+             * @default false
+             */
+            load_balancer: boolean;
         };
         VmSpec: {
             /** @description Boot order, as names of disks and CD-ROM drives. Unlisted devices follow: disks first, then CD-ROM drives, each in spec order. */
@@ -27759,6 +27845,39 @@ export interface operations {
             507: components["responses"]["StorageFull"];
         };
     };
+    end_test_dr_plan: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The updated object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["DrPlan"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
     failover_dr_plan: {
         parameters: {
             query?: never;
@@ -30161,6 +30280,39 @@ export interface operations {
             412: components["responses"]["PreconditionFailed"];
             413: components["responses"]["TooLarge"];
             415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            501: components["responses"]["Unsupported"];
+            503: components["responses"]["Unavailable"];
+            507: components["responses"]["StorageFull"];
+        };
+    };
+    acknowledge_replication: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The updated object. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Replication"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
             422: components["responses"]["Unprocessable"];
             429: components["responses"]["TooMany"];
             501: components["responses"]["Unsupported"];
