@@ -299,6 +299,11 @@ impl Importer {
     /// Removes an upload that has not been resumed for a day.
     pub fn drop_stale(&self, image: Uuid) -> Result<()> {
         let staging = self.pool.staging(image);
+
+        // The lock would refuse a first upload that arrives at the same moment.
+        if !staging.exists() {
+            return Ok(());
+        }
         let Ok(_lock) = self.locks.lock_image(image) else { return Ok(()) };
 
         if self.received_source(image)?.is_none() && staging.exists() && is_stale(&staging)? {

@@ -143,6 +143,28 @@ async fn unsynced_copy_is_removed_after_reboot() {
     assert_untouched(&fixture);
 }
 
+#[tokio::test]
+async fn the_search_for_abandoned_uploads_does_not_refuse_a_new_one() {
+    let fixture = fixture().await;
+    let importer = Arc::new(importer(&fixture));
+    for _ in 0..20 {
+        let image = Uuid::now_v7();
+        let source = local_file(&fixture, &noise(8192));
+        let (stop, stopped) = std::sync::mpsc::channel::<()>();
+        let searcher = importer.clone();
+        let search = std::thread::spawn(move || {
+            while stopped.try_recv() == Err(std::sync::mpsc::TryRecvError::Empty) {
+                searcher.drop_stale(image).unwrap();
+            }
+        });
+
+        tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+        importer.receive(image, source, None, &quiet).await.unwrap();
+        drop(stop);
+        search.join().unwrap();
+    }
+}
+
 async fn restarted(fixture: TestPool) -> TestPool {
     let TestPool { pool, path, dir } = fixture;
     drop(pool);
