@@ -30,6 +30,7 @@ const BOOT_MARK: &str = "\nB\n";
 /// The first node of a cluster, or a worker. Its daemon sees a boot ID that the test controls.
 pub struct Site {
     pub daemon: Daemon,
+    program: PathBuf,
     boot_id: PathBuf,
     /// An offset for libfaketime, such as `+365d`.
     pub clock: &'static str,
@@ -44,7 +45,7 @@ impl Deref for Site {
 }
 
 impl Site {
-    fn start(directory: &Path, name: &str, wan: &Wan, more: &[&str]) -> Self {
+    fn start(program: &Path, directory: &Path, name: &str, wan: &Wan, more: &[&str]) -> Self {
         let listen = SocketAddr::from(([127, 0, 0, 1], free_port()));
         let advertise = wan.route_to(listen).unwrap();
         let settings = directory.join(format!("{name}.toml"));
@@ -53,14 +54,21 @@ impl Site {
 
         let args = [&["--config", settings.to_str().unwrap()], more].concat();
         let daemon = server(directory, name, &args);
-        let mut site = Self { daemon, boot_id: directory.join(format!("{name}.boot")), clock: "" };
+        let boot_id = directory.join(format!("{name}.boot"));
+        let mut site = Self { daemon, program: program.to_owned(), boot_id, clock: "" };
         site.boot();
         site
     }
 
     pub fn add_member(&self, name: &str, role: &str, wan: &Wan) -> Self {
         let token = token(self, &["--role", role]);
-        let member = Self::start(self.data().parent().unwrap(), name, wan, &["--join", &token]);
+        let member = Self::start(
+            &self.program,
+            self.data().parent().unwrap(),
+            name,
+            wan,
+            &["--join", &token],
+        );
         self.until(&["node", "show", name], "ready", |node| state_of(node) == "ready");
         member
     }
@@ -79,7 +87,7 @@ impl Site {
             command.args([format!("LD_PRELOAD={FAKETIME}"), format!("FAKETIME={}", self.clock)]);
             command.args(["FAKETIME_DONT_FAKE_MONOTONIC=1", "NO_FAKE_STAT=1"]);
         }
-        command.arg(novacron().get_program());
+        command.arg(&self.program);
 
         self.daemon.set_command(command);
         self.daemon.up();
@@ -224,10 +232,16 @@ pub struct Pair {
 
 impl Pair {
     pub fn start() -> Self {
+        Self::start_with_west(Path::new(novacron().get_program()))
+    }
+
+    /// Like [`Self::start`], with another binary at the site `west`.
+    pub fn start_with_west(program: &Path) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let wan = Wan::new(ROUND_TRIP);
-        let east = Site::start(directory.path(), "east", &wan, &[]);
-        let west = Site::start(directory.path(), "west", &wan, &[]);
+        let own_program = PathBuf::from(novacron().get_program());
+        let east = Site::start(&own_program, directory.path(), "east", &wan, &[]);
+        let west = Site::start(program, directory.path(), "west", &wan, &[]);
 
         let token = west.line("site token create east");
         east.line(&format!("site add west {}", token.trim()));

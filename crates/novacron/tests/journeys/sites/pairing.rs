@@ -6,6 +6,8 @@ use serde_json::Value;
 
 use super::fixture::{Pair, Site, fail_over};
 use crate::backup::boot_tests::names;
+use crate::release::compatibility::V0_4;
+use crate::release::previous::binary_of;
 use crate::support::daemon::{Daemon, free_port, state_of};
 
 fn wait_for_reason(site: &Site, text: &str) {
@@ -163,4 +165,31 @@ fn a_user_who_may_not_export_vms_cannot_fail_them_over() {
     let refusal = failover.output().unwrap();
     assert!(String::from_utf8_lossy(&refusal.stderr).contains("vm:export"), "{refusal:?}");
     assert_eq!(west.replication()["ownership"]["role"], "standby");
+}
+
+#[test]
+fn a_vm_moves_to_and_from_a_site_of_release_0_4() {
+    let pair = Pair::start_with_west(&binary_of(V0_4));
+    let Pair { east, west, .. } = &pair;
+    east.create_writer("db", "");
+    east.line("start db");
+    pair.replicate();
+    assert!(east.line("recovery").contains("start not checked"));
+
+    for (from, to) in [(east, west), (west, east)] {
+        let boots = to.boots("db");
+        fail_over(to, "--planned --force");
+        to.assert_has_writes_of(from, "db", boots);
+        to.wait_until("source", "current");
+        from.wait_until("standby", "current");
+    }
+
+    // Each release stops its guest when the other one takes it over.
+    for (from, to) in [(east, west), (west, east)] {
+        fail_over(to, "");
+        from.wait_until("diverged", "diverged");
+        from.vm_until("db", "a stop", |vm| state_of(vm) == "stopped");
+        from.line("replication discard shop --yes");
+        from.wait_until("standby", "current");
+    }
 }
