@@ -1,7 +1,7 @@
 //! Checks whether a failover would start each standby, and how the VM would then differ.
 //!
-//! The check admits the real start requests one after another, on a copy of the state. That is too
-//! much for the control loop, so the leader's link to the site runs it.
+//! The check runs the real start requests through admission in order, on a copy of the state. It
+//! would delay the control loop, so the leader's link to the site runs it.
 
 mod differences;
 

@@ -1,7 +1,7 @@
 //! Keeps the VMs that have left a replication in its health, until someone acknowledges that.
 //!
 //! A mistyped label is enough to end a VM's protection. Each site notices and acknowledges for
-//! itself, so that whoever controls the source cannot silence the standby.
+//! itself, so that an attacker at the source cannot clear the standby's alert.
 
 use std::collections::BTreeSet;
 
