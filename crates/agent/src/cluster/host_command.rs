@@ -214,7 +214,7 @@ fn is_recent(
 /// Fails if the host lacks something that this node's VMs need.
 async fn test_drivers(node: &Node) -> Result<()> {
     let broken = |cause: &str| Error::unavailable(format!("after the update, {cause}"));
-    let vms = object::indexed::<Vm>(&node.store.snapshot(), key::NODE_INDEX, node.name());
+    let vms = object::try_indexed::<Vm>(&node.store.snapshot(), key::NODE_INDEX, node.name())?;
 
     for driver in node.drivers.enabled() {
         let after = driver.self_test().await.map_err(|error| broken(&error.message))?;

@@ -320,7 +320,11 @@ async fn report_pools(
 ) -> Result<()> {
     let state = node.store.snapshot();
     let pools = object::list::<PoolKind>(&state, None);
-    node.close_pools(&pools).await;
+
+    // A pool that cannot be decoded has not been deleted, and guests may be using it.
+    if pools.len() == object::keys::<PoolKind>(&state, None).len() {
+        node.close_pools(&pools).await;
+    }
 
     let member = object::get::<Member>(&state, None, node.name())?;
     let is_witness = member.is_some_and(|member| member.spec.role == MemberRole::Witness);

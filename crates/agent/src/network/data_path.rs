@@ -222,7 +222,7 @@ pub(crate) async fn prepare(node: &Node, vm: &Object<Vm>, machine: &Machine) -> 
     // forwards only after the move. A simulated guest takes no traffic.
     if !machine.incoming && !node.config.host.simulated {
         let uid = vm.meta.uid.to_string();
-        let ports = object::indexed::<Port>(&node.store.snapshot(), PORT_VM_INDEX, &uid);
+        let ports = object::try_indexed::<Port>(&node.store.snapshot(), PORT_VM_INDEX, &uid)?;
         for forward in ports.iter().flat_map(desired::forwards) {
             forward.check_free()?;
         }

@@ -130,7 +130,7 @@ fn confined_guest(state: &Snapshot, vm_key: &Key) -> Option<TenantGuest> {
 
     // A VM that cannot be read may run, and may have any NIC and any disk.
     let Ok(Some(vm)) = object::by_key::<Vm>(state, vm_key.as_str()) else {
-        let uses_ceph = has_ceph_pool(state);
+        let uses_ceph = may_have_ceph_pool(state);
         return Some(TenantGuest { uid: meta.uid, is_container: false, uses_ceph });
     };
 
@@ -149,7 +149,7 @@ fn is_on_ceph(state: &Snapshot, vm_key: &Key, disk: &Disk) -> bool {
     let volume = match object::get::<Volume>(state, Some(project), name.as_str()) {
         Ok(Some(volume)) => volume,
         Ok(None) => return false,
-        Err(_) => return has_ceph_pool(state),
+        Err(_) => return may_have_ceph_pool(state),
     };
 
     volume.pools().any(|name| {
@@ -160,8 +160,9 @@ fn is_on_ceph(state: &Snapshot, vm_key: &Key, disk: &Disk) -> bool {
     })
 }
 
-fn has_ceph_pool(state: &Snapshot) -> bool {
-    object::iter::<Pool>(state, None).any(|pool| pool.spec.kind == PoolKind::Rbd)
+fn may_have_ceph_pool(state: &Snapshot) -> bool {
+    let Ok(pools) = object::try_list::<Pool>(state, None) else { return true };
+    pools.iter().any(|pool| pool.spec.kind == PoolKind::Rbd)
 }
 
 /// An object's record without its spec, which this version may be unable to decode.

@@ -145,8 +145,18 @@ async fn search_pools(node: &Node, state: &Snapshot, volume: &Object<Volume>) ->
     }
 
     let mut survey = Survey { findings: vec![own], unavailable: None };
-    let pools = object::list::<PoolKind>(state, None);
-    for pool in pools.iter().filter(|pool| pool.name() != volume.spec.pool.as_str()) {
+    for pool_key in object::keys::<PoolKind>(state, None) {
+        let pool = match object::by_key::<PoolKind>(state, pool_key.as_str()) {
+            Ok(Some(pool)) if pool.name() != volume.spec.pool.as_str() => pool,
+            Ok(_) => continue,
+            // A pool that cannot be decoded may have the data.
+            Err(error) => {
+                let name = pool_key.as_str().rsplit('/').next().unwrap_or_default();
+                survey.unavailable = Some((name.to_owned(), error));
+                continue;
+            }
+        };
+
         match search_pool(node, state, volume, Name::new(pool.name())?).await {
             Ok(finding) => survey.findings.push(finding),
             Err(error) if pool.status.was_opened_on(node.name()) => {

@@ -65,7 +65,7 @@ async fn registry_image(node: &Node, key: &Key, spec: &ContainerSpec) -> Result<
 /// The addresses of the VM's ports on managed networks.
 fn addresses(state: &Snapshot, key: &Key, vm: &Object<Vm>) -> Result<BTreeMap<usize, NicAddress>> {
     let mut all = BTreeMap::new();
-    for port in object::indexed::<Port>(state, PORT_VM_INDEX, &vm.meta.uid.to_string()) {
+    for port in object::try_indexed::<Port>(state, PORT_VM_INDEX, &vm.meta.uid.to_string())? {
         // Right after a restart, the port may still have the position from the previous run.
         let position = vm.spec.nics.iter().flatten().enumerate().position(|(at, nic)| {
             port_uid(vm.meta.uid, port.spec.network_uid, nic.device_index_at(at)) == port.meta.uid
