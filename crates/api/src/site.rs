@@ -64,7 +64,7 @@ pub async fn create(
 }
 
 fn find(api: &Api, uid: Uuid) -> Result<Object<Site>> {
-    site::find(&api.store.snapshot(), uid).ok_or_else(|| Error::conflict("the site was deleted"))
+    site::find(&api.store.snapshot(), uid)?.ok_or_else(|| Error::conflict("the site was deleted"))
 }
 
 async fn wait_for_gateway(api: &Api, uid: Uuid) -> Result<String> {

@@ -150,8 +150,8 @@ pub fn key_of(state: &Snapshot, site: &Object<Site>) -> Result<String> {
     Ok(key::object::<Site>(Some(ProjectRef::of(state, site)?.uid), site.name()))
 }
 
-pub fn find(state: &Snapshot, uid: Uuid) -> Option<Object<Site>> {
-    object::iter::<Site>(state, None).find(|site| site.meta.uid == uid)
+pub fn find(state: &Snapshot, uid: Uuid) -> Result<Option<Object<Site>>> {
+    object::by_uid(state, None, uid)
 }
 
 /// The addresses at which the other site can reach this one.
@@ -280,9 +280,8 @@ pub fn allow_starts(request: &mut Request<'_>, site: &Object<Site>) -> Result<Ad
 }
 
 /// Makes the VMs of a restored state wait for the other sites, which may have taken them over since.
-pub(crate) fn forget_admitted_boots(txn: &mut Txn, state: &Snapshot) -> Result<()> {
-    for site in object::list::<Site>(state, None) {
-        txn.deletes.push(Key::from(key::section(&key_of(state, &site)?, ADMITTED)));
+pub(crate) fn forget_admitted_boots(txn: &mut Txn, state: &Snapshot) {
+    for site_key in object::keys::<Site>(state, None) {
+        txn.deletes.push(Key::from(key::section(site_key.as_str(), ADMITTED)));
     }
-    Ok(())
 }

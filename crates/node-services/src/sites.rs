@@ -133,5 +133,5 @@ impl Sites {
 }
 
 fn find_site(state: &Snapshot, uid: Uuid) -> Result<Object<Site>> {
-    site::find(state, uid).ok_or_else(|| Error::conflict("the pairing was deleted"))
+    site::find(state, uid)?.ok_or_else(|| Error::conflict("the pairing was deleted"))
 }

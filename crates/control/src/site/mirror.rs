@@ -328,7 +328,8 @@ impl Mirror<'_> {
 
             let controller = &mut self.controller;
             let result = match members.iter().find(|member| member.section.vm_id == source.id) {
-                None => standby::create(controller, replication, source, &mappings),
+                None => replication::check_vms_decodable(state, replication)
+                    .and_then(|()| standby::create(controller, replication, source, &mappings)),
                 Some(member) if member.vm.meta.deleting.is_some() => Ok(()),
                 Some(member) if member.section.role != ReplicatedVmRole::Standby => Ok(()),
                 Some(member) => standby::update(controller, replication, member, source, &mappings),

@@ -285,7 +285,16 @@ pub fn is_site_copy(state: &Snapshot, object_key: &str) -> bool {
         }
 }
 
-/// The VMs of a replication, by name.
+/// Fails if [`vms_of`] leaves a VM out. A decision about the replication as a whole needs them all.
+pub(crate) fn check_vms_decodable(
+    state: &Snapshot,
+    replication: &Object<Replication>,
+) -> Result<()> {
+    let uid = replication.meta.uid.to_string();
+    object::try_indexed::<Vm>(state, index::REPLICATION, &uid).map(drop)
+}
+
+/// The VMs of a replication that can be decoded, by name.
 pub(crate) fn vms_of(state: &Snapshot, replication: &Object<Replication>) -> Vec<ReplicatedVm> {
     let vms = object::indexed::<Vm>(state, index::REPLICATION, &replication.meta.uid.to_string());
     let with_section = |vm: Object<Vm>| {

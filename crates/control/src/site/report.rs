@@ -67,10 +67,13 @@ fn report_replication(
     let is_source = ownership.role == ReplicationRole::Source;
     let project = ProjectRef::of(state, replication)?.uid;
 
-    // The VMs of a deleted replication leave it one by one. The standby keeps them all.
-    let lists_vms = is_source || ownership.has_handed_over();
+    // The VMs of a deleted replication leave it one by one. The standby keeps them all. It would
+    // also treat a VM that cannot be decoded as removed.
+    let lists_vms = (is_source || ownership.has_handed_over())
+        && replication.meta.deleting.is_none()
+        && replication::check_vms_decodable(state, replication).is_ok();
     let mut vms = None;
-    if lists_vms && replication.meta.deleting.is_none() {
+    if lists_vms {
         let mappings = Mappings::read(state, replication)?;
         let mut members = replication::vms_of(state, replication);
         members.retain(ReplicatedVm::is_recoverable);

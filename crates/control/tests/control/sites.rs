@@ -118,3 +118,16 @@ fn an_epoch_that_leaves_no_room_for_a_failover_is_refused() {
     assert_eq!(apply(&mut world, &report).unwrap_err().code, Code::TooLarge);
     assert!(world.find::<Replication>("shop").is_none());
 }
+
+#[test]
+fn a_standby_that_cannot_be_decoded_keeps_its_replication() {
+    let mut world = paired();
+    apply(&mut world, &source_of(&json!({}))).unwrap();
+    let damaged = world.key::<Vm>("db");
+    super::undecodable::damage(&mut world, &damaged);
+
+    world.delete::<Replication>("shop", true).unwrap();
+    world.run();
+
+    assert!(world.find::<Replication>("shop").is_some());
+}

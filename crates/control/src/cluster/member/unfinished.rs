@@ -62,7 +62,10 @@ fn stop(txn: &mut Txn, state: &Snapshot, activity: Activity, now: Time) -> Resul
         // report where their data is now.
         Activity::Search => volume_search::request_all(txn, state, now),
         // The other site's next report corrects the role of each VM.
-        Activity::Replication => crate::site::forget_admitted_boots(txn, state),
+        Activity::Replication => {
+            crate::site::forget_admitted_boots(txn, state);
+            Ok(())
+        }
         Activity::Standby | Activity::StandbyWrites | Activity::Handover | Activity::Divergence => {
             Ok(())
         }

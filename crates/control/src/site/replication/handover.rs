@@ -9,7 +9,7 @@ use novacron_model::{Error, Level, Object, Replication, Result};
 
 use super::members::is_done;
 use super::planner::ReplicationPass;
-use super::{OWNERSHIP, ReplicatedVm, check_link, put_vm_section, vms_of};
+use super::{OWNERSHIP, ReplicatedVm, check_link, check_vms_decodable, put_vm_section, vms_of};
 use crate::compute::vm;
 use crate::conflict::{self, Operation};
 use crate::controller::{Controller, with_task};
@@ -22,6 +22,7 @@ pub(in crate::site) fn check_can_hand_over(
     replication: &Object<Replication>,
 ) -> Result<()> {
     let state = controller.state;
+    check_vms_decodable(state, replication)?;
     let mut members = vms_of(state, replication);
     members.retain(ReplicatedVm::is_recoverable);
 
@@ -88,6 +89,7 @@ impl ReplicationPass<'_> {
             return Err(Error::conflict("the replication is being deleted"));
         }
         check_link(self.controller.state, self.replication, self.controller.now)?;
+        check_vms_decodable(self.controller.state, self.replication)?;
 
         let mut members = self.vms.clone();
         members.retain(ReplicatedVm::is_recoverable);

@@ -55,16 +55,26 @@ use novacron_model::{Bytes, Error, Object, Replication, Result, Vm, key};
 use novacron_store::{Key, ReadExt, Snapshot, Txn, object};
 
 use super::planner::ReplicationPass;
-use super::{ReplicatedVm, new_section, ownership, put_vm_section, vms_of};
+use super::{ReplicatedVm, new_section, ownership, put_vm_section};
 use crate::admission::{require_unchanged_record, rewrite};
 use crate::compute::vm;
 use crate::conflict::{self, Activity, Operation, Subject};
+use crate::index;
 use crate::site::{definition, former_standbys, standby};
 
 /// Whether no VM is left that could start although this site is not the source.
 pub(in crate::site) fn is_settled(state: &Snapshot, replication: &Object<Replication>) -> bool {
-    ownership(replication).is_ok_and(|ownership| ownership.role == ReplicationRole::Source)
-        || vms_of(state, replication).iter().all(|member| member.section.role != VmRole::Source)
+    if ownership(replication).is_ok_and(|ownership| ownership.role == ReplicationRole::Source) {
+        return true;
+    }
+
+    // Only the sections are read, so that a standby need not be decodable.
+    let from_first_key = "";
+    let uid = replication.meta.uid.to_string();
+    state.indexed(index::REPLICATION, &uid, from_first_key).iter().all(|vm_key| {
+        object::section::<VmReplication>(state, vm_key.object_key(), replicated_vm::SECTION)
+            .is_ok_and(|section| section.is_none_or(|section| section.role != VmRole::Source))
+    })
 }
 
 impl ReplicationPass<'_> {

@@ -8,7 +8,7 @@ use novacron_model::site::report::EndedReplication;
 use novacron_model::{DrPlan, Level, Object, Replication, Result, Seconds, Time};
 use novacron_store::{Snapshot, object};
 
-use super::{OWNERSHIP, ReplicatedVm, ownership, plan_of, site_of, vms_of};
+use super::{OWNERSHIP, ReplicatedVm, check_vms_decodable, ownership, plan_of, site_of, vms_of};
 use crate::controller::Controller;
 use crate::plan::Plan;
 use crate::site::report;
@@ -80,6 +80,8 @@ impl ReplicationPass<'_> {
         }
 
         let state = self.controller.state;
+        check_vms_decodable(state, self.replication)?;
+
         let scope = Some(self.controller.scope());
         let txn = &mut self.controller.txn;
         txn.frees = true;
