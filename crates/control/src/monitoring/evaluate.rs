@@ -409,6 +409,19 @@ fn write_evaluation(
     events::note(txn, now, EventDraft { actor: OWNER, level, kind, object, text })
 }
 
+/// The UIDs of the rules that keep their alerts. One that cannot be decoded does, because nothing
+/// shows that their causes have ended.
+fn enabled_rules(state: &Snapshot) -> Result<BTreeSet<Uuid>> {
+    let mut enabled = BTreeSet::new();
+    for rule_key in object::keys::<AlertRule>(state, None) {
+        match object::get_spec::<AlertRule>(state, rule_key.as_str()) {
+            Ok(rule) => enabled.extend(rule.filter(|it| !it.spec.disabled).map(|it| it.meta.uid)),
+            Err(_) => enabled.extend(object::uid(state, rule_key.as_str())?),
+        }
+    }
+    Ok(enabled)
+}
+
 /// Ends the alerts of deleted and disabled rules, applies silences, and deletes old alerts.
 pub fn maintain(state: &Snapshot, now: Time) -> Result<Txn> {
     let mut txn = Txn::new();
@@ -417,9 +430,7 @@ pub fn maintain(state: &Snapshot, now: Time) -> Result<Txn> {
         return Ok(txn);
     }
 
-    let rules = object::list::<AlertRule>(state, None);
-    let enabled: BTreeSet<Uuid> =
-        rules.iter().filter(|rule| !rule.spec.disabled).map(|rule| rule.meta.uid).collect();
+    let enabled = enabled_rules(state)?;
     let silences = object::list::<Silence>(state, None);
 
     // The most recently resolved alerts come first, so that a rule with too many loses its oldest.

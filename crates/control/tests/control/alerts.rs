@@ -204,3 +204,15 @@ fn a_password_does_not_follow_a_route_to_another_host() {
     assert_eq!(moved.unwrap_err().field.as_deref(), Some("spec.password"));
     assert_eq!(world.get::<AlertRoute>("ops").status.endpoint, "https://example.org");
 }
+
+#[test]
+fn a_rule_that_cannot_be_decoded_resolves_no_alert() {
+    let mut world = world(json!({"expr": "x"}));
+    step(&mut world, 0, &["a"]);
+    let damaged = world.key::<AlertRule>("busy");
+    crate::undecodable::damage(&mut world, &damaged);
+
+    world.commit(&evaluate::maintain(&world.snapshot(), world.now).unwrap()).unwrap();
+
+    assert_eq!(states(&world), [AlertState::Firing]);
+}
