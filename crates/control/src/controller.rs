@@ -232,7 +232,7 @@ impl<'a> Controller<'a> {
 /// Limits the policies or plans of a project, because each causes periodic work on the leader.
 pub(crate) fn check_count<K: Kind>(request: &Request<'_>) -> Result<()> {
     const COUNT_MAX: usize = 64;
-    if object::list::<K>(request.state, request.scope::<K>()).len() < COUNT_MAX {
+    if object::keys::<K>(request.state, request.scope::<K>()).len() < COUNT_MAX {
         return Ok(());
     }
 

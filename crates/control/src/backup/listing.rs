@@ -117,10 +117,13 @@ fn foreign_backups(
     let vms = object::list::<Vm>(state, scope);
     let own_vms: BTreeSet<Uuid> = vms.iter().map(|vm| vm.meta.uid).chain(backed_up).collect();
 
+    // A VM that cannot be decoded may be the source of a backup, which is then not foreign.
+    let knows_all_vms = vms.len() == object::keys::<Vm>(state, scope).len();
+
     move |backup| {
         let data = backup.status.data.as_ref();
         let is_received = |data: &BackupData| !data.is_archive && !own_vms.contains(&data.vm_uid);
-        let is_for_plan = has_plan && data.is_none_or(is_received);
+        let is_for_plan = has_plan && knows_all_vms && data.is_none_or(is_received);
         let is_from_scan = backup.status.source.is_none();
         is_from_scan && (!has_records || is_for_plan)
     }

@@ -6,11 +6,12 @@ use novacron_model::backup::job::{FOUND, FoundBackup};
 use novacron_model::backup::{BackupPin, BackupStatus, DEFINITION, PIN, UNREADABLE_ID};
 use novacron_model::meta::check_labels;
 use novacron_model::request::DraftMeta;
+use novacron_model::storage::archive::{ARCHIVE, VolumeArchive};
 use novacron_model::{
     Backup, BackupJob, BackupKey, Error, Name, Object, Project, Repository, Result, Time, Vm,
     Volume, key,
 };
-use novacron_store::{Key, Snapshot, Txn, object};
+use novacron_store::{Key, ReadExt, Snapshot, Txn, object};
 use uuid::Uuid;
 
 use super::{find_by_id, guarded_txn, spec_rows};
@@ -112,8 +113,10 @@ impl Sources {
         let vms = vms.iter().filter_map(|vm| Some((vm.meta.uid, Name::new(vm.name()).ok()?)));
 
         // Another project may have the same key, and must not be able to delete these archives.
-        let volumes = object::list::<Volume>(state, None);
-        let archives = volumes.into_iter().filter_map(|volume| volume.status.archive);
+        // Only that section is read, so that the rest of a volume need not be decodable.
+        let archives = object::keys::<Volume>(state, None).into_iter().filter_map(|volume_key| {
+            object::section::<VolumeArchive>(state, volume_key.as_str(), ARCHIVE).skip_undecodable()
+        });
         let archives = archives.filter(|archive| archive.repository == *repository);
         Self { vms: vms.collect(), archives: archives.map(|archive| archive.id).collect() }
     }

@@ -125,7 +125,7 @@ fn claim_address(txn: &mut Txn, state: &Snapshot, node: &str, address: &BmcAddre
         other.name() != node
             && BmcAddress::parse(&other.spec.url).is_ok_and(|other| may_be_same(address, &other))
     };
-    if let Some(other) = object::list::<Bmc>(state, None).iter().find(overlaps) {
+    if let Some(other) = object::try_list::<Bmc>(state, None)?.iter().find(overlaps) {
         let message = format!("{} is the BMC of node \"{}\"", other.spec.url, other.name());
         return Err(Error::conflict(message).at("spec.url"));
     }
@@ -173,9 +173,10 @@ fn check_member(state: &Snapshot, bmc: &Object<Bmc>) -> Result<()> {
 
 /// A restored state may run on other machines, so no BMC is used until its password is given again.
 pub(crate) fn unbind_all(txn: &mut Txn, state: &Snapshot) {
-    for bmc in object::list::<Bmc>(state, None) {
+    for bmc_key in object::keys::<Bmc>(state, None) {
         let bindings = [MEMBER_NUMBER, VERIFIED_AT];
-        txn.deletes.extend(bindings.map(|section| Key::from(section_key(bmc.name(), section))));
+        txn.deletes
+            .extend(bindings.map(|section| Key::from(key::section(bmc_key.as_str(), section))));
     }
 }
 

@@ -136,7 +136,14 @@ pub fn live(state: &Snapshot, task: &TaskSpec) -> Option<Live> {
     Some(Live::at(&summary, 0, 0))
 }
 
-/// The nodes that run NovaCron, sorted by name.
+/// Like [`hosts`], but fails if a node cannot be decoded.
+pub(crate) fn all_hosts(state: &Snapshot) -> Result<Vec<Object<Node>>> {
+    let mut nodes = object::try_list::<Node>(state, None)?;
+    nodes.retain(|node| node.status.remote.is_none());
+    Ok(nodes)
+}
+
+/// The nodes that run NovaCron and can be decoded, sorted by name.
 pub(crate) fn hosts(state: &Snapshot) -> Vec<Object<Node>> {
     let mut nodes = object::list::<Node>(state, None);
     nodes.retain(|node| node.status.remote.is_none());

@@ -127,7 +127,7 @@ fn stored_form(state: &Snapshot, settings: &ClusterSettings) -> serde_json::Valu
 
 /// Fails if a node lacks WireGuard, because its guests would lose their networks.
 fn require_wireguard(state: &Snapshot) -> Result<()> {
-    for node in object::list::<Node>(state, None) {
+    for node in object::try_list::<Node>(state, None)? {
         let Some(report) = &node.status.report else { continue };
         let lacks_wireguard = !report.simulated && !report.supports_wireguard;
         if lacks_wireguard && !is_witness(state, node.name()) {

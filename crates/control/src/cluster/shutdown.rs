@@ -361,6 +361,9 @@ fn power_off(
 
     let requested = hosts.len() - staying_on.len() - silent.len();
     shutdown.summary = format!("{requested} of {} hosts are powering off", hosts.len());
+
+    // A shutdown cannot wait for a node that cannot be decoded, but must not end as a success.
+    staying_on.extend(host_operation::all_hosts(state).err().map(|error| error.message));
     let error = staying_on
         .first()
         .map(|problem| Error::conflict(format!("{}: {problem}", shutdown.summary)));

@@ -110,7 +110,12 @@ fn selected_nodes(
     view: &ClusterView,
     names: &[Name],
 ) -> Result<Vec<Object<Node>>> {
-    let mut nodes = host_operation::hosts(state);
+    // An update of all hosts must not leave out one that cannot be decoded.
+    let mut nodes = if names.is_empty() {
+        host_operation::all_hosts(state)?
+    } else {
+        host_operation::hosts(state)
+    };
     let is_unknown = |name: &&Name| nodes.iter().all(|node| node.name() != name.as_str());
     if let Some(name) = names.iter().find(is_unknown) {
         let message = format!("\"{name}\" is not a node that runs NovaCron");

@@ -79,7 +79,8 @@ pub fn start(
     spec: &ValidationSpec,
 ) -> Result<Admitted> {
     let state = request.state;
-    if let Some(running) = object::indexed::<Validation>(state, WORK_INDEX, UNFINISHED).first() {
+    if let Some(running) = object::try_indexed::<Validation>(state, WORK_INDEX, UNFINISHED)?.first()
+    {
         return Err(still_running(running));
     }
     check_names(state, spec)?;
@@ -179,7 +180,7 @@ fn check_failover_node(
             .hint(format!("drain it first (CLI: `novacron node drain {name}`)")));
     };
 
-    let vms = object::indexed::<Vm>(state, index::NODE, name.as_str());
+    let vms = object::try_indexed::<Vm>(state, index::NODE, name.as_str())?;
     let label = validation.map(|uid| uid.to_string());
     let is_test_guest =
         |vm: &Object<Vm>| label.is_some() && vm.meta.labels.get(LABEL) == label.as_ref();

@@ -131,7 +131,7 @@ fn check(state: &Snapshot, name: &str, spec: &UplinkSpec, old: &UplinkSpec) -> R
         }
     }
 
-    let others = object::list::<Uplink>(state, None);
+    let others = object::try_list::<Uplink>(state, None)?;
     for other in others.iter().filter(|other| other.name() != name) {
         for node in nodes.iter().filter(|node| node.status.remote.is_none()).map(Object::name) {
             let theirs = other.spec.nics_of(node);

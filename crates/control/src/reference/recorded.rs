@@ -110,9 +110,7 @@ impl<'a> RecordedTargets<'a> {
             return Ok(None);
         }
 
-        if let Some(renamed) =
-            object::iter::<K>(self.state, scope).find(|candidate| candidate.meta.uid == uid)
-        {
+        if let Some(renamed) = object::by_uid::<K>(self.state, scope, uid)? {
             return Name::new(renamed.name()).map(Some);
         }
 

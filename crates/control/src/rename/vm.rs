@@ -50,12 +50,12 @@ fn replace_vm_in_dependents(changes: &mut Changes<'_>, vm: &Object<Vm>, new: &st
         }
     }
 
-    for backup_policy in object::iter::<BackupPolicy>(changes.state, Some(changes.project)) {
+    for backup_policy in object::try_list::<BackupPolicy>(changes.state, Some(changes.project))? {
         let run_key = key::section(&changes.key(&backup_policy), policy::RUN);
         changes.replace(&run_key, "vms.name", old, new)?;
     }
 
-    for floating in object::list::<FloatingIp>(changes.state, Some(changes.project)) {
+    for floating in object::try_list::<FloatingIp>(changes.state, Some(changes.project))? {
         let floating_key = changes.key(&floating);
         changes.replace(&floating_key, "spec.vm", old, new)?;
         changes.replace(&floating_key, "spec.forwards.vm", old, new)?;
@@ -149,7 +149,7 @@ pub(super) fn rename_snapshot(
 
     // A clone names its snapshot without the VM, so its source volume tells whose snapshot that is.
     let covered = snapshot.status.data.as_ref().map_or(&[][..], |data| &data.volumes);
-    for copy in object::list::<Volume>(changes.state, project) {
+    for copy in object::try_list::<Volume>(changes.state, project)? {
         if copy.spec.source.as_ref().is_some_and(|source| covered.contains(&source.volume)) {
             let old = short_name(snapshot.name());
             let new = short_name(new);
@@ -247,7 +247,7 @@ fn move_volume(changes: &mut Changes<'_>, volume: &Object<Volume>, new: &str) ->
     changes.require_sections(volume, &[LOCATION]);
     changes.move_object(volume, new)?;
 
-    for copy in object::list::<Volume>(changes.state, Some(changes.project)) {
+    for copy in object::try_list::<Volume>(changes.state, Some(changes.project))? {
         if copy.spec.source.is_some() {
             changes.replace(&changes.key(&copy), "spec.source.volume", volume.name(), new)?;
         }

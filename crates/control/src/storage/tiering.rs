@@ -47,7 +47,7 @@ impl Resource for TieringPolicy {
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
         let mut txn = Txn::new();
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
-        if object::list::<Self>(request.state, None).len() >= POLICIES_MAX {
+        if object::keys::<Self>(request.state, None).len() >= POLICIES_MAX {
             let message = format!("a cluster can have at most {POLICIES_MAX} tiering policies");
             return Err(Error::conflict(message));
         }

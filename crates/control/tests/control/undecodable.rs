@@ -1,10 +1,12 @@
 //! A record that cannot be decoded fails the decisions that depend on it, and no others.
 
+use novacron_control::Resource;
 use novacron_control::cluster::{maintenance, settings};
 use novacron_control::identity::token;
 use novacron_control::identity::user::account;
 use novacron_model::cluster::settings::{ClusterSettingsPatch, KEY as SETTINGS};
 use novacron_model::request::{Draft, DraftMeta, DrainRequest};
+use novacron_model::storage::snapshot::MEMORY_OF;
 use novacron_model::{Bytes, Node, Result, Snapshot, Token, User, Vm, Volume};
 use novacron_store::{Key, Put, Txn, object};
 use serde_json::{Value, json};
@@ -125,4 +127,22 @@ fn a_revocation_includes_a_token_that_cannot_be_decoded() {
     world.submit(|request| account::reset_second_factor(request, "eve")).unwrap();
 
     assert!(world.snapshot().get(&damaged).is_none());
+}
+
+#[test]
+fn a_volume_is_not_deleted_while_a_snapshot_may_have_its_memory_there() {
+    let mut world = world();
+    world.create::<Snapshot>("db.before", json!({"vm": "db"})).unwrap();
+    let owner = world.get::<Snapshot>("db.before").meta.uid.to_string();
+    let annotations = [(MEMORY_OF.to_owned(), owner)].into();
+    let draft = Draft::<Volume> {
+        meta: DraftMeta { name: "memory".into(), annotations, ..DraftMeta::default() },
+        spec: serde_json::from_value(json!({"size": Bytes::gib(1)})).unwrap(),
+    };
+    world.submit(|request| Volume::create(request, draft)).unwrap();
+    world.run();
+    let damaged = world.key::<Snapshot>("db.before");
+    damage(&mut world, &damaged);
+
+    assert_undecodable(world.delete::<Volume>("memory", false), &damaged);
 }

@@ -201,7 +201,7 @@ fn check_join_request(state: &Snapshot, joining: &Joining) -> Result<()> {
 
     check_name_unused(state, joining.name.as_str())?;
 
-    let members = object::list::<Member>(state, None);
+    let members = object::try_list::<Member>(state, None)?;
     if let Some(other) = members.iter().find(|other| other.spec.address == joining.address) {
         let message =
             format!("\"{}\" is the address of member \"{}\"", joining.address, other.name());

@@ -110,7 +110,7 @@ pub(super) fn drain_forecast(
     let mut vms = maintenance::dry_run_drain(state, node, now)?.vms;
     let migrations = vms.iter().filter(|entry| entry.node.is_some()).count() as u64;
 
-    let mut running = object::indexed::<Vm>(state, index::NODE, node.name());
+    let mut running = object::try_indexed::<Vm>(state, index::NODE, node.name())?;
     running.retain(|vm| vm.spec.run != Run::Stopped);
     vms.retain(|entry| {
         entry.node.is_none() && running.iter().any(|vm| vm.meta.uid == entry.vm.uid)

@@ -71,7 +71,7 @@ pub fn may_run(state: &Snapshot, now: Time) -> Result<bool> {
                 | Action::Shutdown
         )
     };
-    let open_tasks = object::indexed::<Task>(state, index::TASK, index::OPEN);
+    let open_tasks = object::try_indexed::<Task>(state, index::TASK, index::OPEN)?;
     Ok(!open_tasks.iter().any(moves_vms))
 }
 

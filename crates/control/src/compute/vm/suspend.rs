@@ -182,7 +182,8 @@ pub(crate) fn check_holds_no_state(state: &Snapshot, volume: &Object<Volume>) ->
     }
 
     let project = ProjectRef::of(state, volume)?;
-    let owner = object::iter::<Vm>(state, Some(project.uid))
+    let owner = object::try_list::<Vm>(state, Some(project.uid))?
+        .into_iter()
         .find(|vm| vm.status.orders.suspend.is_some_and(|order| order.volume == volume.meta.uid));
     let Some(vm) = owner else { return Ok(()) };
 

@@ -149,7 +149,8 @@ pub(crate) fn owner_of(
     }
 
     let project = ProjectRef::of(state, volume)?;
-    Ok(object::iter::<Snapshot>(state, Some(project.uid)).find(|snapshot| {
+    let snapshots = object::try_list::<Snapshot>(state, Some(project.uid))?;
+    Ok(snapshots.into_iter().find(|snapshot| {
         snapshot.spec.memory_volume == Some(volume.meta.uid) && snapshot.meta.deleting.is_none()
     }))
 }

@@ -90,7 +90,7 @@ fn check_adoptable(request: &Request<'_>, hypervisor: &str, candidate: &VmInfo) 
         return Err(refused(hypervisor, candidate, "is a template").hint(hint));
     }
 
-    for vm in object::indexed::<Vm>(request.state, VMS_INDEX, hypervisor) {
+    for vm in object::try_indexed::<Vm>(request.state, VMS_INDEX, hypervisor)? {
         let Some(remote) = &vm.status.remote else { continue };
         let is_linked = match &remote.vm {
             Some(info) => info.id == candidate.id,
@@ -104,7 +104,7 @@ fn check_adoptable(request: &Request<'_>, hypervisor: &str, candidate: &VmInfo) 
         }
     }
 
-    if let Some((other, vm)) = managed_elsewhere(request, hypervisor, candidate) {
+    if let Some((other, vm)) = managed_elsewhere(request, hypervisor, candidate)? {
         let reason = format!("is managed already, as VM \"{vm}\" of hypervisor \"{other}\"");
         return Err(refused(hypervisor, candidate, &reason).hint("release it there first"));
     }
@@ -123,7 +123,7 @@ fn serialize_adoptions(
     txn: &mut Txn,
     own: &Object<Hypervisor>,
 ) -> Result<()> {
-    for hypervisor in object::list::<Hypervisor>(request.state, None) {
+    for hypervisor in object::try_list::<Hypervisor>(request.state, None)? {
         require_unchanged(txn, None, &hypervisor);
     }
     rewrite(txn, request.state, None, own, own, None)
@@ -138,7 +138,7 @@ fn managed_elsewhere(
     request: &Request<'_>,
     own: &str,
     candidate: &VmInfo,
-) -> Option<(String, String)> {
+) -> Result<Option<(String, String)>> {
     // The UUID alone is not enough: a replica of a VM may have the same one, but has other disks.
     let is_same = |info: &VmInfo| {
         // One common disk suffices, because one inventory may not yet show a disk that was added or
@@ -156,16 +156,16 @@ fn managed_elsewhere(
         vm.status.state != VmState::Failed && info.is_some_and(is_same)
     };
 
-    for other in object::list::<Hypervisor>(request.state, None) {
+    for other in object::try_list::<Hypervisor>(request.state, None)? {
         if other.name() == own {
             continue;
         }
-        let vms = object::indexed::<Vm>(request.state, VMS_INDEX, other.name());
+        let vms = object::try_indexed::<Vm>(request.state, VMS_INDEX, other.name())?;
         if let Some(vm) = vms.iter().find(manages) {
-            return Some((other.name().to_owned(), vm.name().to_owned()));
+            return Ok(Some((other.name().to_owned(), vm.name().to_owned())));
         }
     }
-    None
+    Ok(None)
 }
 
 /// Removes a VM and its snapshots from the request's project. It also works while the hypervisor
@@ -183,7 +183,7 @@ pub fn release(request: &Request<'_>, hypervisor: &str, body: &ReleaseRequest) -
     let vm_key = key::object::<Vm>(scope, vm.name());
     require_unchanged_record(&mut txn, state, &key::section(&vm_key, PLACEMENT));
     object::remove(&mut txn, state, scope, &vm);
-    for snapshot in object::indexed::<Snapshot>(state, index::VM, &vm.meta.uid.to_string()) {
+    for snapshot in object::try_indexed::<Snapshot>(state, index::VM, &vm.meta.uid.to_string())? {
         object::remove(&mut txn, state, scope, &snapshot);
     }
     if let Some(placement) = &vm.status.placement {
