@@ -94,6 +94,7 @@ pub const INSTALL_REPLICATION: Phase =
 
 pub const SAN_TESTS: Phase = Phase::new("SAN pools", |shell| {
     shell.run(&["setup/install", "san"])?;
+    build_guests(shell, &["hostkernel"])?;
     shell.run(&ignored_tests("package(novacron-storage) & binary(san)"))
 });
 

@@ -96,7 +96,8 @@ pub fn ran_on_test_host(name: &str, transport: Transport) -> bool {
     let disk = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&disk, vec![STALE_DATA; 512 << 20]).unwrap();
     File::options().write(true).open(&disk).unwrap().set_len(4 << 30).unwrap();
-    let kernel = std::env::var_os("NOVACRON_GUEST_HOSTKERNEL").unwrap();
+    let kernel = std::env::var_os("NOVACRON_GUEST_HOSTKERNEL")
+        .expect("NOVACRON_GUEST_HOSTKERNEL is not set; `make nightly AREA=san` sets it");
     let mut config = TestHostConfig::new(kernel.into(), RootFs::Outer);
     let modules = ["virtio_blk", "crc32c_generic", "md5", "configfs", "dm_mod", "nf_tables"];
     config.modules = modules.map(String::from).into();
