@@ -39,7 +39,7 @@ const FAULTS_PER_SHORT_RUN: u64 = 20;
 /// lease.
 const FAULT_INTERVALS_MS: [u64; 6] = [30, 500, 2_000, 3_000, 12_000, 30_000];
 const RUN_TIMEOUT: Duration = Duration::from_hours(2);
-/// Each injected bug shows in at least one run in ten, so this many runs cannot miss it by chance.
+/// Each injected bug shows within about twenty runs, so this many cannot miss it by chance.
 const RUNS_TO_CATCH: u64 = 300;
 
 /// Runs one simulation to its end, or until the given property is violated.

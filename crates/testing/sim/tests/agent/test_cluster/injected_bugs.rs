@@ -1,6 +1,7 @@
 //! Bugs injected at the product's interfaces, to prove that the oracle detects them.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use async_trait::async_trait;
 use futures::StreamExt;
@@ -26,7 +27,7 @@ pub enum InjectedBug {
     StaleReads,
     /// Every vote is granted.
     DoubleVotes,
-    /// A member that believes it is the leader renews its own lease without a quorum.
+    /// A leader renews its own lease without a quorum, until it learns of its successor.
     DeposedRenewals,
     /// Watchdogs stop no guests.
     IgnoredLeases,
@@ -96,19 +97,30 @@ pub fn watchdog(cluster: &TestCluster, member_id: u64) -> Arc<dyn FencingWatchdo
 
 pub fn lessor(cluster: &TestCluster, inner: SimLeaseClient) -> Arc<dyn LeaseClient> {
     if cluster.injected_bug == Some(InjectedBug::DeposedRenewals) {
-        Arc::new(Deposed(inner))
+        Arc::new(Deposed { inner, was_leader: AtomicBool::new(false) })
     } else {
         Arc::new(inner)
     }
 }
 
-struct Deposed(SimLeaseClient);
+struct Deposed {
+    inner: SimLeaseClient,
+    /// Whether the member was the leader when it last knew of one. A leader that is cut off resigns
+    /// before its lease expires, which would hide the bug.
+    was_leader: AtomicBool,
+}
 
 #[async_trait]
 impl LeaseClient for Deposed {
     async fn renew(&self) -> RenewResponse {
-        match self.0.renew().await {
-            RenewResponse::Refused if leads(&self.0.store) => {
+        let store = &self.inner.store;
+        let knows_leader = store.leader().borrow().is_some();
+        if knows_leader {
+            self.was_leader.store(leads(store), Ordering::Relaxed);
+        }
+
+        match self.inner.renew().await {
+            RenewResponse::Refused if self.was_leader.load(Ordering::Relaxed) => {
                 RenewResponse::Granted(Grant { number: 0, length: Seconds(5), suspension: None })
             }
             response => response,
