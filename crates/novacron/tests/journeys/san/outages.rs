@@ -9,9 +9,19 @@ use super::guest::{Guest, SHOW_VM};
 use super::{wait_for_paths, with_lun};
 use crate::support::site::migrate;
 
-fn wait_for_pause(site: &Site) -> Result<()> {
+/// A full pool is not lost, so the reason must be the right one as soon as the guest pauses.
+fn wait_for_lack_of_space(site: &Site) -> Result<()> {
     let vm = site.until(&SHOW_VM, "the pause", |vm| vm["status"]["state"] == "paused")?;
     assert!(vm["status"]["reason"].to_string().contains("needs space or a working path"), "{vm:#}");
+    Ok(())
+}
+
+/// The guest's pause and the node's query of the pool notice the outage in either order.
+fn wait_for_lost_pool(site: &Site) -> Result<()> {
+    site.until(&SHOW_VM, "the pause on a lost pool", |vm| {
+        let status = &vm["status"];
+        status["state"] == "paused" && status["reason"].to_string().contains("has lost pool")
+    })?;
     Ok(())
 }
 
@@ -24,14 +34,14 @@ fn a_guest_waits_for_space_and_for_its_paths_without_an_error() {
         let guest = Guest::launch(site)?;
 
         guest.start_writing(0..44);
-        wait_for_pause(site)?;
+        wait_for_lack_of_space(site)?;
         site.run(&["volume", "delete", "filler", "--yes"])?;
         guest.wait_until_written(site)?;
         assert!(site.host("a")?.count_io_pauses()? > 0);
 
         site.host("a")?.drop_packets(&format!("ip saddr {{ {} }}", PORTALS.join(", ")))?;
         guest.start_writing(44..46);
-        wait_for_pause(site)?;
+        wait_for_lost_pool(site)?;
         wait_for_paths(site, "a", [false, false])?;
         site.host("a")?.heal()?;
         guest.wait_until_written(site)?;
