@@ -40,7 +40,7 @@ test('an administrator validates the cluster, and a viewer can only read the rep
   // The downloads appear when the validation has finished.
   const htmlLink = admin.getByRole('link', { name: 'Download HTML' })
   await htmlLink.waitFor()
-  await admin.getByRole('main').locator('header [data-state=passed]').waitFor()
+  await admin.getByRole('main').locator('header [data-state=warning]').waitFor()
   await warningRow(admin).locator('[data-state=warning]').waitFor()
   assert.match(await warningRow(admin).innerText(), /Remedy: \S/)
   assert.doesNotMatch(await checks(admin).innerText(), /\(CLI: /)
