@@ -399,10 +399,7 @@ async fn report_pool(
     let key = Key::from(key::object::<PoolKind>(None, pool.name()));
     let section = format!("{}/{}", pool::NODES, node.name());
     let section_value = PoolNode { node: node.config.node.clone(), usage };
-
-    // The scheduler learns from this report that the node's disk is full, so
-    // `allow_when_store_full` admits the commit on a full disk.
-    let txn = report::section(state, &key, &section, &section_value)?.allow_when_store_full();
+    let txn = report::section(state, &key, &section, &section_value)?;
     commit(node, &key, txn).await?;
 
     let was_failing = old.is_some_and(|old| old.error.is_some());
@@ -476,8 +473,10 @@ fn should_report(old: &PoolUsage, new: &PoolUsage) -> bool {
         || old.passed_write_test != new.passed_write_test
 }
 
+/// Stores a report, also on a full disk. The scheduler learns of that disk from the pool's report,
+/// which a round reaches only after the node's own have been stored.
 async fn commit(node: &Node, key: &Key, txn: novacron_store::Txn) -> Result<()> {
-    node.commit(txn).await.map_err(|error| {
+    node.commit(txn.allow_when_store_full()).await.map_err(|error| {
         report::warn(key, &error);
         Error::unavailable(error.to_string())
     })

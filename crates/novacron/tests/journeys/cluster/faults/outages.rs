@@ -59,9 +59,14 @@ fn a_leader_with_a_full_disk_does_not_stop_a_failover() {
     let mut protected = site.running_guests();
     protected.retain(|guest| ![leader, "d"].contains(&guest.host));
 
+    // The new address changes the node's report, which must not hold up that of its full disk.
     fill_disk(&site, leader);
+    site.hosts.lab().shell(leader, "ip address add 10.89.0.200/32 dev eth0").unwrap();
     site.hosts.cut_power("d");
     wait_for_failover(&site, "d", &protected);
+    site.api_without(leader).until(&["node", "show", leader], "the new address", |node| {
+        node["status"]["report"]["addresses"].to_string().contains("10.89.0.200")
+    });
 
     site.api_without(leader).until(&words("cluster status"), "the full disk", |status| {
         let mut members = status["members"].as_array().unwrap().iter();
