@@ -108,19 +108,49 @@ fn failover_respects_anti_affinity() {
     assert_eq!(node_and_epoch(&world, "one"), ("c".into(), 2));
 }
 
+fn report_full_disk(world: &mut World, node: &str) {
+    let usage = PoolUsage { total: Bytes::gib(100), free: Bytes(0), ..PoolUsage::default() };
+    let report = PoolNode { node: Name::new(node).unwrap(), usage };
+    world.report(&world.key::<Pool>("default"), &format!("nodes/{node}"), &report);
+}
+
 #[test]
 fn a_vm_does_not_fail_over_to_a_node_with_a_full_disk() {
     let mut world = World::new(&[("a", 8, 64)]);
     launch(&mut world, "web", &json!({"ha": "restart"}));
     world.add_node("b", 8, Bytes::gib(32));
     world.add_node("c", 8, Bytes::gib(4));
-    let usage = PoolUsage { total: Bytes::gib(100), free: Bytes(0), ..PoolUsage::default() };
-    let report = PoolNode { node: Name::new("b").unwrap(), usage };
-    world.report(&world.key::<Pool>("default"), "nodes/b", &report);
+    report_full_disk(&mut world, "b");
 
     set_health(&mut world, "a", NodeState::Lost);
     world.run_control_loop();
     assert_eq!(node_and_epoch(&world, "web"), ("c".into(), 2));
+}
+
+#[test]
+fn a_failover_goes_on_from_a_node_that_reports_a_full_disk_before_the_start() {
+    let mut world = World::new(&[("a", 8, 64)]);
+    world.activate_version(novacron_store::version::NODE_CONDITIONS);
+    launch(&mut world, "web", &json!({"ha": "restart"}));
+    world.add_node("b", 8, Bytes::gib(32));
+    set_health(&mut world, "a", NodeState::Lost);
+    world.run_control_loop();
+    assert_eq!(node_and_epoch(&world, "web"), ("b".into(), 2));
+
+    // The placement runs the node's planner, whose timer then finds the report.
+    let node_key = Key::from(world.key::<Node>("b"));
+    let vm_key = Key::from(world.key::<Vm>("web"));
+    assert!(novacron_control::related(&world.snapshot(), &vm_key).contains(&node_key));
+    assert!(novacron_control::plan_object(&world.snapshot(), &node_key, world.now).wake.is_some());
+
+    report_full_disk(&mut world, "b");
+    world.plan(&node_key);
+    let reason = world.get::<Vm>("web").status.reason.unwrap();
+    assert!(reason.starts_with("the data directory of node \"b\" is full"), "{reason}");
+
+    world.add_node("c", 8, Bytes::gib(4));
+    world.plan(&node_key);
+    assert_eq!(node_and_epoch(&world, "web"), ("c".into(), 3));
 }
 
 #[test]

@@ -5,8 +5,9 @@
 
 use novacron_model::cluster::condition::{ConditionId, ConditionType, NodeCondition};
 use novacron_model::compute::vm::{FailoverAttempts, Ha, Placement, Run, Runtime, VmState};
-use novacron_model::{Error, Name, Object, Result, Vm, key};
-use novacron_store::{Snapshot, Txn};
+use novacron_model::storage::pool::{self, PoolUsage};
+use novacron_model::{Error, Name, Object, Pool, Result, Vm, key};
+use novacron_store::{Snapshot, Txn, object};
 
 use super::responding_node::{Step, Subject};
 use super::{Failover, fail_over, stays_stopped};
@@ -80,6 +81,10 @@ pub(super) fn step(subject: Subject<'_>, cache: &mut NodeCache) -> Result<Step> 
         return Ok(leave_impaired_node(subject, fault, cache));
     }
 
+    if is_untried_failover(vm) {
+        return leave_full_node(subject, cache);
+    }
+
     match attempts(vm) {
         Some(attempts)
             if has_failed_to_start(vm) && attempts.failed_nodes.len() + 1 < FAILED_NODES_MAX =>
@@ -114,6 +119,27 @@ fn leave_impaired_node(subject: Subject<'_>, fault: &NodeCondition, cache: &mut 
         Ok(txn) => Step::Commit(txn),
         Err(error) => Step::Retry(Some(format!("{cause}; {}", error.message))),
     }
+}
+
+/// A node whose disk has filled up since it was chosen can report neither a start nor its failure.
+fn leave_full_node(subject: Subject<'_>, cache: &mut NodeCache) -> Result<Step> {
+    let node = subject.node.name();
+    let data_directory = object::get::<Pool>(subject.state, None, pool::DEFAULT)?;
+    let is_full =
+        data_directory.is_some_and(|pool| pool.status.on(node).is_some_and(PoolUsage::is_full));
+    if !is_full {
+        // A pool's report does not run this planner, so it looks again until the start.
+        return Ok(Step::Retry(None));
+    }
+
+    // The scheduler leaves out every full node for a failover.
+    let cause = format!("the data directory of node \"{node}\" is full");
+    let failed_nodes = attempts(subject.vm).map_or_default(|it| it.failed_nodes.clone());
+    let failover = Failover { cause: cause.clone(), excluded_nodes: Vec::new(), failed_nodes };
+    Ok(match move_on(subject, failover, cache) {
+        Ok(txn) => Step::Commit(txn),
+        Err(error) => Step::Retry(Some(format!("{cause}; {}", error.message))),
+    })
 }
 
 /// The node's probes find nothing, so the fault may be the VM's own. Each node gets one attempt.
