@@ -76,7 +76,7 @@ fn a_live_move_keeps_the_writes_of_its_first_moments() {
     daemon.import_micro();
     let other = tempfile::tempdir().unwrap();
     daemon.run(&["pool", "create", "other", "--path", other.path().to_str().unwrap()]);
-    run(&daemon, "volume create data --size 256GiB --iops 400");
+    run(&daemon, "volume create data --size 256GiB --iops 200");
 
     // Each of these writes adds an L2 table, which lengthens the mirror's first scan.
     let file = volume_file(&daemon, "data");
@@ -84,16 +84,21 @@ fn a_live_move_keeps_the_writes_of_its_first_moments() {
     run_on_host("qemu-img", &scatter);
     run(&daemon, "launch micro web --cpus 1 --memory 256MiB --volume data");
 
+    // BusyBox's `yes` is too slow on an emulated CPU, so the guest repeats a block of its output.
+    daemon.sh("web", "yes | head -c 1048576 > /tmp/block");
+    let data = "for _ in $(seq 64); do cat /tmp/block; done";
+
     // The guest allocates one cluster after another, where the scan begins.
-    let data = "yes | dd bs=64k count=2000 iflag=fullblock";
-    let writer = format!("{data} of=/dev/vda oflag=direct; touch /tmp/done");
+    let write = "dd of=/dev/vda bs=64k iflag=fullblock oflag=direct";
+    let writer = format!("{data} | {write}; touch /tmp/done");
     daemon.sh("web", &format!("({writer}) >/dev/null 2>&1 &"));
     run(&daemon, "volume move data --pool other");
 
     daemon.sh("web", "until [ -e /tmp/done ]; do sleep 0.1; done");
     run(&daemon, "volume set data --iops 0");
-    let found = daemon.sh("web", "dd if=/dev/vda bs=64k count=2000 iflag=direct | md5sum");
-    assert_eq!(found, daemon.sh("web", &format!("{data} | md5sum")));
+    let found = daemon.sh("web", "dd if=/dev/vda bs=1M count=64 iflag=direct | md5sum");
+    let expected = run_on_host("sh", &["-c", "yes | head -c 64M | md5sum"]);
+    assert_eq!(found.trim(), expected.trim());
 }
 
 /// Writes the settings for a copy of the installed QEMU in which the block drivers of a live backup
