@@ -53,7 +53,12 @@ fn a_guest_runs_on_ipv6_and_nvme_pools_which_return_after_a_reboot() {
             site.run(&["volume", "move", VOLUME, "--pool", pool])?;
             writes.wait_for_more()?;
         }
+
+        // Host `a` also serves the NVMe target, on an emulated CPU. It may then receive memory too slowly
+        // for a running guest's migration to be admitted.
+        site.run(&["pause", "web"])?;
         migrate(site, "a")?;
+        site.run(&["resume", "web"])?;
         assert_keeps_writes(site, site.follow_writes()?)
     });
 }
