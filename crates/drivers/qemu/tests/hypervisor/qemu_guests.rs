@@ -6,7 +6,7 @@ use std::fs;
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use novacron_driver::contract::{self, Fixture};
 use novacron_driver::{
@@ -314,6 +314,9 @@ pub async fn read_banner(port: u16) -> Option<Vec<u8>> {
     Some(line)
 }
 
+/// Just below the limit of [`contract::eventually`], whose failure shows nothing of the guest.
+const BOOT_TIMEOUT: Duration = Duration::from_secs(290);
+
 /// Waits until `banner` has appeared `times` times. Under emulation on a busy machine, about one
 /// boot in 200 hangs because a CPU stops receiving timer interrupts; that boot is repeated once.
 pub async fn wait_for_boot(
@@ -323,9 +326,15 @@ pub async fn wait_for_boot(
     banner: &str,
     times: usize,
 ) {
+    let started = Instant::now();
     let has_booted = contract::eventually("the end of the boot", async || {
         let log = driver.serial().unwrap().tail(uid, u64::MAX).await.unwrap();
         let log = String::from_utf8_lossy(&log);
+        if started.elapsed() > BOOT_TIMEOUT {
+            let phase = contract::observe(driver, handle).await.phase;
+            panic!("the guest has not booted, and is {phase:?}; its serial log:\n{log}");
+        }
+
         let has_booted = log.matches(banner).count() >= times;
         let has_stalled = log.rsplit(banner).next()?.contains("detected stall");
         (has_booted || has_stalled).then_some(has_booted)

@@ -132,6 +132,7 @@ pub fn mac(vm: &Value) -> String {
 /// Waits until the guest has a lease and its agent reports the same address, and returns it.
 pub fn address(lan: &Lan, daemon: &Daemon, name: &str) -> String {
     let vm = daemon.vm_until(name, "plugged in", |vm| !mac(vm).is_empty());
+    daemon.wait_for_agent(TIMEOUT, name);
     eventually("a lease", || lan.leased(&mac(&vm)).is_some());
     let address = lan.leased(&mac(&vm)).unwrap();
     daemon.vm_until(name, "its reported address", |vm| {
