@@ -173,6 +173,7 @@ pub const AREAS: &[Area] = &[
         name: "network",
         covers: "Managed networks, security groups, floating IPs, bridges and port forwards",
         packages: &["novacron-network", "novacron-proxy"],
+        before: &[phases::INSTALL_STORAGE],
         ..DEFAULTS
     },
     Area {
