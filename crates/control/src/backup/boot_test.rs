@@ -14,7 +14,7 @@ use novacron_model::backup::boot_test::{
 };
 use novacron_model::backup::dr_plan::RestorePurpose;
 use novacron_model::backup::restore::BackupRestoreRequest;
-use novacron_model::compute::vm::{ExitCause, Ha, RestartPolicy, Run, VmSpec, VmState};
+use novacron_model::compute::vm::{ExitCause, Run, VmSpec, VmState};
 use novacron_model::request::{Draft, DraftMeta};
 use novacron_model::storage::volume::Location;
 use novacron_model::task::Action;
@@ -120,20 +120,6 @@ pub(crate) fn adapt_definition(
     if purpose == Some(RestorePurpose::Test) {
         // With its labels, the copy would join policies and load balancers.
         *labels = BTreeMap::from([(LABEL.to_owned(), backup.to_owned())]);
-
-        // The copy boots once and is then deleted. It must not compete with the original for host
-        // devices, or affect the placement of other VMs.
-        spec.restart = RestartPolicy::Never;
-        spec.ha = Ha::None;
-        spec.protected = false;
-        spec.snapshots = None;
-        spec.groups.clear();
-        spec.devices.clear();
-
-        // An installer that was left in a drive would boot in place of a broken disk.
-        for cdrom in &mut spec.cdroms {
-            cdrom.image = None;
-        }
     }
 }
 

@@ -57,7 +57,7 @@ pub(crate) mod reservation;
 mod restore;
 mod snapshot_schedule;
 mod standby;
-pub(crate) mod static_address;
+mod static_address;
 mod storage_migration;
 pub(crate) mod suspend;
 mod sync_spec;

@@ -7,8 +7,7 @@
 use std::collections::BTreeMap;
 
 use novacron_model::backup::restore::NetworkMapping;
-use novacron_model::compute::driver::Driver;
-use novacron_model::compute::vm::{Cdrom, CloudInit, Nic, NumaPolicy, Run, VmSpec};
+use novacron_model::compute::vm::{CopyKind, Nic, VmSpec};
 use novacron_model::network::NetworkKind;
 use novacron_model::site::report::PortableDefinition;
 use novacron_model::storage::image::ImageKind;
@@ -59,7 +58,7 @@ impl Mappings {
         let mut local = definition.clone();
         local.settings = portable_settings(&definition.settings);
         for nic in local.nics.values_mut() {
-            nic.ports.clear();
+            *nic = nic.copy_for(CopyKind::Standby);
             let mapping = self.networks.iter().find(|map| Some(&map.from) == nic.network.as_ref());
             if let Some(mapping) = mapping {
                 nic.network = Some(mapping.to.clone());
@@ -79,57 +78,10 @@ impl Mappings {
     }
 }
 
-/// The settings that give nothing of a host away, and that name no object other than a boot image.
+/// The settings that the sites share. The disks, the NICs and the VM's ID are reported apart.
 fn portable_settings(spec: &VmSpec) -> VmSpec {
-    let without_password = |settings: &CloudInit| CloudInit { password: None, ..settings.clone() };
-    let empty = |drive: &Cdrom| Cdrom { image: None, ..drive.clone() };
-    VmSpec {
-        cpus: spec.cpus,
-        cpu_model: spec.cpu_model,
-        memory: spec.memory,
-        max_cpus: spec.max_cpus,
-        max_memory: spec.max_memory,
-        image: spec.image.clone(),
-        cloud_init: spec.cloud_init.as_ref().map(without_password),
-        restart: spec.restart,
-        ha: spec.ha,
-        restart_order: spec.restart_order,
-        start_delay: spec.start_delay,
-        wait_for_agent: spec.wait_for_agent,
-        shutdown_timeout: spec.shutdown_timeout,
-        freeze_timeout: spec.freeze_timeout,
-        quiesce: spec.quiesce,
-        hardware_version: spec.hardware_version,
-        preset: spec.preset,
-        firmware: spec.firmware,
-        machine_type: spec.machine_type.clone(),
-        tpm: spec.tpm,
-        cdroms: spec.cdroms.iter().map(empty).collect(),
-        boot: spec.boot.clone(),
-        protected: spec.protected,
-        snapshots: spec.snapshots,
-        notes: spec.notes.clone(),
-
-        driver: Driver::Qemu,
-        container: None,
-        remote: None,
-        run: Run::Stopped,
-        numa: NumaPolicy::default(),
-        pinned: false,
-        reserve_when_stopped: false,
-        profile: None,
-        tuning: None,
-        disks: Vec::new(),
-        nics: None,
-        smbios_uuid: None,
-        enroll_certificates: false,
-        unattend: None,
-        devices: Vec::new(),
-        groups: Vec::new(),
-        on: None,
-        initial_node: None,
-        import_source: None,
-    }
+    let copy = spec.copy_for(CopyKind::Standby);
+    VmSpec { disks: Vec::new(), nics: None, smbios_uuid: None, ..copy.spec }
 }
 
 /// The portable part of a VM, with the addresses that this site has chosen for it.
@@ -150,8 +102,7 @@ pub(super) fn describe(state: &Snapshot, vm: &Object<Vm>) -> Result<PortableDefi
     let mut nics = by_device_index(&vm.spec);
     for (index, nic) in &mut nics {
         let mac = nic.mac_address(vm.meta.uid, usize::from(*index));
-        nic.mac = Some(mac);
-        nic.ports.clear();
+        *nic = Nic { mac: Some(mac), ..nic.copy_for(CopyKind::Standby) };
 
         let name = nic.network.as_ref().map_or(network::DEFAULT, Name::as_str);
         let network = object::get::<Network>(state, scope, name)?;

@@ -128,7 +128,7 @@ fn clone_copies_the_machine_but_not_its_identity() {
         }"#]]
     .assert_eq(&serde_json::to_string_pretty(&web2.spec).unwrap());
     let log: Vec<_> = world.task(task).status.log.into_iter().map(|line| line.text).collect();
-    assert_eq!(log, ["host port 8080 (to guest port 80) stays with VM \"web\""]);
+    assert_eq!(log, ["not copied: forwarded ports, the host name, deletion protection"]);
     let root = world.get::<Volume>("web2-root");
     assert_eq!(
         (root.spec.size.0, root.spec.image.map(|name| name.to_string())),

@@ -40,6 +40,7 @@ use crate::units::{Bytes, MilliCpu, Seconds, Time};
 
 pub mod cloud_init;
 pub mod container;
+mod copy;
 pub mod cpu;
 pub mod device;
 pub mod failover;
@@ -65,6 +66,7 @@ mod timeouts;
 
 pub use cloud_init::CloudInit;
 pub use container::{ContainerMount, ContainerSpec};
+pub use copy::{CopyKind, SpecCopy};
 pub use cpu::{Cpu, CpuModel, KvmCpu};
 pub use device::{Disk, Nic, PortForward, Protocol};
 pub use failover::{Eviction, FailoverAttempts, Freeze, ObservedState};

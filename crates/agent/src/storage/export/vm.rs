@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use novacron_driver::Boot;
 use novacron_model::compute::driver::Capability;
-use novacron_model::compute::vm::{Cdrom, Disk, Nic, VmSpec};
+use novacron_model::compute::vm::{CopyKind, Disk, Nic};
 use novacron_model::storage::image::{ImageDisk, ImageMachine, VmCopy};
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::{
@@ -208,21 +208,14 @@ fn part(content: Content) -> Part {
     Part { size: content.size, bytes: content.bytes }
 }
 
-/// The VM's configuration for a bundle that contains `disks`. It omits the cloud-init password, and
-/// the images in the CD-ROM drives, which are not part of the bundle.
+/// The VM's configuration for a bundle that contains `disks`.
 fn machine_of(vm: &Object<Vm>, disks: &[(&Disk, &Object<Volume>)]) -> Result<ImageMachine> {
-    let VmSpec { cpus, memory, preset, firmware, tpm, restart, .. } = vm.spec;
+    let spec = vm.spec.copy_for(CopyKind::Export).spec;
     let image_disk = |(disk, volume): &(&Disk, &Object<Volume>)| ImageDisk {
         name: disk.name.clone(),
         size: volume.spec.size,
         bus: disk.bus,
     };
-    let empty_drive = |cdrom: &Cdrom| Cdrom { name: cdrom.name.clone(), image: None };
-
-    let mut cloud_init = vm.spec.cloud_init.clone();
-    if let Some(config) = &mut cloud_init {
-        config.password = None;
-    }
 
     // The boot order must not name a disk that the bundle lacks.
     let is_omitted_disk = |name: &&String| {
@@ -233,17 +226,17 @@ fn machine_of(vm: &Object<Vm>, disks: &[(&Disk, &Object<Volume>)]) -> Result<Ima
     Ok(ImageMachine {
         name: Name::new(vm.name())?,
         labels: vm.meta.labels.clone(),
-        cpus,
-        memory,
-        preset,
-        firmware,
-        tpm,
-        restart,
+        cpus: spec.cpus,
+        memory: spec.memory,
+        preset: spec.preset,
+        firmware: spec.firmware,
+        tpm: spec.tpm,
+        restart: spec.restart,
         disks: disks.iter().map(image_disk).collect(),
-        nics: vm.spec.nics.clone().unwrap_or_default(),
-        cdroms: vm.spec.cdroms.iter().map(empty_drive).collect(),
-        boot: vm.spec.boot.iter().filter(|name| !is_omitted_disk(name)).cloned().collect(),
-        cloud_init,
-        notes: vm.spec.notes.clone(),
+        nics: spec.nics.unwrap_or_default(),
+        cdroms: spec.cdroms,
+        boot: spec.boot.iter().filter(|name| !is_omitted_disk(name)).cloned().collect(),
+        cloud_init: spec.cloud_init,
+        notes: spec.notes,
     })
 }

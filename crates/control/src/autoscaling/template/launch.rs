@@ -1,7 +1,7 @@
 //! Creates one VM from a template. The VM belongs to no group, and does not follow later versions.
 
 use novacron_model::autoscaling::template::{LaunchRequest, TemplateRef};
-use novacron_model::compute::vm::Run;
+use novacron_model::compute::vm::{CloudInit, Run};
 use novacron_model::request::{Draft, DraftMeta};
 use novacron_model::{Name, Object, Result, Template};
 
@@ -33,7 +33,7 @@ pub fn launch(
     if let Some(overrides) = &body.overrides {
         log.extend(vm::overrides::apply_to_template(&mut spec, overrides)?);
     }
-    if vm::static_address::is_in_network_config(&spec) {
+    if spec.cloud_init.as_ref().is_some_and(CloudInit::has_static_address) {
         log.push("the template's network-config gives all its VMs the same static address".into());
     }
 

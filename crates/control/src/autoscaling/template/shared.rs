@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use novacron_model::autoscaling::template::{TemplateSpec, TemplateStatus};
-use novacron_model::compute::vm::{CloudInit, Nic, Run, VmSpec};
+use novacron_model::compute::vm::{CopyKind, Run, VmSpec};
 use novacron_model::request::DraftMeta;
 use novacron_model::storage::image::ImageState;
 use novacron_model::tenancy::sharing::{AcceptedShare, SharedObject};
@@ -41,7 +41,10 @@ impl Shareable for Template {
     ) -> Result<AcceptedShare> {
         let draft = DraftMeta { name: name.to_string(), ..DraftMeta::default() };
         let meta = request.new_meta::<Self>(txn, draft)?;
-        let mut vm = hardware_of(original.spec.vm.clone());
+
+        // What was dropped is not shown, because that too is private to the other project.
+        let copy = original.spec.vm.copy_for(CopyKind::SharedTemplate);
+        let mut vm = VmSpec { run: Run::Running, ..copy.spec };
         let mut images = ImageCopier {
             owner: ProjectRef::of(request.state, original)?.uid,
             template: name.as_str(),
@@ -77,44 +80,6 @@ impl Shareable for Template {
         super::write_version(request, txn, &template, 1, &recorded)?;
         request.put_new(txn, &template, rows)?;
         Ok(images.accepted)
-    }
-}
-
-/// The settings that another project gets. A field that is not listed here stays private.
-fn hardware_of(vm: VmSpec) -> VmSpec {
-    let bare_nic = |nic: Nic| Nic { model: nic.model, ..Nic::default() };
-    let agent_only = |settings: CloudInit| CloudInit {
-        guest_agent: settings.guest_agent,
-        ..CloudInit::default()
-    };
-
-    VmSpec {
-        driver: vm.driver,
-        run: Run::Running,
-        cpus: vm.cpus,
-        cpu_model: vm.cpu_model,
-        memory: vm.memory,
-        max_cpus: vm.max_cpus,
-        max_memory: vm.max_memory,
-        numa: vm.numa,
-        pinned: vm.pinned,
-        profile: vm.profile,
-        image: vm.image,
-        disks: vm.disks,
-        cdroms: vm.cdroms,
-        boot: vm.boot,
-        nics: vm.nics.map(|nics| nics.into_iter().map(bare_nic).collect()),
-        cloud_init: vm.cloud_init.map(agent_only),
-        restart: vm.restart,
-        shutdown_timeout: vm.shutdown_timeout,
-        freeze_timeout: vm.freeze_timeout,
-        quiesce: vm.quiesce,
-        hardware_version: vm.hardware_version,
-        preset: vm.preset,
-        firmware: vm.firmware,
-        machine_type: vm.machine_type,
-        tpm: vm.tpm,
-        ..VmSpec::default()
     }
 }
 

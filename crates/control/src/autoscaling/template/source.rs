@@ -3,7 +3,7 @@
 use novacron_model::autoscaling::group::LABEL;
 use novacron_model::autoscaling::template::TemplateSpec;
 use novacron_model::compute::driver::Capability;
-use novacron_model::compute::vm::VmSpec;
+use novacron_model::compute::vm::{CopyKind, VmSpec};
 use novacron_model::request::{Draft, DraftMeta};
 use novacron_model::storage::image::{ImageSource, ImageSpec, VmCopy};
 use novacron_model::storage::pool;
@@ -69,7 +69,11 @@ pub(super) fn copy_vm(
         source.spec.driver.require(Capability::Export).map_err(|error| error.hint(hint))?;
     }
 
-    copy_definition(&source, spec);
+    if let Some(summary) = copy_definition(&source, spec) {
+        let text =
+            format!("template \"{template}\" was made of VM \"{}\"; {summary}", source.name());
+        request.record_event(txn, "vm.copied", &source.reference(), text)?;
+    }
 
     // A volume belongs to one VM, so each disk gets the settings for a new volume like it.
     for (position, disk) in spec.vm.disks.iter_mut().enumerate() {
@@ -105,19 +109,20 @@ pub(super) fn copy_vm(
 }
 
 /// Copies a VM's labels and spec, without its identity and its membership of a scaling group.
-fn copy_definition(source: &Object<Vm>, spec: &mut TemplateSpec) {
+/// Returns a line that names the dropped settings.
+fn copy_definition(source: &Object<Vm>, spec: &mut TemplateSpec) -> Option<String> {
     spec.labels = source.meta.labels.clone();
     spec.labels.remove(LABEL);
 
-    // The answer file that installed the source is not meant for its copies.
-    spec.vm = VmSpec { unattend: spec.vm.unattend.take(), ..source.spec.clone() };
-    clear_unique_fields(&mut spec.vm);
-    vm::static_address::remove_from_copy(&mut spec.vm);
+    let copy = source.spec.copy_for(CopyKind::Template);
+    let summary = copy.summary();
+    spec.vm = VmSpec { unattend: spec.vm.unattend.take(), ..copy.spec };
 
     if let Some(group) = source.meta.labels.get(LABEL) {
         let spread = crate::autoscaling::group::spread_name(group);
         spec.vm.groups.retain(|name| name.as_str() != spread);
     }
+    summary
 }
 
 /// Starts to copy a VM's disks to a new image, and returns the image and the task that fills it.
@@ -174,24 +179,6 @@ fn copy_disks(
     image::import(request, txn, Draft { meta, spec })
 }
 
-/// Removes the settings that are specific to one VM, except its volumes.
-fn clear_unique_fields(spec: &mut VmSpec) {
-    spec.protected = false;
-    spec.smbios_uuid = None;
-    spec.initial_node = None;
-    spec.import_source = None;
-    if let Some(cloud_init) = &mut spec.cloud_init {
-        cloud_init.hostname = None;
-    }
-
-    for nic in spec.nics.iter_mut().flatten() {
-        nic.ports.clear();
-        nic.ip = None;
-        nic.ip_config = None;
-        nic.mac = None;
-    }
-}
-
 /// The path of the first field in `spec` that a template cannot have, because its setting is
 /// specific to one VM: a volume, an identity or address, the initial node, the import source, or
 /// deletion protection, which would keep a group from removing its members.
@@ -200,12 +187,8 @@ pub(super) fn unique_field(spec: &VmSpec) -> Option<String> {
         return Some(format!("disks[{position}].volume"));
     }
 
-    // Nested settings are found by comparison with a copy that lacks them. The copy has the same
-    // NICs in the same order, and its cloud-init settings lack only the host name.
-    let mut shared = spec.clone();
-    clear_unique_fields(&mut shared);
-    let mut nics = spec.nics.iter().flatten().zip(shared.nics.iter().flatten());
-    if let Some(position) = nics.position(|(given, shared)| given != shared) {
+    let mut nics = spec.nics.iter().flatten();
+    if let Some(position) = nics.position(|nic| *nic != nic.copy_for(CopyKind::Template)) {
         return Some(format!("nics[{position}]"));
     }
 
@@ -217,7 +200,7 @@ pub(super) fn unique_field(spec: &VmSpec) -> Option<String> {
         "import_source"
     } else if spec.protected {
         "protected"
-    } else if spec.cloud_init != shared.cloud_init {
+    } else if spec.cloud_init.as_ref().is_some_and(|settings| settings.hostname.is_some()) {
         "cloud_init.hostname"
     } else {
         return None;

@@ -5,7 +5,7 @@
 //! not cloned.
 
 use novacron_model::compute::driver::Capability;
-use novacron_model::compute::vm::{Disk, PortForward, Run, VmSpec, VmStatus};
+use novacron_model::compute::vm::{CopyKind, Disk, Run, VmSpec, VmStatus};
 use novacron_model::request::{CloneRequest, DraftMeta};
 use novacron_model::storage::volume::{VolumeSource, VolumeSpec, VolumeStatus};
 use novacron_model::task::Action;
@@ -55,8 +55,14 @@ pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) ->
         _ => None,
     };
 
-    let (mut spec, mut log) = spec_for_clone(vm, body.run);
-    log.extend(label_warnings);
+    let copy = vm.spec.copy_for(CopyKind::Clone);
+    let mut log: Vec<String> = copy.summary().into_iter().chain(label_warnings).collect();
+    let mut spec = VmSpec { run: body.run, ..copy.spec };
+
+    // The clone of a standby stands in for a lost VM, so its node copies the TPM's state too.
+    if spec.tpm && !vm.status.is_standby() {
+        log.push("the clone starts with an empty TPM".to_owned());
+    }
     if let Some(section) = vm.status.replication.as_ref().filter(|_| vm.status.is_standby()) {
         // A test holds the other standbys too, but only for a moment.
         if !section.orphaned {
@@ -104,32 +110,6 @@ pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) ->
     let task = task::start(request, &mut txn, Action::Create, &new, no_request_number)?;
     task::start_log(request, &mut txn, task, log)?;
     Ok(Admitted::task(txn, task))
-}
-
-/// The clone's spec, and log lines that describe what was not cloned.
-fn spec_for_clone(vm: &Object<Vm>, run: Run) -> (VmSpec, Vec<String>) {
-    let mut spec = VmSpec { run, protected: false, smbios_uuid: None, ..vm.spec.clone() };
-    spec.initial_node = None;
-    spec.import_source = None;
-    if let Some(cloud_init) = &mut spec.cloud_init {
-        cloud_init.hostname = None;
-    }
-
-    let mut log = static_address::remove_from_copy(&mut spec);
-    for nic in spec.nics.iter_mut().flatten() {
-        nic.ip = None;
-        nic.mac = None;
-        for PortForward { host, guest, .. } in std::mem::take(&mut nic.ports) {
-            let name = vm.name();
-            log.push(format!("host port {host} (to guest port {guest}) stays with VM \"{name}\""));
-        }
-    }
-
-    // The clone of a standby stands in for a lost VM, so its node copies the TPM's state too.
-    if spec.tpm && !vm.status.is_standby() {
-        log.push("the clone starts with an empty TPM".to_owned());
-    }
-    (spec, log)
 }
 
 /// Builds the volume for one disk of the clone, and points `disk` at it instead of the original's

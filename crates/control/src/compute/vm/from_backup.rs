@@ -7,7 +7,7 @@ use novacron_model::backup::dr_plan::RestorePurpose;
 use novacron_model::backup::restore::BackupRestoreRequest;
 use novacron_model::backup::{DEFINITION, VmDefinition};
 use novacron_model::compute::driver::{Capability, Driver};
-use novacron_model::compute::vm::{Disk, Ha, VmNodeSelector, VmSpec, VmStatus};
+use novacron_model::compute::vm::{CopyKind, Disk, Ha, VmNodeSelector, VmSpec, VmStatus};
 use novacron_model::request::DraftMeta;
 use novacron_model::task::{Action, LogLine};
 use novacron_model::{
@@ -46,12 +46,17 @@ pub(crate) fn create_from_backup(
     let backup = source.backup;
     let backup_project = source.other_project.unwrap_or(project.uid);
     let backup_key = key::object::<Backup>(Some(backup_project), backup.name());
-    let VmDefinition { mut spec, mut labels } = read_definition(state, &backup_key, backup.name())?;
+    let VmDefinition { spec, mut labels } = read_definition(state, &backup_key, backup.name())?;
 
+    let is_test = source.body.purpose == Some(RestorePurpose::Test);
+    let copy = spec.copy_for(if is_test { CopyKind::Test } else { CopyKind::Restore });
     let mut log = copy_identity::choose_labels(state, &project, &mut labels, source.body.no_labels);
+    log.extend(copy.summary());
     for disk in &backup.spec.exclude_disks {
         log.push(format!("disk \"{disk}\" was excluded from the backup"));
     }
+
+    let mut spec = copy.spec;
     // This changes the definition only for a boot test or a disaster recovery failover.
     boot_test::adapt_definition(source.body.purpose, backup.name(), &mut spec, &mut labels);
 
@@ -122,21 +127,11 @@ pub(crate) fn create_from_backup(
     Ok(task)
 }
 
-/// Reads the VM's definition from a backup, without the settings that a restore never takes over.
 fn read_definition(state: &Snapshot, backup_key: &str, backup_name: &str) -> Result<VmDefinition> {
-    let Some(mut definition) = object::section::<VmDefinition>(state, backup_key, DEFINITION)?
-    else {
+    let Some(definition) = object::section::<VmDefinition>(state, backup_key, DEFINITION)? else {
         return Err(Error::internal(format!("backup \"{backup_name}\" has no definition")));
     };
     definition.spec.driver.require(Capability::Backups)?;
-
-    let spec = &mut definition.spec;
-    spec.container = None;
-    spec.initial_node = None;
-    spec.import_source = None;
-    spec.unattend = None;
-    // The backup may be from before BitLocker was suspended.
-    spec.enroll_certificates = false;
     Ok(definition)
 }
 

@@ -3,7 +3,7 @@
 
 use novacron_model::backup::dr_plan::RestorePurpose;
 use novacron_model::compute::vm::{
-    Disk, Ha, Nic, RequestCounters, Run, StopOptions, VmSpec, VmStatus,
+    CopyKind, Disk, Ha, Nic, RequestCounters, Run, StopOptions, VmSpec, VmStatus,
 };
 use novacron_model::request::{AddDiskRequest, Draft, DraftMeta};
 use novacron_model::site::replicated_vm::{JOURNAL_DISK, TEST_OF};
@@ -230,10 +230,9 @@ pub(crate) fn clone_for_test(
     let project = request.project_ref()?;
     let section = vm.status.replication.as_ref().ok_or_else(no_point)?;
 
-    let mut spec = VmSpec { nics: Some(nics), smbios_uuid: Some(section.vm_id), ..vm.spec.clone() };
-    spec.reserve_when_stopped = false;
-    spec.initial_node = None;
-    spec.import_source = None;
+    let settings = vm.spec.copy_for(CopyKind::Test);
+    let log = settings.summary().into_iter().collect();
+    let mut spec = VmSpec { nics: Some(nics), smbios_uuid: Some(section.vm_id), ..settings.spec };
     keep_disks_of_point(vm, &mut spec)?;
     if let Some(cloud_init) = &mut spec.cloud_init {
         cloud_init.hostname.get_or_insert_with(|| vm.name().to_owned());
@@ -262,6 +261,7 @@ pub(crate) fn clone_for_test(
     request.put_new(&mut txn, &copy, rows)?;
     crate::network::port::sync(state, &mut txn, &project, &copy)?;
     attach_all(request, &mut txn, &project, &copy, disks)?;
-    task::start(request, &mut txn, Action::Create, &copy, task::NO_ORDER)?;
+    let task = task::start(request, &mut txn, Action::Create, &copy, task::NO_ORDER)?;
+    task::start_log(request, &mut txn, task, log)?;
     Ok((txn, copy.meta.uid))
 }

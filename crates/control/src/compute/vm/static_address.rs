@@ -3,10 +3,9 @@
 use novacron_model::compute::vm::{Nic, VmSpec};
 use novacron_model::network::ip_config::IpConfig;
 use novacron_model::network::{Cidr, NetworkKind};
-use novacron_model::{Error, Network, Object, Result, Vm, key, yaml};
+use novacron_model::{Error, Network, Object, Result, Vm, key};
 use novacron_store::version::STATIC_ADDRESSES;
 use novacron_store::{Precondition, Snapshot, Txn};
-use serde_json::Value;
 
 use crate::admission::{ProjectRef, display_keys};
 use crate::cluster::member::version;
@@ -123,64 +122,4 @@ fn check_network(network: &Object<Network>, config: &IpConfig) -> Result<()> {
         return Err(Error::invalid("ip_config.gateways", message).hint("leave it out"));
     }
     Ok(())
-}
-
-/// Removes the static addresses from the spec of a VM's copy. Returns lines for the task's log.
-pub(crate) fn remove_from_copy(spec: &mut VmSpec) -> Vec<String> {
-    let mut log = Vec::new();
-    for nic in spec.nics.iter_mut().flatten() {
-        for address in nic.ip_config.take().unwrap_or_default().addresses {
-            log.push(format!("the static address {address} is not copied"));
-        }
-    }
-
-    if is_in_network_config(spec)
-        && let Some(cloud_init) = &mut spec.cloud_init
-    {
-        cloud_init.network_config = None;
-        log.push("the cloud-init network-config has a static address and is not copied".to_owned());
-    }
-    log
-}
-
-/// Whether the user's own `network-config`, of version 1 or 2, sets a static address.
-pub(crate) fn is_in_network_config(spec: &VmSpec) -> bool {
-    let text = spec.cloud_init.as_ref().and_then(|settings| settings.network_config.as_deref());
-    // A guest is not started with a document that does not parse.
-    let document = text.and_then(|text| yaml::parse_mapping(text).ok());
-    document.is_some_and(|document| document.values().any(sets_address))
-}
-
-fn sets_address(value: &Value) -> bool {
-    match value {
-        Value::Array(items) => items.iter().any(sets_address),
-        Value::Object(fields) => fields.iter().any(|(name, value)| match name.as_str() {
-            "nameservers" => false,
-            "addresses" => value.as_array().is_some_and(|addresses| !addresses.is_empty()),
-            "type" => matches!(value.as_str(), Some("static" | "static6")),
-            _ => sets_address(value),
-        }),
-        _ => false,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn a_copy_keeps_only_a_network_config_without_static_addresses() {
-        for (text, is_kept) in [
-            ("ethernets: {a: {addresses: [192.0.2.5/24]}}", false),
-            ("network: {config: [{subnets: [{type: static}]}]}", false),
-            ("ethernets: {a: {dhcp4: true, nameservers: {addresses: [192.0.2.1]}}}", true),
-        ] {
-            let spec = json!({"cloud_init": {"network_config": text}});
-            let mut spec: VmSpec = serde_json::from_value(spec).unwrap();
-            assert_eq!(remove_from_copy(&mut spec).is_empty(), is_kept, "{text}");
-            assert_eq!(spec.cloud_init.unwrap().network_config.is_some(), is_kept, "{text}");
-        }
-    }
 }

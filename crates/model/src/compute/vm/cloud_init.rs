@@ -4,6 +4,7 @@ pub mod ssh_key;
 pub mod user_data;
 
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use utoipa::ToSchema;
 
 use crate::secret::Secret;
@@ -49,6 +50,27 @@ impl CloudInit {
             || self.password.is_some()
             || self.user_data.is_some()
             || self.meta_data.is_some()
+    }
+
+    /// Whether the user's own `network-config`, of version 1 or 2, sets a static address.
+    pub fn has_static_address(&self) -> bool {
+        // A guest is not started with a document that does not parse.
+        let text = self.network_config.as_deref();
+        let document = text.and_then(|text| crate::yaml::parse_mapping(text).ok());
+        document.is_some_and(|document| document.values().any(sets_address))
+    }
+}
+
+fn sets_address(value: &Value) -> bool {
+    match value {
+        Value::Array(items) => items.iter().any(sets_address),
+        Value::Object(fields) => fields.iter().any(|(name, value)| match name.as_str() {
+            "nameservers" => false,
+            "addresses" => value.as_array().is_some_and(|addresses| !addresses.is_empty()),
+            "type" => matches!(value.as_str(), Some("static" | "static6")),
+            _ => sets_address(value),
+        }),
+        _ => false,
     }
 }
 

@@ -25,7 +25,10 @@ fn a_clone_starts_with_its_sources_content_and_shares_nothing() {
     daemon.run(&["stop", "web"]);
     let output = daemon.cli(&["clone", "web", "web2", "--start"]);
     let message = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success() && message.contains("stays with VM \"web\""), "{message}");
+    assert!(
+        output.status.success() && message.contains("not copied: forwarded ports"),
+        "{message}"
+    );
     assert_eq!(daemon.sh("web2", "head -n 1 /dev/vda"), "one\n");
     daemon.sh("web2", &format!("echo two | {WRITE}"));
 
