@@ -213,6 +213,8 @@ pub const BACKUP_SAFEGUARDS: u32 = 7;
 /// Added the checks of standbys, the VMs that have left a replication, the unknown age of a standby's
 /// data, guests that are not confirmed to be up, the record of former standbys, and kept DR tests.
 pub const SITE_READINESS: u32 = 7;
+/// Added the machine type, the CPU model and other settings to the image of an exported VM.
+pub const EXPORTED_SETTINGS: u32 = 7;
 
 /// Key of the record that holds the active version.
 pub const ACTIVE: &str = "version/active";

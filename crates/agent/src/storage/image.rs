@@ -14,6 +14,7 @@ use novacron_model::monitoring::event::Level;
 use novacron_model::storage::image::{ImageContent, ImageKind, ImageSource};
 use novacron_model::task::Live;
 use novacron_model::{Bytes, Error, Image, Name, Object, Result};
+use novacron_store::version::EXPORTED_SETTINGS;
 use novacron_store::{Key, Snapshot, object, version};
 use tokio::time::sleep;
 use tracing::{info, warn};
@@ -212,7 +213,7 @@ async fn fetch_and_build(
     let uid = image.meta.uid;
     let source = match &image.spec.source {
         ImageSource::Vm(copy) if !pool.require_images()?.arrived(uid).await? => {
-            Some(crate::storage::export::vm::as_image_source(node, image, copy).await?)
+            Some(Box::pin(crate::storage::export::vm::as_image_source(node, image, copy)).await?)
         }
         ImageSource::Shared(original) => {
             pool.require_images()?.link_image(uid, original.uid).await?;
@@ -229,6 +230,9 @@ async fn fetch_and_build(
     if matches!(image.spec.source, ImageSource::Shared(_)) {
         let name = Name::new(image.name())?;
         content.machine = content.machine.map(|machine| machine.hardware_only(name));
+    }
+    if let Some(machine) = &mut content.machine {
+        machine.settings.take_if(|_| !node.has_version(EXPORTED_SETTINGS));
     }
     Ok(ImageContent { ready: Some(node.now()), ..content })
 }

@@ -17,7 +17,7 @@ use crate::units::{Bytes, Time};
 pub mod descriptor;
 mod machine;
 
-pub use machine::{ImageDisk, ImageMachine};
+pub use machine::{ImageDisk, ImageMachine, ImageSettings};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Image;

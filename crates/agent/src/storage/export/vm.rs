@@ -5,12 +5,13 @@ use std::sync::Arc;
 use novacron_driver::Boot;
 use novacron_model::compute::driver::Capability;
 use novacron_model::compute::vm::{CopyKind, Disk, Nic};
-use novacron_model::storage::image::{ImageDisk, ImageMachine, VmCopy};
+use novacron_model::storage::image::{ImageDisk, ImageMachine, ImageSettings, VmCopy};
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::{
     Error, Image, Kind, Name, Object, Result, Snapshot as VmSnapshot, Vm, Volume,
 };
 use novacron_storage::image::pack::{self, Kernel, Packing, Part};
+use novacron_store::version::EXPORTED_SETTINGS;
 use novacron_store::{Key, Snapshot, object};
 use uuid::Uuid;
 
@@ -138,6 +139,9 @@ impl ExportContext<'_> {
         let os = image.map_or_default(|image| image.spec.os);
 
         let mut machine = machine_of(self.vm, &included)?;
+        // An older node of this cluster could not import them.
+        machine.settings.take_if(|_| !self.node.has_version(EXPORTED_SETTINGS));
+
         let firmware = if self.identity == Identity::Keep {
             firmware::for_export(self.node, self.state, self.key, self.vm, snapshot.as_ref())
                 .await?
@@ -145,6 +149,7 @@ impl ExportContext<'_> {
             // The bundle becomes an image from which many VMs start, so it gets nothing that
             // identifies this one.
             machine.cloud_init = None;
+            machine.settings = None;
             machine.nics = vec![Nic::default()];
             None
         };
@@ -232,6 +237,7 @@ fn machine_of(vm: &Object<Vm>, disks: &[(&Disk, &Object<Volume>)]) -> Result<Ima
         firmware: spec.firmware,
         tpm: spec.tpm,
         restart: spec.restart,
+        settings: Some(ImageSettings::of(&spec)),
         disks: disks.iter().map(image_disk).collect(),
         nics: spec.nics.unwrap_or_default(),
         cdroms: spec.cdroms,

@@ -31,6 +31,10 @@ fn fill_from(machine: &ImageMachine, draft: &mut Value) -> Result<()> {
         }
     }
     merge(&mut spec["cloud_init"], &defaults["cloud_init"]);
+    // Other drivers would refuse the machine type and the hardware version.
+    if spec["driver"].as_str().is_none_or(|driver| driver == "qemu") {
+        merge(spec, &defaults["settings"]);
+    }
 
     let disks = disks(machine, spec["disks"].take());
     spec["disks"] = disks.into();
@@ -119,7 +123,29 @@ fn drive_names(drives: &Value) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use novacron_model::compute::vm::{CopyKind, VmSpec};
+    use novacron_model::storage::image::ImageSettings;
+
     use super::*;
+
+    #[test]
+    fn an_import_gets_the_settings_of_its_export() {
+        let original: VmSpec = serde_json::from_value(json!({
+            "cpu_model": "host", "machine_type": "pc-q35-8.2", "hardware_version": 1,
+            "restart_order": 3, "start_delay": 20, "wait_for_agent": true,
+            "shutdown_timeout": 90, "freeze_timeout": 30, "quiesce": false, "nics": [],
+        }))
+        .unwrap();
+        let exported = original.copy_for(CopyKind::Export).spec;
+        let machine = json!({
+            "name": "win", "cpus": exported.cpus, "memory": exported.memory,
+            "settings": ImageSettings::of(&exported),
+        });
+
+        let mut draft = json!({"meta": {}, "spec": {}});
+        fill_from(&serde_json::from_value(machine).unwrap(), &mut draft).unwrap();
+        assert_eq!(serde_json::from_value::<VmSpec>(draft["spec"].take()).unwrap(), original);
+    }
 
     fn machine() -> ImageMachine {
         serde_json::from_value(json!({

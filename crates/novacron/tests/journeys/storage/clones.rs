@@ -106,3 +106,21 @@ fn a_cloned_volume_keeps_its_backing_image() {
     daemon.run(&["volume", "delete", "data2", "flat2", "--yes"]);
     daemon.run(&["image", "delete", "small", "--yes"]);
 }
+
+#[test]
+fn an_imported_vm_has_the_machine_type_and_start_order_of_its_export() {
+    let daemon = Daemon::start();
+    let settings = "--machine-type pc-q35-7.0 --cpu-model host --start-order 3 --protected true";
+    let create = format!("create win --preset windows --memory 256MiB --disk 16MiB {settings}");
+    daemon.run(&create.split(' ').collect::<Vec<_>>());
+
+    let file = daemon.data().with_extension("tar");
+    let output = daemon.cli(&["export", "win", file.to_str().unwrap()]);
+    let message = String::from_utf8_lossy(&output.stderr);
+    assert!(message.contains("not copied: deletion protection"), "{message}");
+
+    daemon.run(&["import", file.to_str().unwrap(), "again"]);
+    for field in ["machine_type", "cpu_model", "restart_order", "hardware_version"] {
+        assert_eq!(daemon.vm("again")["spec"][field], daemon.vm("win")["spec"][field], "{field}");
+    }
+}
