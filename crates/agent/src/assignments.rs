@@ -180,7 +180,10 @@ fn wake_if_needed(node: &Arc<Node>, object_key: &Key, records: &[&Record]) {
                 eviction::start_if_needed(node, object_key, vm);
             }
 
-            if vm.is_some_and(|vm| !vm::is_idle(&vm)) {
+            // A standby's snapshot waits until its disks are held, which changes only the VM.
+            let is_held =
+                |vm: &Object<Vm>| vm.status.is_standby() && !vm.status.has_changing_disks();
+            if vm.is_some_and(|vm| !vm::is_idle(&vm) || is_held(&vm)) {
                 wake(node, object_key);
             } else {
                 // A VM's actor may be sleeping with no time limit, waiting for its guest. It

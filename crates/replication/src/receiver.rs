@@ -54,7 +54,7 @@ impl Disks {
 
     fn get(&self, name: &str) -> Result<&dyn OpenDisk> {
         let disk = self.0.get(name).and_then(|disk| disk.open.as_deref());
-        disk.ok_or_else(|| Error::conflict("the standby's disks are being copied for a test"))
+        disk.ok_or_else(|| Error::conflict("the standby's disks are held for a copy or a snapshot"))
     }
 
     async fn flush(&self) -> Result<()> {

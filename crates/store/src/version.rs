@@ -215,6 +215,8 @@ pub const BACKUP_SAFEGUARDS: u32 = 7;
 pub const SITE_READINESS: u32 = 7;
 /// Added the machine type, the CPU model and other settings to the image of an exported VM.
 pub const EXPORTED_SETTINGS: u32 = 7;
+/// Added snapshots of standbys, and the replications that keep them.
+pub const KEPT_POINTS: u32 = 7;
 
 /// Key of the record that holds the active version.
 pub const ACTIVE: &str = "version/active";

@@ -48,7 +48,7 @@ impl Work<'_> {
         incoming: &mut mpsc::Receiver<Receiver>,
         connection: &mut Option<Receiver>,
     ) -> Result<()> {
-        // A test copies the disks once this generation is reported. They stay closed from then on.
+        // A copy or a snapshot is made once this generation is reported. The disks then stay closed.
         let is_held = self.assignment.section.held;
         let opens_disks = !is_held || !self.channel.progress.lock().is_started;
         let volumes =

@@ -74,7 +74,7 @@ fn check_not_standby(vm: &Object<Vm>) -> Result<()> {
         return Ok(());
     }
     Err(Error::conflict(format!("VM \"{}\" is a standby, so its disks are changing", vm.name()))
-        .hint("export it at the site where it runs"))
+        .hint("export one of its snapshots (CLI: --snapshot), which you can take now"))
 }
 
 /// Acquires one of the node's export slots.

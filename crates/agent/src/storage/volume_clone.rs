@@ -8,13 +8,14 @@ use novacron_model::compute::vm::Disk;
 use novacron_model::key::COPIES_INDEX;
 use novacron_model::storage::volume::{Attachment, Copying, VolumeSource};
 use novacron_model::task::{Live, step};
-use novacron_model::{Error, Object, Result, Vm, Volume};
+use novacron_model::{Error, Object, Result, Snapshot as VmSnapshot, Vm, Volume};
 use novacron_store::{Key, Snapshot, object};
 use tracing::{debug, info};
 use uuid::Uuid;
 
 use crate::actors::ActorSlot;
-use crate::node::{Node, project_of};
+use crate::compute::vm::firmware;
+use crate::node::{Node, object_key_of, project_of};
 use crate::storage::image::progress;
 use crate::storage::pool::{CopySource, Pool, PoolVolumeRequest};
 
@@ -139,16 +140,40 @@ async fn copy_driver_state(
     let hypervisor = &node.config.hypervisor;
     hypervisor.inherit(from.vm_uid, to.vm_uid).await?;
 
-    // Unlike other clones, a copy of a standby stands in for its source, so it needs the TPM too.
-    let state = node.store.snapshot();
-    let original = object::get::<Vm>(&state, Some(project_of(key)?), from.vm.as_str())?;
-    if original.is_some_and(|vm| vm.status.is_standby())
-        && let Some(driver) = hypervisor.firmware_state()
-        && let Some(archive) = driver.read(from.vm_uid).await?
+    if let Some(driver) = hypervisor.firmware_state()
+        && let Some(archive) = firmware_of_standby(node, key, from, copy).await?
     {
         driver.write(to.vm_uid, &archive).await?;
     }
     Ok(())
+}
+
+/// The UEFI variables and TPM state of the recovery point that is being copied, if it is one. Unlike
+/// other clones, the copy of a standby stands in for its source, so it needs the TPM too.
+async fn firmware_of_standby(
+    node: &Node,
+    key: &Key,
+    from: &Attachment,
+    copy: &Object<Volume>,
+) -> Result<Option<Vec<u8>>> {
+    let state = node.store.snapshot();
+    let scope = Some(project_of(key)?);
+    let mut vm = object::expect::<Vm>(&state, scope, from.vm.as_str())?;
+
+    let mut snapshot = None;
+    if let Some(name) = copy.spec.source.as_ref().and_then(|source| source.snapshot.as_ref()) {
+        let found = object::expect::<VmSnapshot>(&state, scope, &format!("{}.{name}", from.vm))?;
+        let Some(data) = found.status.data.as_ref().filter(|data| data.point.is_some()) else {
+            return Ok(None);
+        };
+        vm.spec = data.spec_at_point(&vm.spec)?;
+        snapshot = Some(found);
+    } else if !vm.status.is_standby() {
+        return Ok(None);
+    }
+
+    let vm_key = object_key_of(&state, &vm)?;
+    firmware::for_export(node, &state, &vm_key, &vm, snapshot.as_ref()).await
 }
 
 /// Whether the copy was created with its VM. A copy that was attached later inherits nothing.

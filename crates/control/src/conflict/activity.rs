@@ -198,9 +198,7 @@ fn check_no_standby(_: &Snapshot, vm: &Object<Vm>) -> Result<()> {
 }
 
 fn check_no_standby_writes(state: &Snapshot, vm: &Object<Vm>) -> Result<()> {
-    let is_held = vm.status.replication.as_ref().is_some_and(|section| section.held);
-    let has_stopped_writing = is_held && vm.status.current_replication_report().is_some();
-    if has_stopped_writing { Ok(()) } else { check_no_standby(state, vm) }
+    if vm.status.has_changing_disks() { check_no_standby(state, vm) } else { Ok(()) }
 }
 
 fn check_no_handover(_: &Snapshot, vm: &Object<Vm>) -> Result<()> {

@@ -62,10 +62,21 @@ impl<'a> Subject<'a> {
 
     /// Whether a clone of one of the volumes has failed. It blocks its source until it is deleted.
     pub fn has_failed_copy(&self) -> bool {
+        self.has_copy(|copy| copy.status.state == VolumeState::Failed)
+    }
+
+    /// Whether a clone reads one of the volumes itself, and not one of its snapshots.
+    pub fn has_direct_copy(&self) -> bool {
+        self.has_copy(|copy| {
+            copy.status.copying.as_ref().is_some_and(|copying| copying.snapshot_uid.is_none())
+        })
+    }
+
+    fn has_copy(&self, is_wanted: impl Fn(&Object<Volume>) -> bool) -> bool {
         self.volumes.iter().any(|volume| {
             let uid = volume.meta.uid.to_string();
             let copies = object::indexed::<Volume>(self.state, index::COPIES, &uid);
-            copies.iter().any(|copy| copy.status.state == VolumeState::Failed)
+            copies.iter().any(&is_wanted)
         })
     }
 

@@ -118,13 +118,10 @@ impl Operation {
             Self::MigrateDisks => refused_during(&[COPYING]),
 
             // A migration, which is part of `VM_BUSY`, deletes the files that the clone reads.
-            Self::CloneVm => refused_during(&[
-                VM_BUSY,
-                WRITING,
-                NOT_IN_POOL,
-                &[MemoryTransfer, StandbyWrites, Handover],
-            ])
-            .waits_for(&[&[Backup]]),
+            Self::CloneVm => {
+                refused_during(&[VM_BUSY, WRITING, NOT_IN_POOL, &[MemoryTransfer, Handover]])
+                    .waits_for(&[&[Backup, StandbyWrites]])
+            }
             // This row also applies to each disk when a stopped VM is cloned. `SnapshotRestore`
             // refuses it, because the restore could run between the copies of two disks.
             Self::CloneVolume => refused_during(&[
@@ -139,8 +136,8 @@ impl Operation {
             }
 
             Self::Snapshot => {
-                refused_during(&[VM_BUSY, WRITING, NOT_IN_POOL, MIRRORED, &[MemoryTransfer]])
-                    .waits_for(&[COPYING, SNAPSHOT_WORK, &[Backup, KeyRotation]])
+                refused_during(&[VM_BUSY, WRITING, NOT_IN_POOL, &[MemoryTransfer, Handover]])
+                    .waits_for(&[COPYING, SNAPSHOT_WORK, &[Backup, KeyRotation, StandbyWrites]])
             }
             // The node runs a restore before a pending backup or snapshot, which would then save
             // the restored data instead of the data that the user asked to save.

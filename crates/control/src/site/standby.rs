@@ -5,9 +5,11 @@ use novacron_model::request::{AddDiskRequest, Draft, DraftMeta};
 use novacron_model::site::replicated_vm::{JOURNAL_DISK, ReplicatedVmRole, VmReplication};
 use novacron_model::site::report::{ReportedDisk, ReportedVm};
 use novacron_model::storage::volume::VolumeState;
-use novacron_model::{Bytes, Error, Name, Object, Replication, Result, Vm, Volume};
+use novacron_model::{
+    Bytes, Error, Name, Object, Replication, Result, Snapshot as VmSnapshot, Vm, Volume,
+};
 use novacron_store::version::SITE_READINESS;
-use novacron_store::{Txn, object};
+use novacron_store::{Snapshot, Txn, object};
 
 use super::definition::{self, Mappings, SharedDefinition};
 use super::replication::{ReplicatedVm, new_section, put_vm_section};
@@ -15,11 +17,14 @@ use super::report::disks_of;
 use crate::cluster::member::version;
 use crate::compute::vm;
 use crate::controller::Controller;
+use crate::index;
 use crate::kind::storage::JOURNAL_OWNER;
 use crate::storage::volume::SIZE_MAX;
 
 /// The owner of standbys. It has a space, so no user has this name.
-const OWNER: &str = "site replication";
+pub(super) const OWNER: &str = "site replication";
+/// Begins the name of a disk that only kept points have.
+const REMOVED_PREFIX: &str = "removed-";
 
 pub(super) fn create(
     controller: &mut Controller<'_>,
@@ -135,8 +140,14 @@ fn update_disks(
             && source.disks.iter().all(|disk| disk.name.as_str() != name)
             && point.is_some_and(|point| point.is_none_or(|point| !point.disks.contains_key(name)))
     };
-    if vm.spec.disks.iter().any(|disk| is_obsolete(disk.name.as_str())) {
-        return submit(controller, OWNER, |request| vm::drop_disks(request, vm, is_obsolete));
+    for disk in vm.spec.disks.iter().filter(|disk| is_obsolete(disk.name.as_str())) {
+        if !is_in_kept_point(controller.state, vm, disk)? {
+            let is_dropped = |name: &str| name == disk.name.as_str();
+            return submit(controller, OWNER, |request| vm::drop_disks(request, vm, is_dropped));
+        }
+        if !disk.name.as_str().starts_with(REMOVED_PREFIX) {
+            return set_aside(controller, vm, disk);
+        }
     }
 
     // The order of the disks is the boot order.
@@ -148,6 +159,28 @@ fn update_disks(
     }
     if disks == vm.spec.disks {
         return Ok(());
+    }
+    submit(controller, OWNER, |request| vm::arrange_standby_disks(request, vm, disks))
+}
+
+fn is_in_kept_point(state: &Snapshot, vm: &Object<Vm>, disk: &Disk) -> Result<bool> {
+    let snapshots = object::try_indexed::<VmSnapshot>(state, index::VM, &vm.meta.uid.to_string())?;
+    let points = snapshots.iter().filter_map(|snapshot| snapshot.status.data.as_ref());
+    let mut volumes = points.filter(|data| data.point.is_some()).flat_map(|data| &data.volumes);
+    Ok(volumes.any(|volume| Some(volume) == disk.volume.as_ref()))
+}
+
+/// Renames a removed disk that kept points still need. A later disk of its name gets a new volume.
+fn set_aside(controller: &mut Controller<'_>, vm: &Object<Vm>, removed: &Disk) -> Result<()> {
+    let is_taken = |name: &str| vm.spec.disks.iter().any(|disk| disk.name.as_str() == name);
+    let mut number = 1;
+    while is_taken(&format!("{REMOVED_PREFIX}{number}")) {
+        number += 1;
+    }
+
+    let mut disks = vm.spec.disks.clone();
+    for disk in disks.iter_mut().filter(|disk| disk.name == removed.name) {
+        disk.name = Name::new(format!("{REMOVED_PREFIX}{number}"))?;
     }
     submit(controller, OWNER, |request| vm::arrange_standby_disks(request, vm, disks))
 }

@@ -6,7 +6,7 @@ use novacron_model::request::Draft;
 use novacron_model::storage::snapshot::{DESCRIPTION_MAX, SnapshotSpec, SnapshotStatus};
 use novacron_model::task::Action;
 use novacron_model::{Error, Kind, Node, Object, Result, Snapshot, Time, Vm, key};
-use novacron_store::version::SNAPSHOT_MEMORY;
+use novacron_store::version::{KEPT_POINTS, SNAPSHOT_MEMORY};
 use novacron_store::{Key, Snapshot as StateSnapshot, Txn, object};
 
 use crate::admission::{
@@ -107,6 +107,10 @@ pub(crate) fn take(
 ) -> Result<Object<Snapshot>> {
     txn.merge(conflict::admit_vm(request.state, Operation::Snapshot, vm)?);
     check_snapshot_support(request.state, vm)?;
+    if vm.status.is_standby() {
+        // An older node would not wait until the disks hold a whole recovery point.
+        version::require(request.state, KEPT_POINTS, "a snapshot of a standby")?;
+    }
 
     let project = request.project_ref()?;
     let meta = request.new_meta::<Snapshot>(txn, draft.meta)?;

@@ -11,7 +11,9 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use uuid::Uuid;
 
-use crate::compute::vm::{Disk, VmSpec, VmStatus};
+use crate::compute::vm::{Disk, Vm, VmSpec, VmStatus};
+use crate::error::{Error, Result};
+use crate::meta::Object;
 use crate::name::Name;
 use crate::units::{Bytes, Seconds, Time};
 
@@ -182,6 +184,18 @@ impl VmStatus {
         matches!(self.replication_role(), Some(Standby | Promoting))
     }
 
+    /// Whether it is a standby whose disks may be between two recovery points.
+    pub fn has_changing_disks(&self) -> bool {
+        let is_held = self.replication.as_ref().is_some_and(|section| section.held);
+        self.is_standby() && !(is_held && self.current_replication_report().is_some())
+    }
+
+    /// The point that a standby's disks hold, while its node leaves them unchanged.
+    pub fn held_point(&self) -> Option<&ReplicationPoint> {
+        let is_still = self.is_standby() && !self.has_changing_disks();
+        self.current_replication_report().filter(|_| is_still)?.point.as_ref()
+    }
+
     /// See [`ReplicatedVmRole::is_copy`].
     pub fn is_site_copy(&self) -> bool {
         self.replication_role().is_some_and(ReplicatedVmRole::is_copy)
@@ -191,6 +205,26 @@ impl VmStatus {
     pub fn current_replication_report(&self) -> Option<&VmReplicationReport> {
         let generation = self.replication.as_ref()?.generation;
         self.replication_report.as_ref().filter(|report| report.generation == generation)
+    }
+}
+
+impl Object<Vm> {
+    /// A standby's spec with only the disks of its recovery point. The spec of any other VM is
+    /// returned as it is.
+    pub fn spec_of_newest_point(&self) -> Result<VmSpec> {
+        let mut spec = self.spec.clone();
+        if !self.status.is_standby() {
+            return Ok(spec);
+        }
+
+        let report = self.status.replication_report.as_ref();
+        let point = report.and_then(|report| report.point.as_ref());
+        let point = point.ok_or_else(|| Error::conflict("the standby has no recovery point"))?;
+        for disk in spec.disks.extract_if(.., |disk| !point.disks.contains_key(disk.name.as_str()))
+        {
+            spec.boot.retain(|name| name != disk.name.as_str());
+        }
+        Ok(spec)
     }
 }
 

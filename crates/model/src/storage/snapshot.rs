@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use uuid::Uuid;
 
-use crate::compute::vm::Hardware;
-use crate::error::Error;
+use crate::compute::vm::{Disk, Hardware, VmSpec};
+use crate::error::{Error, Result};
 use crate::kind::{
     AgentWork, Allows, Area, Descriptor, FieldRule, KindId, OnDelete, ProjectDeletion, Rbac,
     Redaction, Reference, Verb, Visibility, WriteCheck,
@@ -115,6 +115,13 @@ pub struct SnapshotStatus {
     pub taken_for: Option<ObjectRef>,
 }
 
+impl SnapshotStatus {
+    /// The recovery point, if the snapshot was taken of a standby.
+    pub fn point(&self) -> Option<SnapshotPoint> {
+        self.data.as_ref()?.point
+    }
+}
+
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum SnapshotState {
@@ -138,7 +145,7 @@ pub enum Consistency {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SnapshotData {
-    /// When the snapshot was taken; absent if it failed.
+    /// When the snapshot was taken, or the time of its recovery point; absent if it failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub taken: Option<Time>,
     /// Volumes that it covers.
@@ -160,7 +167,45 @@ pub struct SnapshotData {
     /// The saved memory; absent for a snapshot of the disks only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory: Option<SavedMemory>,
+    /// Present if it was taken of a standby.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub point: Option<SnapshotPoint>,
     /// Why the snapshot failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<Error>,
+}
+
+/// The recovery point that the snapshot of a standby holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SnapshotPoint {
+    /// The ID of the transfer that completed it.
+    pub id: Uuid,
+    /// The guest ran at the source.
+    pub was_running: bool,
+}
+
+impl SnapshotData {
+    /// Returns a VM's spec with the hardware and the disks that it had at this recovery point. The
+    /// source may have changed or removed them since. Other snapshots leave the spec as it is.
+    pub fn spec_at_point(&self, current: &VmSpec) -> Result<VmSpec> {
+        let mut spec = current.clone();
+        let Some(hardware) = self.hardware.as_deref().filter(|_| self.point.is_some()) else {
+            return Ok(spec);
+        };
+
+        // Both lists are in the same order, but only `volumes` follows renames.
+        spec.disks.clear();
+        for (saved, volume) in hardware.disks.iter().zip(&self.volumes) {
+            let Some(disk) = current.disks.iter().find(|disk| disk.volume.as_ref() == Some(volume))
+            else {
+                let message = format!("the snapshot's volume \"{volume}\" is no longer attached");
+                return Err(Error::conflict(message).hint("attach it to the VM again"));
+            };
+            spec.disks.push(Disk { name: saved.name.clone(), ..disk.clone() });
+        }
+
+        spec.cdroms.clone_from(&hardware.cdroms);
+        spec.revert_to(hardware);
+        Ok(spec)
+    }
 }

@@ -6,6 +6,7 @@ mod crashes;
 mod evidence;
 mod exclusion;
 pub mod fixture;
+mod kept_points;
 mod model;
 mod pairing;
 mod random_sequences;

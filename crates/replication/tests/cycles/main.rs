@@ -72,7 +72,7 @@ async fn points_collect_in_the_journal_while_the_disks_are_being_copied() {
 
     sites.lose_bitmaps("root");
     let error = sites.cycle(Fault::None).await.unwrap_err();
-    assert!(error.message.contains("being copied for a test"), "{error}");
+    assert!(error.message.contains("held for a copy"), "{error}");
 
     sites.is_held = false;
     sites.assert_current().await;

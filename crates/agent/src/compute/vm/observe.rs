@@ -97,7 +97,9 @@ pub(crate) fn snapshots(state: &Snapshot, key: &Key, vm: &Object<Vm>) -> Result<
             continue;
         };
         let delete = snapshot.status.state == SnapshotState::Deleting;
-        let pending = delete || snapshot.status.state == SnapshotState::Creating;
+        // The snapshot of a standby waits until its replication holds the disks for it.
+        let can_take = !vm.status.has_changing_disks();
+        let pending = delete || (snapshot.status.state == SnapshotState::Creating && can_take);
         if pending && !crate::report::is_cleaned(state, &record.key) {
             let work = SnapshotWork { name: snapshot.meta.name, uid: snapshot.meta.uid, delete };
             found.push((snapshot.meta.created, work));

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use novacron_driver::{Handle, while_frozen};
 use novacron_model::compute::vm::{Disk, Exit, ExitCause, Hardware, Runtime};
-use novacron_model::storage::snapshot::{Consistency, SavedMemory, SnapshotData};
+use novacron_model::site::replicated_vm::JOURNAL_DISK;
+use novacron_model::storage::snapshot::{Consistency, SavedMemory, SnapshotData, SnapshotPoint};
 use novacron_model::task::step;
 use novacron_model::{Bytes, Error, Name, Object, Result, Snapshot as VmSnapshot, Vm, Volume, key};
 use novacron_store::version::SNAPSHOT_MEMORY;
@@ -44,6 +45,7 @@ pub(super) async fn perform(context: EffectContext<'_>, work: &SnapshotWork) -> 
         // This reports the snapshot as cleaned up, and removes the `data` section of its status.
         report::cleaned(node, state, &snapshot_key, work.uid, "data")?
     } else {
+        check_still_held(context)?;
         let snapshot = object::expect::<VmSnapshot>(state, Some(project_of(key)?), &work.name)?;
         let result = take(context, work.uid, snapshot.spec.memory_volume).await;
         let data = snapshot_data(context, result);
@@ -76,6 +78,22 @@ pub(super) async fn perform(context: EffectContext<'_>, work: &SnapshotWork) -> 
     Ok(())
 }
 
+/// Fails if a standby's disks were released during the wait for their locks. They may then be between
+/// two recovery points.
+fn check_still_held(context: EffectContext<'_>) -> Result<()> {
+    let EffectContext { node, key, vm, .. } = context;
+    if !vm.status.is_standby() {
+        return Ok(());
+    }
+
+    let generation = |vm: &Object<Vm>| Some(vm.status.replication.as_ref()?.generation);
+    let current = object::by_key::<Vm>(&node.store.snapshot(), key.as_str())?;
+    if current.as_ref().and_then(generation) == generation(vm) {
+        return Ok(());
+    }
+    Err(Error::conflict("the standby's disks are no longer held"))
+}
+
 fn log_result(snapshot: &str, data: &SnapshotData) {
     if let Some(error) = &data.error {
         tracing::warn!(snapshot, %error, "cannot take the snapshot");
@@ -85,15 +103,25 @@ fn log_result(snapshot: &str, data: &SnapshotData) {
     }
 }
 
-/// The disks that a snapshot covers: those in the spec, except any that a live guest does not have.
+/// The disks that can have snapshots: those in the spec, except a standby's journal and any that a
+/// live guest does not have.
 pub(super) fn disks(context: EffectContext<'_>) -> Vec<Disk> {
     let mut disks = context.vm.spec.disks.clone();
+    disks.retain(|disk| !context.vm.status.is_standby() || disk.name.as_str() != JOURNAL_DISK);
     if context.handle.is_some()
         && let Some(hardware) = &context.runtime.hardware
     {
         disks.retain(|disk| hardware.disks.iter().any(|attached| attached.volume == disk.volume));
     }
     disks
+}
+
+/// The disks that a new snapshot covers. Fails for a standby without a recovery point.
+fn disks_to_take(context: EffectContext<'_>) -> Result<Vec<Disk>> {
+    if context.vm.status.is_standby() {
+        return Ok(context.vm.spec_of_newest_point()?.disks);
+    }
+    Ok(disks(context))
 }
 
 /// The disks that a restore changes. Those that were attached after the snapshot stay as they are.
@@ -166,7 +194,7 @@ async fn take(
 ) -> Result<TakenSnapshot> {
     check_disks_usable(context)?;
 
-    let covered = SnapshotDisks::resolve(context, &disks(context)).await?;
+    let covered = SnapshotDisks::resolve(context, &disks_to_take(context)?).await?;
     let mut memory = None;
     let consistent = if let Some(volume) = memory_volume {
         memory = Some(Box::pin(snapshot_memory::take(context, &covered, tag, volume)).await?);
@@ -175,6 +203,9 @@ async fn take(
         Err(Error::conflict("the guest's unwritten data is in the saved memory"))
     } else if let Some(handle) = context.handle {
         take_live(context, handle, &covered, tag).await?
+    } else if context.vm.status.is_standby() {
+        covered.take(tag).await?;
+        Err(Error::conflict("file systems are not frozen for a recovery point"))
     } else {
         covered.take(tag).await?;
         check_clean_shutdown(&context.vm.status.runtime.clone().unwrap_or_default())
@@ -230,20 +261,25 @@ pub(crate) fn check_clean_shutdown(runtime: &Runtime) -> Result<()> {
 fn hardware(context: EffectContext<'_>) -> Option<Hardware> {
     let hardware = match &context.runtime.hardware {
         Some(live) if context.handle.is_some() => live.clone(),
-        _ => context.vm.spec.hardware(),
+        _ => context.vm.spec_of_newest_point().ok()?.hardware(),
     };
     context.node.has_version(SNAPSHOT_MEMORY).then_some(hardware)
 }
 
 fn snapshot_data(context: EffectContext<'_>, result: Result<TakenSnapshot>) -> SnapshotData {
-    let volumes = disks(context).into_iter().filter_map(|disk| disk.volume);
+    let volumes =
+        disks_to_take(context).unwrap_or_default().into_iter().filter_map(|disk| disk.volume);
     let mut data = SnapshotData { volumes: volumes.collect(), ..SnapshotData::default() };
 
     match result {
         Ok(TakenSnapshot { consistent, size, memory }) => {
             data.memory = memory;
             data.hardware = hardware(context).map(Box::new);
-            data.taken = Some(context.node.now());
+            let status = &context.vm.status;
+            let point = status.held_point();
+            let was_running = status.replication.as_ref().is_some_and(|own| own.was_running);
+            data.point = point.map(|point| SnapshotPoint { id: point.id, was_running });
+            data.taken = Some(point.map_or_else(|| context.node.now(), |point| point.captured_at));
             data.size = size;
             data.consistency = Some(match consistent {
                 Ok(()) => Consistency::Filesystem,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use novacron_driver::Boot;
 use novacron_model::compute::driver::Capability;
-use novacron_model::compute::vm::{CopyKind, Disk, Nic};
+use novacron_model::compute::vm::{CopyKind, Disk, Nic, VmSpec};
 use novacron_model::storage::image::{ImageDisk, ImageMachine, ImageSettings, VmCopy};
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::{
@@ -69,19 +69,29 @@ async fn export_bundle(
     let state = node.store.snapshot();
     let key = object_key_of(&state, vm)?;
     let volumes = machine::volumes(&state, &key, &vm.spec.disks)?;
-    let uids = uids(&volumes);
+    let uids = uids_of(&volumes);
 
     let staged = async {
         // Wait for the slot first, because the volume locks keep the guest from starting.
         let permit = acquire_permit(node).await?;
-        let _locks = node.volume_locks.lock_for_reading(uids.clone()).await;
+        // Replication goes on while a standby's snapshot is read.
+        let mut locks = node.volume_locks.lock_beside_replication(uids.clone()).await;
+        if snapshot.is_none() || !vm.status.is_standby() {
+            locks.exclude_replication().await;
+        }
 
         // The VM may have been started, changed or deleted during the wait.
         let state = node.store.snapshot();
         let vm = reread(&state, &key, vm)?;
-        super::check_not_standby(&vm)?;
+        if uids_of(&machine::volumes(&state, &key, &vm.spec.disks)?) != uids {
+            let message = format!("the disks of VM \"{}\" have just changed", vm.name());
+            return Err(Error::conflict(message).hint("export it again"));
+        }
+
+        let snapshot = snapshot.map(|name| find_snapshot(&state, &key, &vm, name)).transpose()?;
+        let vm = Object { spec: exported_spec(&vm, snapshot.as_ref())?, ..vm };
         let exporter = ExportContext { node, state: &state, key: &key, vm: &vm, identity };
-        exporter.build_bundle(&uids, snapshot).await.map(|content| hold_permit(permit, content))
+        exporter.build_bundle(snapshot).await.map(|content| hold_permit(permit, content))
     };
 
     tokio::select! {
@@ -101,16 +111,10 @@ struct ExportContext<'a> {
 
 impl ExportContext<'_> {
     /// Stages each disk, and packs them with the VM's configuration, kernel and firmware state.
-    /// `locked` lists the volumes whose locks are held.
-    async fn build_bundle(&self, locked: &[Uuid], snapshot: Option<&str>) -> Result<Content> {
+    async fn build_bundle(&self, snapshot: Option<Object<VmSnapshot>>) -> Result<Content> {
         let volumes = machine::volumes(self.state, self.key, &self.vm.spec.disks)?;
-        if uids(&volumes) != locked {
-            let message = format!("the disks of VM \"{}\" have just changed", self.vm.name());
-            return Err(Error::conflict(message).hint("export it again"));
-        }
 
         // A running guest changes its disks, but not their snapshots.
-        let snapshot = snapshot.map(|name| self.snapshot(name)).transpose()?;
         if snapshot.is_none() && self.node.drivers.find(self.vm.meta.uid).await?.is_some() {
             return Err(vm_is_running(self.vm.name()));
         }
@@ -158,18 +162,6 @@ impl ExportContext<'_> {
         Ok(Content { size, bytes })
     }
 
-    /// Finds a snapshot of this VM, named with or without the `VM.` prefix.
-    fn snapshot(&self, name: &str) -> Result<Object<VmSnapshot>> {
-        let vm = self.vm.name();
-        let full = if name.contains('.') { name.to_owned() } else { format!("{vm}.{name}") };
-        let snapshot = ready_snapshot(self.state, self.key, &full)?;
-        if snapshot.spec.vm.as_str() != vm {
-            let message = format!("snapshot \"{full}\" does not belong to VM \"{vm}\"");
-            return Err(Error::invalid("snapshot", message));
-        }
-        Ok(snapshot)
-    }
-
     /// The image that the VM was created from, if it still exists.
     fn image(&self) -> Result<Option<Object<Image>>> {
         let Some(name) = &self.vm.spec.image else { return Ok(None) };
@@ -194,6 +186,34 @@ impl ExportContext<'_> {
     }
 }
 
+/// Finds a snapshot of the VM, named with or without the `VM.` prefix.
+fn find_snapshot(
+    state: &Snapshot,
+    key: &Key,
+    vm: &Object<Vm>,
+    name: &str,
+) -> Result<Object<VmSnapshot>> {
+    let vm = vm.name();
+    let full = if name.contains('.') { name.to_owned() } else { format!("{vm}.{name}") };
+    let snapshot = ready_snapshot(state, key, &full)?;
+    if snapshot.spec.vm.as_str() != vm {
+        let message = format!("snapshot \"{full}\" does not belong to VM \"{vm}\"");
+        return Err(Error::invalid("snapshot", message));
+    }
+    Ok(snapshot)
+}
+
+/// The VM's spec, or for a recovery point the one that it had then.
+fn exported_spec(vm: &Object<Vm>, snapshot: Option<&Object<VmSnapshot>>) -> Result<VmSpec> {
+    if let Some(data) = snapshot.and_then(|snapshot| snapshot.status.data.as_ref()) {
+        return data.spec_at_point(&vm.spec);
+    }
+    if vm.status.has_changing_disks() {
+        super::check_not_standby(vm)?;
+    }
+    vm.spec_of_newest_point()
+}
+
 fn reread(state: &Snapshot, key: &Key, requested: &Object<Vm>) -> Result<Object<Vm>> {
     let vm = object::by_key::<Vm>(state, key.as_str())?;
     let vm = vm.filter(|vm| vm.meta.uid == requested.meta.uid && vm.meta.deleting.is_none());
@@ -205,7 +225,7 @@ fn covers(snapshot: &Object<VmSnapshot>, volume: &str) -> bool {
     data.is_some_and(|data| data.volumes.iter().any(|name| name.as_str() == volume))
 }
 
-fn uids(volumes: &[Object<Volume>]) -> Vec<Uuid> {
+fn uids_of(volumes: &[Object<Volume>]) -> Vec<Uuid> {
     volumes.iter().map(|volume| volume.meta.uid).collect()
 }
 

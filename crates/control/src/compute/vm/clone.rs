@@ -14,7 +14,7 @@ use novacron_store::{Txn, object};
 
 use super::create::attach_all;
 use super::{
-    check, copy_identity, disks, hardware, is_stopped, max_size, overrides, standby, static_address,
+    check, copy_identity, disks, hardware, is_stopped, max_size, overrides, restore, static_address,
 };
 use crate::admission::{Admitted, ProjectRef, Request};
 use crate::backup::restore::RESTORED_FROM;
@@ -46,29 +46,30 @@ pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) ->
     let draft = DraftMeta { name: body.name.to_string(), labels, annotations };
     let meta = request.new_meta::<Vm>(&mut txn, draft).map_err(|error| error.at("name"))?;
 
-    // Disks that a guest may be writing to are copied from a snapshot, which is taken here unless
-    // the request names one. A stopped VM needs none, because its next start waits for the copies.
+    // Disks that a guest or another site may be writing to are copied from a snapshot, which is
+    // taken here unless the request names one. A stopped VM needs none, because its next start
+    // waits for the copies. An orphaned standby gets no more changes.
+    let section = vm.status.replication.as_ref();
+    let is_receiving = vm.status.is_standby() && section.is_some_and(|section| !section.orphaned);
     let temporary = match &body.snapshot {
-        None if !is_stopped(vm) && !vm.spec.disks.is_empty() => {
+        None if (is_receiving || !is_stopped(vm)) && !vm.spec.disks.is_empty() => {
             Some(volume_copy::take_temporary_snapshot(request, &mut txn, vm, &meta)?)
         }
         _ => None,
     };
 
-    let copy = vm.spec.copy_for(CopyKind::Clone);
+    let point = find_point(request, &project, vm, body.snapshot.as_ref())?;
+    let original = match &point {
+        Some(point) => restore::spec_at_point(request, vm, point)?,
+        None => vm.spec_of_newest_point()?,
+    };
+    let copy = original.copy_for(CopyKind::Clone);
     let mut log: Vec<String> = copy.summary().into_iter().chain(label_warnings).collect();
     let mut spec = VmSpec { run: body.run, ..copy.spec };
 
     // The clone of a standby stands in for a lost VM, so its node copies the TPM's state too.
-    if spec.tpm && !vm.status.is_standby() {
+    if spec.tpm && point.is_none() && !vm.status.is_standby() {
         log.push("the clone starts with an empty TPM".to_owned());
-    }
-    if let Some(section) = vm.status.replication.as_ref().filter(|_| vm.status.is_standby()) {
-        // A test holds the other standbys too, but only for a moment.
-        if !section.orphaned {
-            return Err(Error::conflict(format!("VM \"{}\" is being tested", vm.name())));
-        }
-        standby::keep_disks_of_point(vm, &mut spec)?;
     }
     if let Some(temporary) = &temporary {
         log.push(format!("temporary snapshot \"{}\" is taken for the clone", temporary.name()));
@@ -110,6 +111,19 @@ pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) ->
     let task = task::start(request, &mut txn, Action::Create, &new, no_request_number)?;
     task::start_log(request, &mut txn, task, log)?;
     Ok(Admitted::task(txn, task))
+}
+
+/// The named snapshot, if it was taken of a standby.
+fn find_point(
+    request: &Request<'_>,
+    project: &ProjectRef,
+    vm: &Object<Vm>,
+    snapshot: Option<&Name>,
+) -> Result<Option<Object<Snapshot>>> {
+    let Some(snapshot) = snapshot else { return Ok(None) };
+    let name = format!("{}.{snapshot}", vm.name());
+    let found = volume_copy::snapshot_of_vm(request.state, project, vm, &name)?;
+    Ok(found.filter(|found| found.status.point().is_some()))
 }
 
 /// Builds the volume for one disk of the clone, and points `disk` at it instead of the original's

@@ -3,7 +3,7 @@
 use novacron_model::compute::driver::Capability;
 use novacron_model::compute::vm::generation_id::ROLLED_BACK_AT;
 use novacron_model::compute::vm::{
-    Disk, Hardware, Nic, RequestCounters, Run, SpecBeforeRestore, StopOptions, VmState,
+    Disk, Hardware, Nic, RequestCounters, Run, SpecBeforeRestore, StopOptions, VmSpec, VmState,
 };
 use novacron_model::request::RestoreRequest;
 use novacron_model::storage::snapshot::{SnapshotData, SnapshotState};
@@ -43,6 +43,9 @@ pub fn restore(
     let snapshot = find_snapshot(request, vm, body)?;
     let mut data = snapshot.status.data.clone().unwrap_or_default();
     let with_memory = body.memory.unwrap_or(data.memory.is_some());
+
+    // A failover may have detached a disk of a recovery point, which is whole only with all of them.
+    data.spec_at_point(&vm.spec)?;
 
     let mut new = vm.clone();
     // Enrolling Secure Boot certificates makes BitLocker ask for its recovery key unless it was
@@ -104,6 +107,19 @@ pub fn restore(
     require_unchanged(&mut admitted.txn, Some(project.uid), &snapshot);
     admitted.txn.merge(no_conflict);
     Ok(admitted)
+}
+
+/// The VM's spec at the recovery point of a snapshot, with the present names of what it refers to.
+pub(crate) fn spec_at_point(
+    request: &Request<'_>,
+    vm: &Object<Vm>,
+    snapshot: &Object<Snapshot>,
+) -> Result<VmSpec> {
+    let mut data = snapshot.status.data.clone().unwrap_or_default();
+    if let Some(hardware) = &mut data.hardware {
+        update_references(request, snapshot, vm, hardware)?;
+    }
+    data.spec_at_point(&vm.spec)
 }
 
 /// Gives a new VM generation ID to a VM that has no guest, and whose disks go back in time.

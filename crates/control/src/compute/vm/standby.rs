@@ -21,6 +21,7 @@ use crate::backup::boot_test;
 use crate::conflict::{self, Activity, Operation, Subject};
 use crate::storage::storage_placement::mark_for_deletion;
 use crate::storage::volume::{ATTACHMENT, check_size};
+use crate::storage::volume_copy;
 use crate::task;
 
 /// Creates a stopped VM. Settings that are unavailable here are dropped if the VM works without
@@ -144,7 +145,7 @@ pub(crate) fn grow_standby_disk(
     Ok(txn)
 }
 
-/// Gives a standby the same disks in another order, or on other buses.
+/// Gives a standby the same volumes in another order, on other buses, or under other names.
 pub(crate) fn arrange_standby_disks(
     request: &mut Request<'_>,
     vm: &Object<Vm>,
@@ -153,6 +154,10 @@ pub(crate) fn arrange_standby_disks(
     let mut txn = conflict::admit_vm(request.state, Operation::UpdateVm, vm)?;
     let mut new = vm.clone();
     new.spec.disks = disks;
+
+    let drives = new.spec.disks.iter().map(|disk| &disk.name);
+    let drives: Vec<&Name> = drives.chain(vm.spec.cdroms.iter().map(|drive| &drive.name)).collect();
+    new.spec.boot.retain(|name| drives.iter().any(|drive| drive.as_str() == name));
     put_spec(&mut txn, request.state, vm, new, None)?;
     Ok(txn)
 }
@@ -168,7 +173,6 @@ pub(crate) fn drop_disks(
     let mut txn = conflict::admit_vm(state, Operation::UpdateVm, vm)?;
     let subject = Subject::vm(state, vm)?;
     subject.require_no(&mut txn, Activity::VolumeMove)?;
-    subject.require_no(&mut txn, Activity::VolumeCopy)?;
 
     let scope = request.scope::<Volume>();
     let mut new = vm.clone();
@@ -176,10 +180,14 @@ pub(crate) fn drop_disks(
         new.spec.boot.retain(|name| name != disk.name.as_str());
 
         let name = disk.volume.as_ref().map_or("", Name::as_str);
+        let volume = object::expect::<Volume>(state, scope, name)?;
+        // A clone of the other disks may take hours, and must not hold a failover up.
+        volume_copy::require_not_being_copied(state, &mut txn, &volume)?;
+
         let volume_key = key::object::<Volume>(scope, name);
         txn.deletes.push(Key::from(key::section(&volume_key, ATTACHMENT)));
         if disk.name.as_str() == JOURNAL_DISK {
-            mark_for_deletion(request, &mut txn, &object::expect::<Volume>(state, scope, name)?)?;
+            mark_for_deletion(request, &mut txn, &volume)?;
         } else {
             let text = format!("volume \"{name}\" was detached from VM \"{}\"", vm.name());
             request.record_event(&mut txn, "volume.detached", &vm.reference(), text)?;
@@ -203,21 +211,6 @@ pub(crate) fn power_off(request: &mut Request<'_>, vm: &Object<Vm>) -> Result<Tx
     Ok(txn)
 }
 
-/// Leaves in the spec of a held standby's copy only the disks of its recovery point.
-pub(super) fn keep_disks_of_point(standby: &Object<Vm>, spec: &mut VmSpec) -> Result<()> {
-    let report = standby.status.current_replication_report();
-    let point = report.and_then(|report| report.point.as_ref()).ok_or_else(no_point)?;
-
-    for disk in spec.disks.extract_if(.., |disk| !point.disks.contains_key(disk.name.as_str())) {
-        spec.boot.retain(|name| name != disk.name.as_str());
-    }
-    Ok(())
-}
-
-fn no_point() -> Error {
-    Error::conflict("the standby has no recovery point")
-}
-
 /// Creates a stopped copy of a held standby, with its identity and with these NICs. Returns the
 /// copy's UID.
 pub(crate) fn clone_for_test(
@@ -228,12 +221,12 @@ pub(crate) fn clone_for_test(
 ) -> Result<(Txn, Uuid)> {
     let state = request.state;
     let project = request.project_ref()?;
-    let section = vm.status.replication.as_ref().ok_or_else(no_point)?;
+    let section = vm.status.replication.as_ref();
+    let section = section.ok_or_else(|| Error::conflict("it is no standby"))?;
 
-    let settings = vm.spec.copy_for(CopyKind::Test);
+    let settings = vm.spec_of_newest_point()?.copy_for(CopyKind::Test);
     let log = settings.summary().into_iter().collect();
     let mut spec = VmSpec { nics: Some(nics), smbios_uuid: Some(section.vm_id), ..settings.spec };
-    keep_disks_of_point(vm, &mut spec)?;
     if let Some(cloud_init) = &mut spec.cloud_init {
         cloud_init.hostname.get_or_insert_with(|| vm.name().to_owned());
     }

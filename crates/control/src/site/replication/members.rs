@@ -176,7 +176,7 @@ impl ReplicationPass<'_> {
     }
 
     /// A deletion also promotes, because the disks are between two points until the journal is
-    /// applied. Otherwise this decides whether the disks are held for a copy.
+    /// applied. Otherwise this decides whether the disks are held for a copy or a snapshot.
     fn update_standby(&self, vm: &Object<Vm>, new: &mut VmReplication) -> Result<()> {
         if self.ownership.role == ReplicationRole::Source || self.is_deleting() {
             new.role = VmRole::Promoting;
@@ -192,8 +192,10 @@ impl ReplicationPass<'_> {
         });
         let subject = Subject::vm(self.controller.state, vm)?;
         // An orphan gets no more changes, so it stays held and can be cloned at any time.
-        new.held =
-            awaits_copy || new.orphaned || (new.held && subject.has_any(&[Activity::VolumeCopy]));
+        new.held = awaits_copy
+            || new.orphaned
+            || subject.has_any(&[Activity::SnapshotCreation])
+            || (new.held && subject.has_direct_copy());
         Ok(())
     }
 

@@ -54,7 +54,8 @@ pub(crate) fn plan(state: &Snapshot, replication_key: &str, now: Time) -> Result
         }
     }
 
-    let is_busy = pass.run().is_some() || pass.ownership.active_handover().is_some();
+    let is_holding = pass.vms.iter().any(|member| member.section.held && !member.section.orphaned);
+    let is_busy = is_holding || pass.run().is_some() || pass.ownership.active_handover().is_some();
     let interval = if is_busy { BUSY_POLL_INTERVAL } else { POLL_INTERVAL };
     Ok(match pass.controller.finish(&[OWNERSHIP]) {
         Some(txn) => Plan::commit(txn),

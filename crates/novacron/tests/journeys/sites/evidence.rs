@@ -129,7 +129,6 @@ fn a_deleted_vm_is_cloned_from_its_standby_while_the_others_are_replicated() {
     pair.replicate();
     let safe = east.wait_for_records("db");
     west.wait_for_point_after_now();
-    assert!(west.refuses(4, "clone db early").contains("is the standby of one at site"));
 
     east.line("delete db --force --yes");
     west.vm_until("db", "closed disks", |vm| {

@@ -273,6 +273,7 @@ impl ManagedVm<'_> {
             error,
             hardware: None,
             memory: None,
+            point: None,
         };
         self.put_snapshot_section(uid, "data", &serde_json::json!(data))
     }
