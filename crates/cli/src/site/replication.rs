@@ -27,7 +27,7 @@ impl Resource for Replication {
         placeholder: "REPLICATION",
         create: "Replicate the VMs that have some labels to another site",
         list: "List replications, with this site's role in each",
-        set: "Change a replication, at the site that runs its VMs",
+        set: "Change a replication at its source, or the points that its standby keeps",
         delete: "End replications at both sites; the VMs and their copies stay",
     };
     const COLUMNS: &'static [Column<Object<Self>>] = &[
@@ -48,6 +48,8 @@ impl Resource for Replication {
         }),
         Column::new("RPO", |replication| interval(replication.spec.rpo)),
         Column::detail("Bandwidth", |replication| size(replication.spec.bandwidth)),
+        Column::detail("Hourly points", |replication| text(&replication.spec.keep_hourly)),
+        Column::detail("Daily points", |replication| text(&replication.spec.keep_daily)),
         Column::list_only("VMs", |replication| text(&vms(replication).len())),
         Column::detail("VMs", |replication| lines(vms(replication).iter().map(describe_vm))),
         Column::AGE,
@@ -71,6 +73,8 @@ impl Resource for Replication {
         spec.set_nonempty(field!(selector), selector);
         spec.set_some(field!(rpo), flags.rpo);
         spec.set_some(field!(bandwidth), flags.bandwidth);
+        spec.set_some(field!(keep_hourly), flags.keep_hourly);
+        spec.set_some(field!(keep_daily), flags.keep_daily);
         if flags.no_bandwidth {
             spec.clear(field!(bandwidth));
         }
@@ -101,6 +105,12 @@ pub struct SettingFlags {
     /// Remove the bandwidth limit
     #[arg(long, conflicts_with = "bandwidth")]
     no_bandwidth: bool,
+    /// At the standby: keep a recovery point of each of this many hours, up to 168
+    #[arg(long, value_name = "COUNT")]
+    keep_hourly: Option<u16>,
+    /// At the standby: keep a recovery point of each of this many days, up to 90
+    #[arg(long, value_name = "COUNT")]
+    keep_daily: Option<u16>,
 }
 
 #[derive(Debug, Clone, Subcommand)]

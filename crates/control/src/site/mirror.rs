@@ -129,8 +129,14 @@ fn create_standby(
 }
 
 fn spec_from(site: Name, peer: &ReportedReplication) -> ReplicationSpec {
-    let selector = peer.selector.clone();
-    ReplicationSpec { site, selector, rpo: peer.rpo, bandwidth: peer.bandwidth }
+    ReplicationSpec {
+        site,
+        selector: peer.selector.clone(),
+        rpo: peer.rpo,
+        bandwidth: peer.bandwidth,
+        keep_hourly: None,
+        keep_daily: None,
+    }
 }
 
 /// One step for one replication.
@@ -287,7 +293,12 @@ impl Mirror<'_> {
     }
 
     fn update_spec(&mut self, peer: &ReportedReplication) -> Result<()> {
-        let spec = spec_from(self.replication.spec.site.clone(), peer);
+        let own = &self.replication.spec;
+        let spec = ReplicationSpec {
+            keep_hourly: own.keep_hourly,
+            keep_daily: own.keep_daily,
+            ..spec_from(own.site.clone(), peer)
+        };
         if spec == self.replication.spec {
             return Ok(());
         }

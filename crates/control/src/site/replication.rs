@@ -4,6 +4,7 @@
 mod departures;
 mod handover;
 mod health;
+pub(crate) mod kept_points;
 mod members;
 mod planner;
 
@@ -46,6 +47,8 @@ const LINK_TIMEOUT: Seconds = Seconds(60);
 
 impl Resource for Replication {
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
+        kept_points::check_change(request.state, None, &draft.spec, ReplicationRole::Source)?;
+
         let mut txn = Txn::new();
         let scope = request.scope::<Site>();
         let site_name = draft.spec.site.as_str();
@@ -68,13 +71,30 @@ impl Resource for Replication {
         check_immutable(old, new)?;
         check_spec(&new.spec)?;
 
-        if old.spec != new.spec && ownership(old)?.role != ReplicationRole::Source {
+        // Each site decides for itself which points it keeps.
+        let ReplicationSpec { keep_hourly, keep_daily, .. } = old.spec;
+        let shared = ReplicationSpec { keep_hourly, keep_daily, ..new.spec.clone() };
+        if old.spec != shared && ownership(old)?.role != ReplicationRole::Source {
             let message = format!("the VMs of replication \"{}\" do not run here", old.name());
             return Err(
                 Error::conflict(message).hint(format!("change it at site \"{}\"", old.spec.site))
             );
         }
         Ok(())
+    }
+
+    fn update(
+        request: &mut Request<'_>,
+        old: &Object<Self>,
+        new: Object<Self>,
+    ) -> Result<Admitted> {
+        Self::check_change(old, &new)?;
+        let role = ownership(old)?.role;
+        kept_points::check_change(request.state, Some(&old.spec), &new.spec, role)?;
+
+        let mut txn = Txn::new();
+        request.put_changed(&mut txn, old, &new, None)?;
+        Ok(Admitted::done(txn))
     }
 
     /// The VMs stay at both sites, as ordinary ones.

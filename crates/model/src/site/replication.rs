@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use uuid::Uuid;
 
+use crate::calendar::{Period, Retention, Zone};
 use crate::kind::{
     AgentWork, Allows, Area, Descriptor, FieldRule, KindId, OnDelete, ProjectDeletion, Rbac,
     Redaction, Reference, Verb, VerbResponse, Visibility, WriteCheck,
@@ -89,6 +90,36 @@ pub struct ReplicationSpec {
     /// The most bytes per second that all its VMs send, after compression. Unlimited by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bandwidth: Option<Bytes>,
+    /// For how many hours this site keeps a recovery point of each standby, as a snapshot. It is set
+    /// at the standby, and the source cannot change it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(maximum = 168)]
+    pub keep_hourly: Option<u16>,
+    /// Like `keep_hourly`, for days in UTC.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(maximum = 90)]
+    pub keep_daily: Option<u16>,
+}
+
+impl ReplicationSpec {
+    pub const KEEP_HOURLY_MAX: u16 = 168;
+    pub const KEEP_DAILY_MAX: u16 = 90;
+
+    /// The time between two kept points; `None` if this site keeps none.
+    pub fn point_interval(&self) -> Option<Seconds> {
+        match (self.keep_hourly, self.keep_daily) {
+            (Some(1..), _) => Some(Seconds(3600)),
+            (_, Some(1..)) => Some(Seconds(24 * 3600)),
+            _ => None,
+        }
+    }
+
+    pub fn point_retention(&self) -> Retention {
+        let count = |periods: Option<u16>| usize::from(periods.unwrap_or_default());
+        let rules =
+            vec![(Period::Hour, count(self.keep_hourly)), (Period::Day, count(self.keep_daily))];
+        Retention::by_period(rules, Zone::UTC)
+    }
 }
 
 fn default_rpo() -> Seconds {

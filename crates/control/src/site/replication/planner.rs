@@ -46,6 +46,7 @@ pub(crate) fn plan(state: &Snapshot, replication_key: &str, now: Time) -> Result
         ReplicationPass::add_members,
         ReplicationPass::advance_handover,
         ReplicationPass::finish_deletion,
+        ReplicationPass::keep_points,
         ReplicationPass::update_health,
     ];
     for step in steps {
