@@ -163,8 +163,9 @@ pub enum DrCommand {
 pub struct RunArgs {
     /// Name of the DR plan
     plan: String,
-    /// Use the newest backups from before this time, such as 2d or 2026-01-31T12:00:00Z
-    #[arg(long, value_name = "TIME", value_parser = past_time)]
+    /// Use the newest backups or kept points from before this time, such as 2d or
+    /// 2026-01-31T12:00:00Z
+    #[arg(long, visible_alias = "at", value_name = "TIME", value_parser = past_time)]
     before: Option<Time>,
     #[command(flatten)]
     wait: WaitArgs,
@@ -191,6 +192,9 @@ pub async fn run(session: &Session, command: DrCommand) -> Result<()> {
         DrCommand::Failover { args, planned, force, yes } => {
             let plan = session.get(&noun, &args.plan).await?;
             let mut question = failover_question(&plan.spec, planned);
+            if let Some(time) = args.before {
+                question = format!("The VMs go back to {} or before. {question}", seconds(time));
+            }
             if let Some(name) = plan.spec.replication.as_ref().filter(|_| !yes) {
                 let warnings = failover_warnings(session, name.as_str()).await;
                 question = lines(warnings.into_iter().chain([question]));

@@ -1,5 +1,6 @@
 //! DR plans: admission, and the controller that tracks their recovery points and runs them.
 
+mod earlier_point;
 mod kept_test;
 mod readiness;
 mod replicated;
@@ -283,6 +284,7 @@ fn waiting_entry(vm: &DrVm) -> DrRunVm {
         order: vm.order,
         state: DrVmState::Waiting,
         backup: None,
+        snapshot: None,
         taken: None,
         restored_as: None,
         uid: None,
@@ -344,7 +346,13 @@ pub(crate) fn plan(state: &Snapshot, plan_key: &str, now: Time) -> Result<Plan> 
     if let Some(txn) = controller.finish(&[RUN, READINESS, LAST_TEST]) {
         return Ok(Plan::commit(txn));
     }
-    let poll_at = now.plus(if plan.status.run.is_some() { Seconds(5) } else { POLL_INTERVAL });
+
+    // The steps of a rollback do not wake the plan.
+    let poll_at = now.plus(match &plan.status.run {
+        Some(run) if run.vms.iter().any(earlier_point::is_awaited) => Seconds(1),
+        Some(_) => Seconds(5),
+        None => POLL_INTERVAL,
+    });
     Ok(Plan::wake(kept.wake_at.map_or(poll_at, |wake_at| wake_at.min(poll_at))))
 }
 

@@ -80,8 +80,8 @@ pub use power::{pause, reset, restart, resume, start, stop};
 pub(crate) use power::{set_run_state, stop_options};
 pub use project_move::move_to_project;
 pub(crate) use project_move::require_movable;
-pub(crate) use restore::renew_generation_id;
 pub use restore::restore;
+pub(crate) use restore::{renew_generation_id, spec_at_point};
 pub(crate) use standby::{
     add_standby_disk, arrange_standby_disks, clone_for_test, create_standby, drop_disks,
     grow_standby_disk, power_off, update_standby,

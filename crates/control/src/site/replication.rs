@@ -370,6 +370,17 @@ pub(super) fn put_vm_section(
     object::put_section(txn, state, &vm_key, replicated_vm::SECTION, section, rows)
 }
 
+/// Keeps the replication's planner from starting a VM after its failover.
+pub(crate) fn leave_stopped(
+    txn: &mut Txn,
+    state: &Snapshot,
+    replication: &Object<Replication>,
+    member: &ReplicatedVm,
+) -> Result<()> {
+    let section = VmReplication { was_running: false, ..member.section.clone() };
+    put_vm_section(txn, state, replication, member.vm.name(), &section)
+}
+
 /// The replications in the project of an object, and their DR plans.
 pub(crate) fn in_project_of(state: &Snapshot, object_key: &str) -> Vec<Key> {
     let project = object_key.split('/').nth(1).and_then(|uid| uid.parse().ok());

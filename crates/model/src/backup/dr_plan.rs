@@ -165,7 +165,7 @@ pub struct DrVm {
 /// Body of `test` and `failover`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DrRequest {
-    /// Use the newest backups taken at or before this time, instead of the newest of all.
+    /// Use the newest backups, or kept points of a replication, from this time or before.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub before: Option<Time>,
     /// For the failover of a replication: the source shuts its guests down and sends their last
@@ -310,8 +310,8 @@ pub struct DrRun {
     pub task: Uuid,
     /// When the run started.
     pub started: Time,
-    /// The run uses the newest backups taken at or before this time. If absent, it uses the newest
-    /// of all.
+    /// The run uses the newest backups or kept points from this time or before. If absent, it uses
+    /// the newest data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub before: Option<Time>,
     /// The source of a replication hands its VMs over.
@@ -353,6 +353,9 @@ pub struct DrRunVm {
     /// The name of the backup that the VM is restored from.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<Name>,
+    /// The snapshot of the standby that the VM starts from, without the VM's name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub snapshot: Option<Name>,
     /// The instant of the backup, or of the replicated data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub taken: Option<Time>,

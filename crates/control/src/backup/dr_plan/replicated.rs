@@ -8,13 +8,15 @@ use std::collections::BTreeSet;
 use novacron_model::backup::dr_plan::{
     DrMode, DrPlanSpec, DrReadiness, DrRequest, DrRun, DrRunVm, DrVm, DrVmState,
 };
-use novacron_model::site::replicated_vm::ReplicatedVmRole;
+use novacron_model::site::replicated_vm::{ReplicatedVmRole, VmReplication};
 use novacron_model::site::replication::{ReplicationRole, ReplicationState};
-use novacron_model::{DrPlan, Error, Name, Object, Replication, Result, Vm};
-use novacron_store::{Txn, object};
+use novacron_model::{
+    DrPlan, Error, Name, Object, Replication, Result, Snapshot as VmSnapshot, Time, Vm,
+};
+use novacron_store::{Snapshot, Txn, object};
 
 use super::run::{fail, is_open, start_boot_test};
-use super::{test_networks, waiting_entry};
+use super::{earlier_point, test_networks, waiting_entry};
 use crate::admission::{Request, check_not_deleting, require_unchanged};
 use crate::backup::boot_test;
 use crate::compute::vm;
@@ -82,8 +84,8 @@ pub(super) fn admit(
     let replication = object::expect::<Replication>(state, scope, name.as_str())?;
     check_not_deleting(&replication)?;
     require_unchanged(txn, scope, &replication);
-    if body.before.is_some() {
-        return Err(Error::invalid("before", "a replication has only its newest recovery point"));
+    if body.before.is_some() && body.planned {
+        return Err(Error::invalid("before", "a planned failover uses the newest data"));
     }
 
     let is_unplanned = mode == DrMode::Failover && !body.planned;
@@ -92,7 +94,7 @@ pub(super) fn admit(
             let hint = format!("run this at site \"{}\"", replication.spec.site);
             return Err(Error::conflict(format!("the VMs of \"{name}\" run here")).hint(hint));
         }
-        ReplicationRole::Diverged if !is_unplanned => {
+        ReplicationRole::Diverged if !is_unplanned || body.before.is_some() => {
             return Err(Error::conflict(format!("replication \"{name}\" has diverged"))
                 .hint(format!("run `novacron replication discard {name}` first")));
         }
@@ -101,7 +103,7 @@ pub(super) fn admit(
 
     let mut members = replication::vms_of(state, &replication);
     members.retain(ReplicatedVm::is_recoverable);
-    if !members.iter().any(has_data) {
+    if body.before.is_none() && !members.iter().any(has_data) {
         return Err(Error::conflict(format!("no VM of \"{name}\" has a recovery point yet"))
             .hint(format!("see `novacron replication show {name}`")));
     }
@@ -114,13 +116,39 @@ pub(super) fn admit(
         txn.merge(replication::take_over(state, &replication)?);
     }
 
+    let entries = entries_of(state, &members, body.before)?;
+    if is_unplanned && body.before.is_some() {
+        for member in &members {
+            replication::leave_stopped(txn, state, &replication, member)?;
+        }
+    }
+    Ok(entries)
+}
+
+/// The entries of a run. With `before`, they name the points from that time.
+fn entries_of(
+    state: &Snapshot,
+    members: &[ReplicatedVm],
+    before: Option<Time>,
+) -> Result<Vec<DrRunVm>> {
     let orders: BTreeSet<i32> = members.iter().map(|member| member.vm.spec.restart_order).collect();
-    let entry = |member: &ReplicatedVm| {
-        let rank = orders.range(..member.vm.spec.restart_order).count();
-        let order = u32::try_from(rank).unwrap_or(u32::MAX);
-        Ok(waiting_entry(&DrVm { name: Name::new(member.vm.name())?, order }))
-    };
-    members.iter().map(entry).collect()
+    let mut entries = Vec::new();
+    for ReplicatedVm { vm, .. } in members {
+        let order = u32::try_from(orders.range(..vm.spec.restart_order).count());
+        let order = order.unwrap_or(u32::MAX);
+        let mut entry = waiting_entry(&DrVm { name: Name::new(vm.name())?, order });
+        if let Some(time) = before {
+            earlier_point::choose(state, &mut entry, vm, time)?;
+        }
+        entries.push(entry);
+    }
+
+    if let Some(time) = before.filter(|_| !entries.iter().any(is_open)) {
+        return Err(Error::conflict(format!("no VM has a kept point from {time} or before"))
+            .at("before")
+            .hint("`novacron snapshot list` lists the points; clone a VM that has left the replication"));
+    }
+    Ok(entries)
 }
 
 fn has_data(member: &ReplicatedVm) -> bool {
@@ -143,6 +171,10 @@ pub(super) fn prepare(
         DrMode::Test => copy_standbys(controller, run),
         DrMode::Failover => is_taken_over(controller, plan, run),
     };
+    if run.mode == DrMode::Failover && matches!(result, Ok(true)) {
+        earlier_point::roll_back(controller, run);
+    }
+
     result.unwrap_or_else(|error| {
         for entry in run.vms.iter_mut().filter(|entry| is_open(entry)) {
             fail(entry, error.clone());
@@ -201,29 +233,48 @@ fn copy_standbys(controller: &mut Controller<'_>, run: &mut DrRun) -> Result<boo
 fn copy_standby(controller: &mut Controller<'_>, run: &mut DrRun, position: usize) -> Result<()> {
     let member = find(controller, &run.vms[position].name)?;
     let ReplicatedVm { vm: standby, section } = &member;
-    if section.role != ReplicatedVmRole::Standby || !has_data(&member) {
+    let point = earlier_point::point_of(controller, &run.vms[position])?;
+    if section.role != ReplicatedVmRole::Standby || (point.is_none() && !has_data(&member)) {
         return Err(Error::conflict("it has no recovery point"));
     }
-    if !section.was_running {
+    if !was_running(section, point.as_ref()) {
         run.vms[position].state = DrVmState::Kept;
         return Ok(());
     }
 
-    // The node reports when it has stopped writing to the disks.
-    let report = standby.status.current_replication_report().filter(|_| section.held);
-    let Some(report) = report else { return check_progress(controller, standby) };
+    let (spec, taken) = match &point {
+        Some(point) => {
+            let (_, spec) = controller
+                .dry_run(|request| Ok((Txn::new(), vm::spec_at_point(request, standby, point)?)))?;
+            (spec, point.status.data.as_ref().and_then(|data| data.taken))
+        }
+        // The node reports when it has stopped writing to the disks.
+        None if standby.status.has_changing_disks() => return check_progress(controller, standby),
+        None => {
+            let taken = standby.status.held_point().map(|point| point.captured_at);
+            (standby.spec_of_newest_point()?, taken)
+        }
+    };
 
+    let standby = &Object { spec, ..standby.clone() };
     let nics = test_networks::nics(controller, run, standby);
     let entry = &mut run.vms[position];
     let (name, uid) = controller.submit(|request| {
         let name = boot_test::test_vm_name(&entry.name, (request.fresh_uid)())?;
-        let (txn, uid) = vm::clone_for_test(request, standby, &name, nics)?;
+        let (txn, uid) =
+            vm::clone_for_test(request, standby, entry.snapshot.as_ref(), &name, nics)?;
         Ok((txn, (name, uid)))
     })?;
     entry.restored_as = Some(name);
     entry.uid = Some(uid);
-    entry.taken = report.point.as_ref().map(|point| point.captured_at);
+    entry.taken = taken;
     Ok(())
+}
+
+/// Whether the guest ran at the source: at an earlier point, or else when it was last heard of.
+fn was_running(section: &VmReplication, earlier: Option<&Object<VmSnapshot>>) -> bool {
+    let point = earlier.and_then(|snapshot| snapshot.status.point());
+    point.map_or(section.was_running, |point| point.was_running)
 }
 
 /// Starts the first VM of this order that is ready.
@@ -264,8 +315,14 @@ fn start_vm(
             _ => return check_progress(controller, &vm),
         }
 
-        entry.taken = section.failover_point.map(|point| point.captured_at);
-        if !section.was_running && vm::is_stopped(&vm) {
+        let point = earlier_point::point_of(controller, entry)?;
+        if point.is_none() {
+            entry.taken = section.failover_point.as_ref().map(|point| point.captured_at);
+        } else if !earlier_point::is_rolled_back(controller, entry, &vm)? {
+            return Ok(());
+        }
+
+        if !was_running(&section, point.as_ref()) && vm::is_stopped(&vm) {
             entry.state = DrVmState::Kept;
             return Ok(());
         }
@@ -277,7 +334,7 @@ fn start_vm(
     })
 }
 
-fn find(controller: &Controller<'_>, name: &Name) -> Result<ReplicatedVm> {
+pub(super) fn find(controller: &Controller<'_>, name: &Name) -> Result<ReplicatedVm> {
     let vm = controller.get::<Vm>(name)?.filter(|vm| vm.meta.deleting.is_none());
     let vm = vm.ok_or_else(|| Error::conflict("it was deleted or renamed"))?;
     let section = vm.status.replication.clone();

@@ -211,11 +211,12 @@ pub(crate) fn power_off(request: &mut Request<'_>, vm: &Object<Vm>) -> Result<Tx
     Ok(txn)
 }
 
-/// Creates a stopped copy of a held standby, with its identity and with these NICs. Returns the
-/// copy's UID.
+/// Creates a stopped copy of a held standby or of its snapshot, with its identity and with these NICs.
+/// `vm` has the spec of that recovery point. Returns the copy's UID.
 pub(crate) fn clone_for_test(
     request: &mut Request<'_>,
     vm: &Object<Vm>,
+    snapshot: Option<&Name>,
     name: &Name,
     nics: Vec<Nic>,
 ) -> Result<(Txn, Uuid)> {
@@ -224,7 +225,7 @@ pub(crate) fn clone_for_test(
     let section = vm.status.replication.as_ref();
     let section = section.ok_or_else(|| Error::conflict("it is no standby"))?;
 
-    let settings = vm.spec_of_newest_point()?.copy_for(CopyKind::Test);
+    let settings = vm.spec.copy_for(CopyKind::Test);
     let log = settings.summary().into_iter().collect();
     let mut spec = VmSpec { nics: Some(nics), smbios_uuid: Some(section.vm_id), ..settings.spec };
     if let Some(cloud_init) = &mut spec.cloud_init {
@@ -247,7 +248,7 @@ pub(crate) fn clone_for_test(
     let rows = hardware::resolve_references(state, &mut txn, &project, &mut spec, no_stored_vm)?;
     let mut disks = disks::Disks::default();
     for disk in &mut spec.disks {
-        disks.created.push(copy_disk(request, &mut txn, &project, name, None, None, disk)?);
+        disks.created.push(copy_disk(request, &mut txn, &project, name, snapshot, None, disk)?);
     }
 
     let copy = Object::<Vm> { meta, spec, status: VmStatus::default() };

@@ -51,6 +51,23 @@ pub(super) fn check_change(
     Ok(())
 }
 
+/// The snapshot with the VM's newest recovery point from that time or before, whoever has taken it.
+pub(crate) fn newest_until(
+    state: &StateSnapshot,
+    vm: &Object<Vm>,
+    time: Time,
+) -> Result<Option<Object<Snapshot>>> {
+    let taken_at = |snapshot: &Object<Snapshot>| snapshot.status.data.as_ref()?.taken;
+    let mut points = snapshots_of(state, vm)?;
+    points.retain(|snapshot| {
+        snapshot.status.state == SnapshotState::Ready
+            && snapshot.status.point().is_some()
+            && snapshot.status.taken_for.is_none()
+            && taken_at(snapshot) <= Some(time)
+    });
+    Ok(points.into_iter().max_by_key(taken_at))
+}
+
 fn snapshots_of(state: &StateSnapshot, vm: &Object<Vm>) -> Result<Vec<Object<Snapshot>>> {
     object::try_indexed(state, index::VM, &vm.meta.uid.to_string())
 }

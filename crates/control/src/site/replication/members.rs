@@ -36,7 +36,8 @@
 //! * Data is overwritten only in the role `Standby`. A VM enters it after its last changes have
 //!   reached the other site, or after a person has discarded them.
 //! * No guest boots from an incomplete copy. A standby leaves its role through `Promoting`, which
-//!   applies its journal and detaches the disks that are not in its recovery point.
+//!   applies its journal and detaches the disks that are not in its recovery point, or in the
+//!   earlier one that the failover asks for.
 //!
 //! A change of role raises the section's `generation`. The node reports the generation that it has
 //! acted on, so a report about an earlier role is never taken for the end of this one's work.
@@ -46,12 +47,14 @@ use std::collections::BTreeSet;
 use novacron_model::autoscaling::group;
 use novacron_model::backup::boot_test;
 use novacron_model::backup::dr_plan::{DrMode, DrVmState};
-use novacron_model::compute::vm::Run;
+use novacron_model::compute::vm::{Disk, Run};
 use novacron_model::site::replicated_vm::{
     self, JOURNAL_DISK, ReplicatedVmRole as VmRole, ReplicationProgress, VmReplication,
 };
 use novacron_model::site::replication::{ReplicationRole, VMS_MAX};
-use novacron_model::{Bytes, Error, Object, Replication, Result, Vm, key};
+use novacron_model::{
+    Bytes, Error, Name, Object, Replication, Result, Snapshot as VmSnapshot, Vm, key,
+};
 use novacron_store::{Key, ReadExt, Snapshot, Txn, object};
 
 use super::planner::ReplicationPass;
@@ -189,6 +192,7 @@ impl ReplicationPass<'_> {
             entry.name.as_str() == vm.name()
                 && entry.state == DrVmState::Waiting
                 && entry.uid.is_none()
+                && entry.snapshot.is_none()
         });
         let subject = Subject::vm(self.controller.state, vm)?;
         // An orphan gets no more changes, so it stays held and can be cloned at any time.
@@ -201,6 +205,7 @@ impl ReplicationPass<'_> {
 
     /// Once the node has applied the journal, removes it and the disks that are not in the point.
     fn update_promoting(&mut self, vm: &Object<Vm>, new: &mut VmReplication) -> Result<()> {
+        let earlier_disks = self.disks_for_rollback(vm)?;
         if vm.spec.journal_disk().is_some() {
             // A restored state may list a journal that was applied and deleted long ago.
             let is_lost = self.is_deleting() && standby::is_journal_lost(&self.controller, vm)?;
@@ -210,6 +215,7 @@ impl ReplicationPass<'_> {
 
             let point = reported_point(vm).filter(|_| is_done(vm));
             let is_dropped = |disk: &str| match &point {
+                _ if earlier_disks.iter().any(|name| name.as_str() == disk) => false,
                 Some(point) => !point.disks.contains_key(disk),
                 // No guest must boot from an incomplete copy.
                 None => disk == JOURNAL_DISK || is_done(vm),
@@ -225,7 +231,8 @@ impl ReplicationPass<'_> {
         }
 
         // Such a VM must not become a source: it would be sent to the other site, over the original.
-        if new.failover_point.is_none() || new.orphaned || self.is_deleting() {
+        let has_point = new.failover_point.is_some() || !earlier_disks.is_empty();
+        if !has_point || new.orphaned || self.is_deleting() {
             new.role = VmRole::Ending;
             new.orphaned = true;
         } else {
@@ -233,6 +240,24 @@ impl ReplicationPass<'_> {
             definition::record_promotion(&mut self.controller, vm)?;
         }
         Ok(())
+    }
+
+    /// The disks of the earlier point to which the failover will roll the VM back, if any.
+    fn disks_for_rollback(&self, vm: &Object<Vm>) -> Result<Vec<Name>> {
+        let failover = self.run().filter(|run| run.mode == DrMode::Failover);
+        let mut entries = failover.into_iter().flat_map(|run| &run.vms);
+        let entry = entries.find(|entry| entry.name.as_str() == vm.name());
+        let Some(point) = entry.and_then(|entry| entry.snapshot.as_ref()) else {
+            return Ok(Vec::new());
+        };
+
+        let name = format!("{}.{point}", vm.name());
+        let scope = Some(self.controller.scope());
+        let point = object::get::<VmSnapshot>(self.controller.state, scope, &name)?;
+        let volumes = point.and_then(|point| point.status.data).map_or_default(|data| data.volumes);
+        let is_in_point =
+            |disk: &&Disk| disk.volume.as_ref().is_some_and(|name| volumes.contains(name));
+        Ok(vm.spec.disks.iter().filter(is_in_point).map(|disk| disk.name.clone()).collect())
     }
 
     /// A diverged VM keeps its disks until a person chooses between the two sites' data.

@@ -99,3 +99,50 @@ fn a_standby_is_cloned_and_exported_while_its_source_writes() {
     west.wait_for_point_after_now();
     assert!(west.refuses(4, &format!("{export}.2")).contains("export one of its snapshots"));
 }
+
+#[test]
+fn overwritten_data_comes_back_from_an_earlier_point() {
+    let pair = Pair::start();
+    let Pair { east, west, .. } = &pair;
+    let write =
+        |text: &str| east.sh("db", &format!("echo {text} | dd of=/dev/vda conv=fsync 2>&1"));
+    let read = |site: &Site, vm: &str| site.sh(vm, "head -n 1 /dev/vda");
+    west.import_micro();
+    east.import_micro();
+    east.line("create db --image micro --memory 192MiB --disk 8MiB --label app=shop");
+    east.line("start db");
+    write("orders");
+    pair.replicate();
+    assert!(west.refuses(4, "dr failover shop --at now --yes").contains("no VM has a kept point"));
+    west.line("replication set shop --keep-daily 7");
+    wait_for_point(west, "");
+
+    write("ransom");
+    east.line("set db --add-disk 4MiB --disk-name later");
+    west.wait_for_point_after_now();
+    east.line("stop db");
+    west.vm_until("db", "the stop", |vm| vm["status"]["replication"]["was_running"].is_null());
+
+    west.line("dr test shop --at now --keep 1h");
+    let plan = west.json(&["dr", "show", "shop"]);
+    let copy = plan["status"]["last_test"]["vms"][0]["restored_as"].as_str().unwrap();
+    assert_eq!(read(west, copy), "orders\n");
+
+    west.line("dr failover shop --at now --yes");
+    assert_eq!(read(west, "db"), "orders\n");
+    assert_eq!(disk_names(west, "db"), ["root"]);
+
+    let snapshots = west.line("snapshot list db");
+    let saved = snapshots.split([' ', '.', '\n']).find(|word| word.starts_with("before-rollback"));
+    let file = west.data().with_extension("newest");
+    let export = format!("volume export db-root {} --format raw", file.display());
+    west.line(&format!("{export} --snapshot {}", saved.unwrap()));
+    assert!(std::fs::read(file).unwrap().starts_with(b"ransom"));
+
+    // The former source gets the data of the point, and not only the writes since the failover.
+    east.wait_until("diverged", "diverged");
+    east.line("replication discard shop --yes");
+    east.wait_until("standby", "current");
+    east.line("dr failover shop --planned --yes");
+    assert_eq!(read(east, "db"), "orders\n");
+}
