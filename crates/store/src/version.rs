@@ -217,6 +217,8 @@ pub const SITE_READINESS: u32 = 7;
 pub const EXPORTED_SETTINGS: u32 = 7;
 /// Added snapshots of standbys, and the replications that keep them.
 pub const KEPT_POINTS: u32 = 7;
+/// Added the VMs that a replication selects by name, and the disks that it excludes.
+pub const REPLICATION_SELECTION: u32 = 7;
 
 /// Key of the record that holds the active version.
 pub const ACTIVE: &str = "version/active";

@@ -25,7 +25,7 @@ use crate::verbs::{Help, Resource, StandardCommand};
 impl Resource for Replication {
     const HELP: Help = Help {
         placeholder: "REPLICATION",
-        create: "Replicate the VMs that have some labels to another site",
+        create: "Replicate VMs to another site, by label or by name",
         list: "List replications, with this site's role in each",
         set: "Change a replication at its source, or the points that its standby keeps",
         delete: "End replications at both sites; the VMs and their copies stay",
@@ -46,6 +46,7 @@ impl Resource for Replication {
                 replication.spec.selector.iter().map(|(key, value)| format!("{key}={value}"));
             labels.collect::<Vec<_>>().join(",")
         }),
+        Column::detail("Named VMs", |replication| lines(replication.spec.vms.iter().map(text))),
         Column::new("RPO", |replication| interval(replication.spec.rpo)),
         Column::detail("Bandwidth", |replication| size(replication.spec.bandwidth)),
         Column::detail("Hourly points", |replication| text(&replication.spec.keep_hourly)),
@@ -61,16 +62,27 @@ impl Resource for Replication {
     type Set = SettingFlags;
 
     fn create_spec(flags: &CreateFlags) -> Result<Partial<ReplicationSpec>> {
-        if flags.settings.selector.is_empty() {
-            return Err(Failure::usage("a replication needs --selector KEY=VALUE"));
+        let SettingFlags { selector, vms, .. } = &flags.settings;
+        if selector.is_empty() && vms.is_empty() {
+            return Err(Failure::usage("a replication needs --selector KEY=VALUE or --vm NAME"));
         }
-        Ok(Self::set_spec(&flags.settings)?.with(field!(site), &flags.to))
+
+        let mut spec = Self::set_spec(&flags.settings)?.with(field!(site), &flags.to);
+        if selector.is_empty() {
+            spec.set(field!(selector), BTreeMap::<String, Option<String>>::new());
+        }
+        Ok(spec)
     }
 
     fn set_spec(flags: &SettingFlags) -> Result<Partial<ReplicationSpec>> {
         let selector: BTreeMap<String, Option<String>> = flags.selector.iter().cloned().collect();
         let mut spec = Partial::<ReplicationSpec>::new();
         spec.set_nonempty(field!(selector), selector);
+        spec.set_nonempty(field!(vms), flags.vms.clone());
+        if flags.no_vms {
+            spec.clear(field!(vms));
+        }
+
         spec.set_some(field!(rpo), flags.rpo);
         spec.set_some(field!(bandwidth), flags.bandwidth);
         spec.set_some(field!(keep_hourly), flags.keep_hourly);
@@ -96,6 +108,12 @@ pub struct SettingFlags {
     /// Replicate the VMs with this label, or with KEY- drop it; may be repeated
     #[arg(long, value_name = "KEY=VALUE", value_delimiter = ',', value_parser = selector_label)]
     selector: Vec<(String, Option<String>)>,
+    /// Also replicate these VMs, in place of those that were named before; may be repeated
+    #[arg(long = "vm", value_name = "NAME", value_delimiter = ',')]
+    vms: Vec<String>,
+    /// Select VMs only by their labels
+    #[arg(long, conflicts_with = "vms")]
+    no_vms: bool,
     /// Greatest age of the standby's data, from 5s to 1d [default: 1m]
     #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
     rpo: Option<Seconds>,

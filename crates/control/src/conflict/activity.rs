@@ -225,7 +225,7 @@ fn check_not_diverged(_: &Snapshot, vm: &Object<Vm>) -> Result<()> {
 fn check_no_replication(_: &Snapshot, vm: &Object<Vm>) -> Result<()> {
     let Some(VmReplication { replication, .. }) = &vm.status.replication else { return Ok(()) };
     Err(Error::conflict(format!("VM \"{}\" belongs to replication \"{replication}\"", vm.name()))
-        .hint("remove the labels that the replication selects first"))
+        .hint("take it out of the replication first"))
 }
 
 fn check_stopped(_: &Snapshot, vm: &Object<Vm>) -> Result<()> {

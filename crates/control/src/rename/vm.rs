@@ -4,7 +4,7 @@ use novacron_model::compute::vm::{Runtime, VmState};
 use novacron_model::network::floating_ip::BINDING;
 use novacron_model::storage::volume::VolumeState;
 use novacron_model::{
-    Backup, BackupPolicy, Error, FloatingIp, Object, Result, Snapshot, Vm, Volume, key,
+    Backup, BackupPolicy, Error, FloatingIp, Object, Replication, Result, Snapshot, Vm, Volume, key,
 };
 use novacron_store::object;
 
@@ -33,8 +33,8 @@ pub(super) fn rename_vm(changes: &mut Changes<'_>, vm: &Object<Vm>, new: &str) -
     rename_snapshots_of_vm(changes, vm, &snapshots, new)
 }
 
-/// Replaces a VM's name in ports, backups, the runs of backup policies, and floating IPs. A record
-/// that is missing or does not have the old name is left alone.
+/// Replaces a VM's name in ports, backups, the runs of backup policies, replications, and floating
+/// IPs. A record that is missing or does not have the old name is left alone.
 fn replace_vm_in_dependents(changes: &mut Changes<'_>, vm: &Object<Vm>, new: &str) -> Result<()> {
     let old = vm.name();
 
@@ -53,6 +53,10 @@ fn replace_vm_in_dependents(changes: &mut Changes<'_>, vm: &Object<Vm>, new: &st
     for backup_policy in object::try_list::<BackupPolicy>(changes.state, Some(changes.project))? {
         let run_key = key::section(&changes.key(&backup_policy), policy::RUN);
         changes.replace(&run_key, "vms.name", old, new)?;
+    }
+
+    for replication in object::try_list::<Replication>(changes.state, Some(changes.project))? {
+        changes.replace(&changes.key(&replication), "spec.vms", old, new)?;
     }
 
     for floating in object::try_list::<FloatingIp>(changes.state, Some(changes.project))? {

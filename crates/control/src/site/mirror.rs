@@ -10,6 +10,7 @@ use novacron_model::site::replication::{
 };
 use novacron_model::site::report::{ReportedReplication, ReportedVm, SiteReport, shorten};
 use novacron_model::{Code, Error, Level, Name, Object, Replication, Result, Site, Time};
+use novacron_store::version::REPLICATION_SELECTION;
 use novacron_store::{Snapshot, Txn, object};
 use uuid::Uuid;
 
@@ -18,6 +19,7 @@ use super::replication::{self, OWNERSHIP, ownership, put_vm_section};
 use super::report::{self, REFUSALS, REPLICATIONS_MAX};
 use super::{PeerIdentity, admit_boots, authenticate, readiness, standby};
 use crate::admission::{self, rewrite};
+use crate::cluster::member::version;
 use crate::controller::Controller;
 
 /// The next step that a report calls for; `None` when all of it is applied. The report must be the
@@ -53,6 +55,7 @@ fn check_limits(report: &SiteReport) -> Result<()> {
             && replication.vms.as_ref().is_none_or(|vms| vms.len() <= VMS_MAX)
             && replication.vm_errors.len() <= VMS_MAX
             && replication.checks.len() <= VMS_MAX
+            && replication.named_vms.len() <= VMS_MAX
     };
     if report.replications.len() <= REPLICATIONS_MAX
         && report.replications.iter().all(is_valid)
@@ -115,7 +118,7 @@ fn create_standby(
     peer: &ReportedReplication,
 ) -> Result<()> {
     let meta = DraftMeta { name: peer.name.to_string(), ..DraftMeta::default() };
-    let draft = Draft { meta, spec: spec_from(Name::new(site.name())?, peer) };
+    let draft = Draft { meta, spec: spec_from(controller.state, Name::new(site.name())?, peer) };
     let ownership = ReplicationOwnership {
         id: peer.id,
         site_uid: site.meta.uid,
@@ -128,10 +131,14 @@ fn create_standby(
         .submit(|request| Ok((replication::create_with_plan(request, draft, &ownership)?, ())))
 }
 
-fn spec_from(site: Name, peer: &ReportedReplication) -> ReplicationSpec {
+fn spec_from(state: &Snapshot, site: Name, peer: &ReportedReplication) -> ReplicationSpec {
+    let if_supported = |names: &[Name]| {
+        if version::is_active(state, REPLICATION_SELECTION) { names.to_vec() } else { Vec::new() }
+    };
     ReplicationSpec {
         site,
         selector: peer.selector.clone(),
+        vms: if_supported(&peer.named_vms),
         rpo: peer.rpo,
         bandwidth: peer.bandwidth,
         keep_hourly: None,
@@ -163,7 +170,7 @@ impl Mirror<'_> {
             vm_errors.extend(errors.map(|(name, error)| (shorten(name), shorten(error))));
             readiness::store(&mut self.controller, &peer.checks)?;
         } else if let Some(vms) = peer.vms.as_ref().filter(|_| peer.epoch >= self.ownership.epoch) {
-            self.update_spec(peer)?;
+            self.update_spec(peer, vms)?;
             vm_errors = self.update_vms(vms)?;
         }
         if !self.controller.txn.is_empty() {
@@ -292,13 +299,26 @@ impl Mirror<'_> {
         self.controller.record_event(Level::Warning, "replication.deleting", text)
     }
 
-    fn update_spec(&mut self, peer: &ReportedReplication) -> Result<()> {
+    fn update_spec(&mut self, peer: &ReportedReplication, sources: &[ReportedVm]) -> Result<()> {
+        let state = self.controller.state;
         let own = &self.replication.spec;
-        let spec = ReplicationSpec {
+        let mut spec = ReplicationSpec {
             keep_hourly: own.keep_hourly,
             keep_daily: own.keep_daily,
-            ..spec_from(own.site.clone(), peer)
+            ..spec_from(state, own.site.clone(), peer)
         };
+
+        // A rename stays at its site, so a standby may have another name than its source.
+        if !spec.vms.is_empty() {
+            let members = replication::vms_of(state, self.replication);
+            for name in &mut spec.vms {
+                let id = sources.iter().find(|source| source.name == *name).map(|source| source.id);
+                if let Some(member) = members.iter().find(|it| Some(it.section.vm_id) == id) {
+                    *name = Name::new(member.vm.name())?;
+                }
+            }
+        }
+
         if spec == self.replication.spec {
             return Ok(());
         }

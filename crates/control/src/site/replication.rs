@@ -14,12 +14,13 @@ use novacron_model::request::{Draft, DraftMeta};
 use novacron_model::site::SiteLink;
 use novacron_model::site::replicated_vm::{self, ReplicatedVmRole, VmReplication, VmServices};
 use novacron_model::site::replication::{
-    ReplicationOwnership, ReplicationRole, ReplicationSpec, ReplicationStatus,
+    ReplicationOwnership, ReplicationRole, ReplicationSpec, ReplicationStatus, VMS_MAX,
 };
 use novacron_model::task::Action;
 use novacron_model::{
     Bytes, DrPlan, Error, KindId, Name, Object, Replication, Result, Seconds, Site, Time, Vm, key,
 };
+use novacron_store::version::REPLICATION_SELECTION;
 use novacron_store::{Key, Snapshot, Txn, object};
 
 pub use self::departures::acknowledge;
@@ -31,6 +32,7 @@ use crate::admission::{
     require_unchanged, require_unchanged_record,
 };
 use crate::backup::dr_plan;
+use crate::cluster::member::version;
 use crate::controller::check_count;
 use crate::index::{self, row};
 use crate::storage::storage_placement;
@@ -47,6 +49,7 @@ const LINK_TIMEOUT: Seconds = Seconds(60);
 
 impl Resource for Replication {
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
+        check_selection(request.state, &draft.spec)?;
         kept_points::check_change(request.state, None, &draft.spec, ReplicationRole::Source)?;
 
         let mut txn = Txn::new();
@@ -90,6 +93,9 @@ impl Resource for Replication {
     ) -> Result<Admitted> {
         Self::check_change(old, &new)?;
         let role = ownership(old)?.role;
+        if role == ReplicationRole::Source {
+            check_selection(request.state, &new.spec)?;
+        }
         kept_points::check_change(request.state, Some(&old.spec), &new.spec, role)?;
 
         let mut txn = Txn::new();
@@ -143,10 +149,22 @@ pub(super) fn create_with_plan(
     Ok(txn)
 }
 
+/// Checks what a person has chosen. The other site may report a replication that selects nothing.
+fn check_selection(state: &Snapshot, spec: &ReplicationSpec) -> Result<()> {
+    if spec.selector.is_empty() && spec.vms.is_empty() {
+        return Err(Error::invalid("spec.selector", "a replication needs a selector or VMs")
+            .hint("select VMs by label or by name (CLI: --selector app=shop or --vm db)"));
+    }
+    if !spec.vms.is_empty() {
+        version::require(state, REPLICATION_SELECTION, "selecting VMs by name")
+            .map_err(|error| error.at("spec.vms"))?;
+    }
+    Ok(())
+}
+
 pub(super) fn check_spec(spec: &ReplicationSpec) -> Result<()> {
-    if spec.selector.is_empty() {
-        return Err(Error::invalid("spec.selector", "a replication needs a selector")
-            .hint("label the VMs, and select them (CLI: --selector app=shop)"));
+    if spec.vms.len() > VMS_MAX {
+        return Err(Error::invalid("spec.vms", format!("a replication has at most {VMS_MAX} VMs")));
     }
     check_labels(&spec.selector).map_err(|error| error.at("spec.selector"))?;
 

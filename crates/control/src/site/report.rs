@@ -103,6 +103,7 @@ fn report_replication(
         epoch,
         role,
         selector: replication.spec.selector.clone(),
+        named_vms: replication.spec.vms.clone(),
         rpo: replication.spec.rpo,
         bandwidth: replication.spec.bandwidth,
         takeover: requested_takeover(state, replication)?.filter(|_| !is_source),

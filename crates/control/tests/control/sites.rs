@@ -44,6 +44,7 @@ fn source_of(settings: &Value) -> ReportedReplication {
         epoch: 1,
         role: ReplicationRole::Source,
         selector: BTreeMap::from([("app".to_owned(), "shop".to_owned())]),
+        named_vms: Vec::new(),
         rpo: Seconds(15),
         bandwidth: None,
         takeover: None,

@@ -60,7 +60,10 @@ impl Kind for Replication {
         project_deletion: ProjectDeletion::Blocks,
         fields: &[FieldRule::immutable("site").hint("create another replication")],
         // A pairing can always be revoked. The ownership has the site's UID.
-        references: &[Reference::new("site", KindId::Site, OnDelete::Keep)],
+        references: &[
+            Reference::new("site", KindId::Site, OnDelete::Keep),
+            Reference::new("vms", KindId::Vm, OnDelete::Keep),
+        ],
         agent: AgentWork::None,
     };
     type Spec = ReplicationSpec;
@@ -81,8 +84,12 @@ impl Kind for Replication {
 pub struct ReplicationSpec {
     /// The other site.
     pub site: Name,
-    /// The labels of the VMs to replicate; at least one.
+    /// The labels of the VMs to replicate. If it is empty, it selects none.
     pub selector: BTreeMap<String, String>,
+    /// Further VMs to replicate, by name.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(max_items = 256)]
+    pub vms: Vec<Name>,
     /// The recovery point objective: the greatest age of a standby's data, from 5 seconds to a day.
     /// Defaults to a minute.
     #[serde(default = "default_rpo")]
@@ -104,6 +111,12 @@ pub struct ReplicationSpec {
 impl ReplicationSpec {
     pub const KEEP_HOURLY_MAX: u16 = 168;
     pub const KEEP_DAILY_MAX: u16 = 90;
+
+    pub fn selects(&self, vm: &Meta) -> bool {
+        let has_labels = self.selector.iter().all(|(key, value)| vm.labels.get(key) == Some(value));
+        (has_labels && !self.selector.is_empty())
+            || self.vms.iter().any(|name| name.as_str() == vm.name)
+    }
 
     /// The time between two kept points; `None` if this site keeps none.
     pub fn point_interval(&self) -> Option<Seconds> {

@@ -32,6 +32,9 @@ pub struct ReportedReplication {
     pub epoch: u64,
     pub role: ReplicationRole,
     pub selector: BTreeMap<String, String>,
+    /// The VMs that are selected by name.
+    #[serde(default)]
+    pub named_vms: Vec<Name>,
     pub rpo: Seconds,
     pub bandwidth: Option<Bytes>,
     /// A standby's request for a planned failover.

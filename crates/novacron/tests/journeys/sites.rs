@@ -11,5 +11,6 @@ mod model;
 mod pairing;
 mod random_sequences;
 mod readiness;
+mod selection;
 pub mod shared_pools;
 mod storage;

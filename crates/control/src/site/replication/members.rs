@@ -329,6 +329,12 @@ impl ReplicationPass<'_> {
         let is_orphaned = vm.status.replication.as_ref().is_some_and(|section| section.orphaned);
         if is_orphaned && self.replication.meta.deleting.is_none() {
             new.meta.labels.retain(|label, _| !self.replication.spec.selector.contains_key(label));
+
+            let mut replication = self.replication.clone();
+            replication.spec.vms.retain(|name| name.as_str() != vm.name());
+            if replication != *self.replication {
+                rewrite(txn, state, scope, self.replication, &replication, None)?;
+            }
         }
 
         if new != *vm {
@@ -337,12 +343,20 @@ impl ReplicationPass<'_> {
         Ok(())
     }
 
-    /// Adds the VMs that the selector matches.
+    /// Adds the VMs that the replication selects.
     pub(super) fn add_members(&mut self) -> Result<()> {
         let is_source = self.ownership.role == ReplicationRole::Source;
         // A VM that joined during a handover would have no recovery point when it ends.
         if !is_source || self.is_deleting() || self.ownership.active_handover().is_some() {
             return Ok(());
+        }
+
+        // A mistyped name must not look like a protected VM.
+        for name in &self.replication.spec.vms {
+            let vm_key = key::object::<Vm>(Some(self.controller.scope()), name.as_str());
+            if self.controller.state.get(&vm_key).is_none() {
+                self.errors.insert(name.to_string(), "no VM has this name".to_owned());
+            }
         }
 
         let mut ids: BTreeSet<_> = self.vms.iter().map(|member| member.section.vm_id).collect();
@@ -367,14 +381,16 @@ impl ReplicationPass<'_> {
     /// The selected VMs that are not members.
     fn candidates(&self) -> Vec<Object<Vm>> {
         let state = self.controller.state;
-        let Some((label, value)) = self.replication.spec.selector.first_key_value() else {
-            return Vec::new();
-        };
-
+        let spec = &self.replication.spec;
         let prefix = key::prefix::<Vm>(Some(self.controller.scope()));
+        let mut found: BTreeSet<Key> =
+            spec.vms.iter().map(|name| Key::from(format!("{prefix}{name}"))).collect();
+        if let Some((label, value)) = spec.selector.first_key_value() {
+            found.extend(state.indexed(&key::label_index(label), value, ""));
+        }
+
         let members: BTreeSet<&str> = self.vms.iter().map(|member| member.vm.name()).collect();
-        let mut labelled = state.indexed(&key::label_index(label), value, "");
-        labelled.retain(|found| {
+        found.retain(|found| {
             found.as_str().strip_prefix(&prefix).is_some_and(|name| !members.contains(name))
         });
 
@@ -385,14 +401,11 @@ impl ReplicationPass<'_> {
                 && vm.status.import.is_none()
                 && !vm.status.is_site_copy()
         };
-        labelled.iter().filter_map(read).filter(is_wanted).collect()
+        found.iter().filter_map(read).filter(is_wanted).collect()
     }
 
     fn selects(&self, vm: &Object<Vm>) -> bool {
-        let labels = &vm.meta.labels;
-        let selector = &self.replication.spec.selector;
-        selector.iter().all(|(label, value)| labels.get(label) == Some(value))
-            && !labels.contains_key(boot_test::LABEL)
+        self.replication.spec.selects(&vm.meta) && !vm.meta.labels.contains_key(boot_test::LABEL)
     }
 
     fn bandwidth_per_node(&self) -> Option<Bytes> {
