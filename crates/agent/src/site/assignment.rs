@@ -17,7 +17,7 @@ use crate::node::Node;
 pub(super) struct Assignment {
     pub vm: Object<Vm>,
     pub section: VmReplication,
-    /// Without views of backups, which are not replicated.
+    /// Without excluded disks and views of backups, which are not replicated.
     pub disks: Vec<AssignedDisk>,
     pub journal: Option<AssignedDisk>,
     /// Why no work can be done now.
@@ -76,7 +76,7 @@ impl Assignment {
         let mut blocker = volumes.as_ref().err().cloned();
         let mut disks = Vec::new();
         for (disk, volume) in vm.spec.disks.iter().zip(volumes.unwrap_or_default()) {
-            if !volume.status.is_read_only() {
+            if !volume.status.is_read_only() && !vm.status.excludes_disk(&disk.name) {
                 disks.push(AssignedDisk { name: disk.name.to_string(), volume });
             }
         }

@@ -47,6 +47,9 @@ impl Resource for Replication {
             labels.collect::<Vec<_>>().join(",")
         }),
         Column::detail("Named VMs", |replication| lines(replication.spec.vms.iter().map(text))),
+        Column::detail("Excluded disks", |replication| {
+            lines(replication.spec.exclude_disks.iter().map(text))
+        }),
         Column::new("RPO", |replication| interval(replication.spec.rpo)),
         Column::detail("Bandwidth", |replication| size(replication.spec.bandwidth)),
         Column::detail("Hourly points", |replication| text(&replication.spec.keep_hourly)),
@@ -82,6 +85,10 @@ impl Resource for Replication {
         if flags.no_vms {
             spec.clear(field!(vms));
         }
+        spec.set_nonempty(field!(exclude_disks), flags.exclude_disks.clone());
+        if flags.all_disks {
+            spec.clear(field!(exclude_disks));
+        }
 
         spec.set_some(field!(rpo), flags.rpo);
         spec.set_some(field!(bandwidth), flags.bandwidth);
@@ -114,6 +121,12 @@ pub struct SettingFlags {
     /// Select VMs only by their labels
     #[arg(long, conflicts_with = "vms")]
     no_vms: bool,
+    /// Give the standbys a blank disk in place of each with this name; may be repeated
+    #[arg(long = "exclude-disk", value_name = "DISK", value_delimiter = ',')]
+    exclude_disks: Vec<String>,
+    /// Exclude no disk
+    #[arg(long, conflicts_with = "exclude_disks")]
+    all_disks: bool,
     /// Greatest age of the standby's data, from 5s to 1d [default: 1m]
     #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
     rpo: Option<Seconds>,

@@ -139,6 +139,7 @@ fn spec_from(state: &Snapshot, site: Name, peer: &ReportedReplication) -> Replic
         site,
         selector: peer.selector.clone(),
         vms: if_supported(&peer.named_vms),
+        exclude_disks: if_supported(&peer.exclude_disks),
         rpo: peer.rpo,
         bandwidth: peer.bandwidth,
         keep_hourly: None,

@@ -12,7 +12,9 @@ use novacron_model::backup::dr_plan::{DrPlanSpec, DrPlanStatus};
 use novacron_model::meta::check_labels;
 use novacron_model::request::{Draft, DraftMeta};
 use novacron_model::site::SiteLink;
-use novacron_model::site::replicated_vm::{self, ReplicatedVmRole, VmReplication, VmServices};
+use novacron_model::site::replicated_vm::{
+    self, JOURNAL_DISK, ReplicatedVmRole, VmReplication, VmServices,
+};
 use novacron_model::site::replication::{
     ReplicationOwnership, ReplicationRole, ReplicationSpec, ReplicationStatus, VMS_MAX,
 };
@@ -155,9 +157,11 @@ fn check_selection(state: &Snapshot, spec: &ReplicationSpec) -> Result<()> {
         return Err(Error::invalid("spec.selector", "a replication needs a selector or VMs")
             .hint("select VMs by label or by name (CLI: --selector app=shop or --vm db)"));
     }
-    if !spec.vms.is_empty() {
-        version::require(state, REPLICATION_SELECTION, "selecting VMs by name")
-            .map_err(|error| error.at("spec.vms"))?;
+    for (field, names) in [("spec.vms", &spec.vms), ("spec.exclude_disks", &spec.exclude_disks)] {
+        if !names.is_empty() {
+            version::require(state, REPLICATION_SELECTION, "this setting")
+                .map_err(|error| error.at(field))?;
+        }
     }
     Ok(())
 }
@@ -165,6 +169,15 @@ fn check_selection(state: &Snapshot, spec: &ReplicationSpec) -> Result<()> {
 pub(super) fn check_spec(spec: &ReplicationSpec) -> Result<()> {
     if spec.vms.len() > VMS_MAX {
         return Err(Error::invalid("spec.vms", format!("a replication has at most {VMS_MAX} VMs")));
+    }
+    if spec.exclude_disks.len() > ReplicationSpec::EXCLUDED_DISKS_MAX {
+        let message =
+            format!("at most {} disks can be excluded", ReplicationSpec::EXCLUDED_DISKS_MAX);
+        return Err(Error::invalid("spec.exclude_disks", message));
+    }
+    if spec.exclude_disks.iter().any(|disk| disk.as_str() == JOURNAL_DISK) {
+        let message = format!("the disk name \"{JOURNAL_DISK}\" is reserved");
+        return Err(Error::invalid("spec.exclude_disks", message));
     }
     check_labels(&spec.selector).map_err(|error| error.at("spec.selector"))?;
 
@@ -360,6 +373,7 @@ pub(super) fn new_section(
         generation: 1,
         rpo: replication.spec.rpo,
         bandwidth: None,
+        excluded_disks: replication.spec.exclude_disks.clone(),
         held: false,
         orphaned: false,
         was_running: false,

@@ -104,6 +104,7 @@ fn report_replication(
         role,
         selector: replication.spec.selector.clone(),
         named_vms: replication.spec.vms.clone(),
+        exclude_disks: replication.spec.exclude_disks.clone(),
         rpo: replication.spec.rpo,
         bandwidth: replication.spec.bandwidth,
         takeover: requested_takeover(state, replication)?.filter(|_| !is_source),
@@ -147,7 +148,7 @@ fn report_vm(
     })
 }
 
-/// The disks that are replicated. A view of a backup is not.
+/// The disks that both sites have. A view of a backup is none of them.
 pub(super) fn disks_of(
     state: &Snapshot,
     project: Uuid,
@@ -168,6 +169,7 @@ pub(super) fn disks_of(
             size: actual.unwrap_or_default().max(volume.spec.size),
             bus: disk.bus,
             is_encrypted: volume.spec.is_encrypted(),
+            is_excluded: vm.status.excludes_disk(&disk.name),
         });
     }
     Ok(disks)

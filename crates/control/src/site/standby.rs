@@ -3,12 +3,13 @@
 use novacron_model::compute::vm::{Disk, VmSpec};
 use novacron_model::request::{AddDiskRequest, Draft, DraftMeta};
 use novacron_model::site::replicated_vm::{JOURNAL_DISK, ReplicatedVmRole, VmReplication};
+use novacron_model::site::replication::ReplicationSpec;
 use novacron_model::site::report::{ReportedDisk, ReportedVm};
 use novacron_model::storage::volume::VolumeState;
 use novacron_model::{
     Bytes, Error, Name, Object, Replication, Result, Snapshot as VmSnapshot, Vm, Volume,
 };
-use novacron_store::version::SITE_READINESS;
+use novacron_store::version::{REPLICATION_SELECTION, SITE_READINESS};
 use novacron_store::{Snapshot, Txn, object};
 
 use super::definition::{self, Mappings, SharedDefinition};
@@ -62,12 +63,29 @@ pub(super) fn create(
         let mut txn = vm::create_standby(request, Draft { meta, spec })?;
         let mut section = new_section(replication, source.id, ReplicatedVmRole::Standby)?;
         section.was_running = source.is_running;
+        section.excluded_disks = excluded_disks(request.state, source, |_| true);
         put_vm_section(&mut txn, request.state, replication, source.name.as_str(), &section)?;
 
         let shared = SharedDefinition { shared: source.definition.clone(), promoted: None };
         definition::store(&mut txn, request.state, project, source.name.as_str(), &shared)?;
         Ok((txn, ()))
     })
+}
+
+/// The disks that the source excludes, and that the standby may leave as they are.
+fn excluded_disks(
+    state: &Snapshot,
+    source: &ReportedVm,
+    has_no_copy: impl Fn(&Name) -> bool,
+) -> Vec<Name> {
+    let is_supported = version::is_active(state, REPLICATION_SELECTION);
+    let excluded = source.disks.iter().filter(|disk| {
+        is_supported
+            && disk.is_excluded
+            && disk.name.as_str() != JOURNAL_DISK
+            && has_no_copy(&disk.name)
+    });
+    excluded.take(ReplicationSpec::EXCLUDED_DISKS_MAX).map(|disk| disk.name.clone()).collect()
 }
 
 fn check_disk_names(source: &ReportedVm) -> Result<()> {
@@ -90,6 +108,12 @@ pub(super) fn update(
     if version::is_active(controller.state, SITE_READINESS) {
         new.source_services = source.services;
     }
+
+    // A disk that has received data is not blank. It is first removed, like one that the source has
+    // removed, and then added again.
+    new.excluded_disks = excluded_disks(controller.state, source, |name| {
+        section.excluded_disks.contains(name) || vm.spec.disks.iter().all(|own| own.name != *name)
+    });
     if new != *section {
         return put_vm_section(&mut controller.txn, controller.state, replication, vm.name(), &new);
     }
@@ -135,9 +159,13 @@ fn update_disks(
 
     // A disk that the source has removed stays for as long as the recovery point needs it.
     let point = vm.status.current_replication_report().map(|report| report.point.as_ref());
+    let can_exclude = version::is_active(controller.state, REPLICATION_SELECTION);
+    let is_stale = |disk: &ReportedDisk| {
+        can_exclude && disk.is_excluded && !vm.status.excludes_disk(&disk.name)
+    };
     let is_obsolete = |name: &str| {
         name != JOURNAL_DISK
-            && source.disks.iter().all(|disk| disk.name.as_str() != name)
+            && source.disks.iter().all(|disk| disk.name.as_str() != name || is_stale(disk))
             && point.is_some_and(|point| point.is_none_or(|point| !point.disks.contains_key(name)))
     };
     for disk in vm.spec.disks.iter().filter(|disk| is_obsolete(disk.name.as_str())) {

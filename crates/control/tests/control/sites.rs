@@ -45,6 +45,7 @@ fn source_of(settings: &Value) -> ReportedReplication {
         role: ReplicationRole::Source,
         selector: BTreeMap::from([("app".to_owned(), "shop".to_owned())]),
         named_vms: Vec::new(),
+        exclude_disks: Vec::new(),
         rpo: Seconds(15),
         bandwidth: None,
         takeover: None,

@@ -54,6 +54,10 @@ pub struct VmReplication {
     /// The share of the replication's bandwidth that the VMs on this VM's node have together.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bandwidth: Option<Bytes>,
+    /// The disks that are neither sent nor written to. At a standby they are blank, or have the data
+    /// of when it was the source.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub excluded_disks: Vec<Name>,
     /// The standby's disks are left unchanged, so that they can be copied. Changes wait in its journal.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub held: bool,
@@ -184,6 +188,11 @@ impl VmStatus {
         matches!(self.replication_role(), Some(Standby | Promoting))
     }
 
+    /// Whether its replication leaves the data of this disk out.
+    pub fn excludes_disk(&self, disk: &Name) -> bool {
+        self.replication.as_ref().is_some_and(|section| section.excluded_disks.contains(disk))
+    }
+
     /// Whether it is a standby whose disks may be between two recovery points.
     pub fn has_changing_disks(&self) -> bool {
         let is_held = self.replication.as_ref().is_some_and(|section| section.held);
@@ -209,8 +218,8 @@ impl VmStatus {
 }
 
 impl Object<Vm> {
-    /// A standby's spec with only the disks of its recovery point. The spec of any other VM is
-    /// returned as it is.
+    /// A standby's spec with only the disks of its recovery point, and the excluded ones. The spec
+    /// of any other VM is returned as it is.
     pub fn spec_of_newest_point(&self) -> Result<VmSpec> {
         let mut spec = self.spec.clone();
         if !self.status.is_standby() {
@@ -220,8 +229,10 @@ impl Object<Vm> {
         let report = self.status.replication_report.as_ref();
         let point = report.and_then(|report| report.point.as_ref());
         let point = point.ok_or_else(|| Error::conflict("the standby has no recovery point"))?;
-        for disk in spec.disks.extract_if(.., |disk| !point.disks.contains_key(disk.name.as_str()))
-        {
+        let is_kept = |disk: &Disk| {
+            point.disks.contains_key(disk.name.as_str()) || self.status.excludes_disk(&disk.name)
+        };
+        for disk in spec.disks.extract_if(.., |disk| !is_kept(disk)) {
             spec.boot.retain(|name| name != disk.name.as_str());
         }
         Ok(spec)

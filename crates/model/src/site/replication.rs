@@ -90,6 +90,10 @@ pub struct ReplicationSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 256)]
     pub vms: Vec<Name>,
+    /// The names of the disks whose data is not replicated, such as swap. A standby has blank ones.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(max_items = 64)]
+    pub exclude_disks: Vec<Name>,
     /// The recovery point objective: the greatest age of a standby's data, from 5 seconds to a day.
     /// Defaults to a minute.
     #[serde(default = "default_rpo")]
@@ -109,6 +113,7 @@ pub struct ReplicationSpec {
 }
 
 impl ReplicationSpec {
+    pub const EXCLUDED_DISKS_MAX: usize = 64;
     pub const KEEP_HOURLY_MAX: u16 = 168;
     pub const KEEP_DAILY_MAX: u16 = 90;
 

@@ -35,6 +35,8 @@ pub struct ReportedReplication {
     /// The VMs that are selected by name.
     #[serde(default)]
     pub named_vms: Vec<Name>,
+    #[serde(default)]
+    pub exclude_disks: Vec<Name>,
     pub rpo: Seconds,
     pub bandwidth: Option<Bytes>,
     /// A standby's request for a planned failover.
@@ -77,6 +79,9 @@ pub struct ReportedDisk {
     pub size: Bytes,
     pub bus: Option<DiskBus>,
     pub is_encrypted: bool,
+    /// Its data is not sent.
+    #[serde(default)]
+    pub is_excluded: bool,
 }
 
 /// The parts of a VM's definition that mean the same at another site.

@@ -60,6 +60,8 @@ pub(super) fn of(
         }
     }
     differences.extend(compare_settings(&source.settings, &own.settings));
+    let excluded = standby.section.excluded_disks.iter();
+    differences.extend(excluded.map(|disk| format!("disk \"{disk}\" is not replicated")));
 
     let at_source = standby.section.source_services;
     let lost_services = [

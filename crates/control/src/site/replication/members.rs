@@ -154,6 +154,8 @@ impl ReplicationPass<'_> {
             // One that is still waiting for its start after the last failover starts at the other site.
             new.role = VmRole::Finishing;
             new.was_running |= vm.spec.run != Run::Stopped;
+        } else {
+            new.excluded_disks.clone_from(&self.replication.spec.exclude_disks);
         }
     }
 
@@ -214,8 +216,9 @@ impl ReplicationPass<'_> {
             }
 
             let point = reported_point(vm).filter(|_| is_done(vm));
+            let kept_disks = [earlier_disks.as_slice(), &new.excluded_disks].concat();
             let is_dropped = |disk: &str| match &point {
-                _ if earlier_disks.iter().any(|name| name.as_str() == disk) => false,
+                _ if kept_disks.iter().any(|name| name.as_str() == disk) => false,
                 Some(point) => !point.disks.contains_key(disk),
                 // No guest must boot from an incomplete copy.
                 None => disk == JOURNAL_DISK || is_done(vm),

@@ -1,6 +1,7 @@
 //! Which VMs and disks a replication copies.
 
 use super::fixture::{Pair, fail_over};
+use crate::backup::fixture::volume_content;
 
 #[test]
 fn a_vm_that_is_selected_by_name_stays_through_a_rename_and_a_failover() {
@@ -21,4 +22,27 @@ fn a_vm_that_is_selected_by_name_stays_through_a_rename_and_a_failover() {
     fail_over(west, "--planned");
     west.wait_until("source", "current");
     east.wait_until("standby", "current");
+}
+
+#[test]
+fn an_excluded_disk_is_blank_at_the_standby_and_keeps_its_data_at_the_first_site() {
+    let pair = Pair::start();
+    let Pair { east, west, .. } = &pair;
+    east.create_writer("db", "");
+    east.line("set db --add-disk 4MiB --disk-name data");
+    let original = volume_content(east, "db-root");
+    pair.replicate();
+
+    // The standby has a copy of the disk by now, which must give way to a blank one.
+    east.line("replication set shop --exclude-disk root");
+    west.vm_until("db", "a blank disk", |vm| vm["spec"]["disks"][0]["volume"] == "db-2-root");
+    west.wait_until("standby", "current");
+    fail_over(west, "--planned");
+    assert!(volume_content(west, "db-2-root").iter().all(|byte| *byte == 0));
+
+    east.wait_until("standby", "current");
+    east.wait_for_point_after_now();
+    fail_over(east, "--planned");
+    assert_eq!(east.vm("db")["spec"]["disks"][0]["volume"], "db-root");
+    assert!(volume_content(east, "db-root") == original);
 }
