@@ -330,6 +330,7 @@ impl Receiver {
         let mut staging = Staging { journal, disks, staged };
         let (firmware, ()) = tokio::try_join!(staging.store_frames(&mut self.reader), hashes)?;
 
+        staging.clear_surplus().await?;
         staging.staged.position = pass.end();
         match captured_at {
             Some(captured_at) => staging.commit(captured_at, firmware).await,
@@ -402,6 +403,27 @@ impl Staging<'_> {
             self.append(&frame).await?;
         }
         self.staged.position = position;
+        Ok(())
+    }
+
+    /// Zeroes what lies beyond the end of the source's disks. A disk that was replaced by a smaller
+    /// one has no dirty bitmap, so only those that were compared can have old data there.
+    async fn clear_surplus(&mut self) -> Result<()> {
+        for disk in self.staged.pass.disks.clone() {
+            let own_size = self.disks.0.get(&disk.name).map_or(0, |own| own.size);
+            if !disk.is_compared() || own_size <= disk.size {
+                continue;
+            }
+
+            let mut zeros = Extents::new(&disk.name);
+            zeros.push_zeros(disk.size..own_size);
+            zeros.end = own_size;
+            if is_in_point(self.journal.header(), &disk.name) {
+                self.append(&zeros.encode()?).await?;
+            } else {
+                zeros.apply(self.disks.get(&disk.name)?).await?;
+            }
+        }
         Ok(())
     }
 

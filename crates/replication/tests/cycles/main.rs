@@ -121,6 +121,17 @@ async fn a_replaced_volume_of_the_standby_is_copied_again() {
 }
 
 #[tokio::test]
+async fn a_smaller_disk_leaves_no_data_of_the_one_that_it_replaces() {
+    let mut sites = Sites::new(9, &[("data", 4 * MIB)]);
+    sites.write_random("data", 0, 4 * MIB);
+    sites.cycle(Fault::None).await.unwrap();
+
+    sites.replace_disk("data", MIB);
+    sites.converge().await;
+    assert!(sites.standby_content("data").iter().all(|byte| *byte == 0));
+}
+
+#[tokio::test]
 async fn an_encrypted_disk_is_not_stored_in_plain_text() {
     let mut sites = Sites::new(8, &[("root", MIB)]);
     sites.is_encrypted = true;

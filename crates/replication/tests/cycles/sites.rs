@@ -91,6 +91,12 @@ impl Sites {
         self.volumes[name].state.lock().content.extend(vec![9; bytes]);
     }
 
+    /// Only the source gets another disk.
+    pub fn replace_disk(&mut self, name: &str, size: usize) {
+        self.disks.insert(name.into(), vec![0; size]);
+        self.lose_bitmaps(name);
+    }
+
     pub fn lose_bitmaps(&mut self, name: &str) {
         self.bitmaps.insert(name.into(), BTreeMap::new());
     }

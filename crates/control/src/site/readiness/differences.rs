@@ -2,10 +2,13 @@
 
 use novacron_model::compute::vm::{Ha, Nic, VmSpec};
 use novacron_model::site::replicated_vm::VmServices;
-use novacron_model::{BackupPolicy, FloatingIp, LoadBalancer, Object, Result, Vm};
+use novacron_model::{
+    BackupPolicy, Bytes, FloatingIp, LoadBalancer, Name, Object, Result, Vm, Volume,
+};
 use novacron_store::{Snapshot, object};
 use uuid::Uuid;
 
+use crate::admission::ProjectRef;
 use crate::site::definition;
 use crate::site::replication::ReplicatedVm;
 
@@ -60,6 +63,7 @@ pub(super) fn of(
         }
     }
     differences.extend(compare_settings(&source.settings, &own.settings));
+    differences.extend(larger_disks(state, &standby.vm)?);
     let excluded = standby.section.excluded_disks.iter();
     differences.extend(excluded.map(|disk| format!("disk \"{disk}\" is not replicated")));
 
@@ -72,6 +76,26 @@ pub(super) fn of(
     let lost_services = lost_services.into_iter().filter(|(is_lost, _)| *is_lost);
     differences.extend(lost_services.map(|(_, text)| text.to_owned()));
     Ok(differences)
+}
+
+/// A volume never shrinks, because the recovery point needs it until a smaller disk has arrived.
+fn larger_disks(state: &Snapshot, vm: &Object<Vm>) -> Result<Vec<String>> {
+    let report = vm.status.replication_report.as_ref();
+    let Some(point) = report.and_then(|report| report.point.as_ref()) else {
+        return Ok(Vec::new());
+    };
+    let scope = Some(ProjectRef::of(state, vm)?.uid);
+
+    let mut changes = Vec::new();
+    for disk in &vm.spec.disks {
+        let Some(&size) = point.disks.get(disk.name.as_str()) else { continue };
+        let name = disk.volume.as_ref().map_or("", Name::as_str);
+        let own = object::expect::<Volume>(state, scope, name)?.spec.size;
+        if own.0 > size {
+            changes.push(format!("disk \"{}\" is {own} instead of {}", disk.name, Bytes(size)));
+        }
+    }
+    Ok(changes)
 }
 
 fn compare_nics(source: &Nic, own: &Nic) -> Vec<String> {
