@@ -378,6 +378,7 @@ pub(super) fn new_section(
         orphaned: false,
         was_running: false,
         source_services: VmServices::default(),
+        dropped_settings: Vec::new(),
         stop_task: None,
         failover_point: None,
     })

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use novacron_model::backup::dr_plan::DrMode;
-use novacron_model::compute::vm::Run;
+use novacron_model::compute::vm::{CopyKind, Run};
 use novacron_model::site::replication::{Handover, ReplicationOwnership, ReplicationRole};
 use novacron_model::site::report::{
     EndedReplication, ReportedDisk, ReportedReplication, ReportedVm, SiteReport,
@@ -138,11 +138,13 @@ fn report_vm(
 ) -> Result<ReportedVm> {
     let ReplicatedVm { vm, section } = member;
     let project = ProjectRef::of(state, vm)?.uid;
+    let dropped = vm.spec.copy_for(CopyKind::Standby).dropped;
     Ok(ReportedVm {
         id: section.vm_id,
         name: Name::new(vm.name())?,
         is_running: section.was_running || vm.spec.run != Run::Stopped,
         services: services.of(vm),
+        dropped_settings: dropped.into_iter().map(str::to_owned).collect(),
         disks: disks_of(state, project, vm)?,
         definition: definition::shared(state, vm, mappings)?,
     })

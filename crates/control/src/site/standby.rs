@@ -4,7 +4,7 @@ use novacron_model::compute::vm::{Disk, VmSpec};
 use novacron_model::request::{AddDiskRequest, Draft, DraftMeta};
 use novacron_model::site::replicated_vm::{JOURNAL_DISK, ReplicatedVmRole, VmReplication};
 use novacron_model::site::replication::ReplicationSpec;
-use novacron_model::site::report::{ReportedDisk, ReportedVm};
+use novacron_model::site::report::{ReportedDisk, ReportedVm, shorten};
 use novacron_model::storage::volume::VolumeState;
 use novacron_model::{
     Bytes, Error, Name, Object, Replication, Result, Snapshot as VmSnapshot, Vm, Volume,
@@ -26,6 +26,7 @@ use crate::storage::volume::SIZE_MAX;
 pub(super) const OWNER: &str = "site replication";
 /// Begins the name of a disk that only kept points have.
 const REMOVED_PREFIX: &str = "removed-";
+const DROPPED_SETTINGS_MAX: usize = 16;
 
 pub(super) fn create(
     controller: &mut Controller<'_>,
@@ -107,6 +108,8 @@ pub(super) fn update(
     let mut new = VmReplication { was_running: source.is_running, ..section.clone() };
     if version::is_active(controller.state, SITE_READINESS) {
         new.source_services = source.services;
+        let dropped = source.dropped_settings.iter().take(DROPPED_SETTINGS_MAX);
+        new.dropped_settings = dropped.map(|setting| shorten(setting)).collect();
     }
 
     // A disk that has received data is not blank. It is first removed, like one that the source has

@@ -70,6 +70,9 @@ pub struct VmReplication {
     /// What serves the VM at the source. A standby compares it with what would serve it here.
     #[serde(default, skip_serializing_if = "VmServices::is_empty")]
     pub source_services: VmServices,
+    /// The settings of the VM at the source that a standby does not get.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub dropped_settings: Vec<String>,
     /// The task that stops the guest for a planned failover.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stop_task: Option<Uuid>,

@@ -69,6 +69,9 @@ pub struct ReportedVm {
     pub is_running: bool,
     #[serde(default)]
     pub services: VmServices,
+    /// The settings that its definition lacks.
+    #[serde(default)]
+    pub dropped_settings: Vec<String>,
     pub disks: Vec<ReportedDisk>,
     pub definition: PortableDefinition,
 }

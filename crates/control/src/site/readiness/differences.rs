@@ -67,6 +67,11 @@ pub(super) fn of(
     let excluded = standby.section.excluded_disks.iter();
     differences.extend(excluded.map(|disk| format!("disk \"{disk}\" is not replicated")));
 
+    let dropped = &standby.section.dropped_settings;
+    if !dropped.is_empty() {
+        differences.push(format!("these settings are not copied: {}", dropped.join(", ")));
+    }
+
     let at_source = standby.section.source_services;
     let lost_services = [
         (at_source.floating_ip && !services.floating_ip, "no floating IP leads to it"),
