@@ -138,6 +138,26 @@ test('the copies of a test are kept until it is ended', async () => {
   await west.page.getByText('Test copies, kept until').waitFor({ state: 'hidden' })
 })
 
+test('the standby keeps points, and a test says if none is old enough', async () => {
+  await click(west.page, 'Keep points')
+  await fill(west, 'Hourly points', '24')
+  await saveScreenshot(west.page, 'keep-points')
+  await submit(west, 'Save')
+  await west.page.getByText('24 hourly, 0 daily').waitFor()
+  await until('a kept point', async () => {
+    const snapshots = await west.server.list('snapshot')
+    return snapshots.some((snapshot) => snapshot.status.data?.point)
+  })
+
+  await click(west.page, 'Test')
+  await fill(west, 'Use kept points from before', '2020-01-31T12:00')
+  west.server.expectedErrors = [/status of 409/]
+  await click(dialog(west), 'Start the test')
+  await dialog(west).getByText('no VM has a kept point from 2020').waitFor()
+  await saveScreenshot(west.page, 'earlier-point')
+  await click(dialog(west), 'Cancel')
+})
+
 test('no planned failover is proposed while the source does not answer', async () => {
   await east.server.cli('site', 'delete', 'dr', '--yes')
   await click(west.page, 'Fail over')

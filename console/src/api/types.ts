@@ -169,7 +169,9 @@ export type BulkImportProgress = Sent<S['BulkImportProgress']>
 export type ImportedVm = Sent<S['ImportedVm']>
 export type DrPlan = Obj<Sent<S['DrPlanSpec']>, Sent<S['DrPlanStatus']>>
 export type Site = Obj<Sent<S['SiteSpec']>, Sent<S['SiteStatus']>>
-export type Replication = Obj<Sent<S['ReplicationSpec']>, Sent<S['ReplicationStatus']>>
+type ReplicationSpec = Sent<Omit<S['ReplicationSpec'], 'vms' | 'exclude_disks'>> &
+  Pick<S['ReplicationSpec'], 'vms' | 'exclude_disks'>
+export type Replication = Obj<ReplicationSpec, Sent<S['ReplicationStatus']>>
 
 export type Template = Obj<Sent<S['TemplateSpec']>, Sent<S['TemplateStatus']>>
 export type TieringPolicy = Obj<Sent<S['TieringPolicySpec']>, Sent<S['TieringPolicyStatus']>>

@@ -64,3 +64,9 @@ export function readPairs(field: string, text: string): [string, string][] {
 
 /** Validation errors by API field name. */
 export type FieldErrors = Partial<Record<string, string>>
+
+/** The value of a `datetime-local` field as a timestamp; empty if it has none. */
+export function timestamp(text: string): string {
+  const time = Date.parse(text)
+  return Number.isNaN(time) ? '' : new Date(time).toISOString()
+}

@@ -12,7 +12,7 @@ import { RunPanels } from '../../components/dr/RunPanels'
 import { DialogButton } from '../../components/form/DialogButton'
 import { TextField } from '../../components/form/Field'
 import { FormDialog } from '../../components/form/FormDialog'
-import { validationError } from '../../components/form/parse'
+import { timestamp, validationError } from '../../components/form/parse'
 import { useForm } from '../../components/form/useForm'
 import { count, interval, span } from '../../components/format'
 import { DetailList, Loaded, Page, Panel } from '../../components/Page'
@@ -82,8 +82,7 @@ function RunDialog({
   const { values, bind } = useForm({ before: '', confirmation: '' })
   const { name } = plan.meta
   const isFailover = verb === 'failover'
-  const time = Date.parse(values.before)
-  const before = Number.isNaN(time) ? '' : new Date(time).toISOString()
+  const before = timestamp(values.before)
   const vms = count(plan.spec.vms.length, 'VM')
   const submit = () => {
     if (values.before && !before) throw validationError('before', 'enter a date and a time')

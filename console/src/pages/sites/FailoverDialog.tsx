@@ -9,8 +9,10 @@ import { CommandLine } from '../../components/Copy'
 import { Checkbox } from '../../components/form/Checkbox'
 import { TextField } from '../../components/form/Field'
 import { FormDialog } from '../../components/form/FormDialog'
+import { timestamp } from '../../components/form/parse'
 import { useForm } from '../../components/form/useForm'
 import { interval } from '../../components/format'
+import { EARLIER_POINT } from './StandbyDialogs'
 
 interface Props {
   replication: Replication
@@ -37,20 +39,21 @@ function Form({
 }: Props & { canBePlanned: boolean; silentSince?: string }) {
   const { name } = plan.meta
   const { site } = replication.spec
-  const { values, set, bind } = useForm({ planned: canBePlanned, force: false, confirmation: '' })
+  const { values, set, bind } = useForm({ planned: canBePlanned, force: false, before: '', confirmation: '' })
 
   const { planned } = values
   const force = planned && values.force
+  const before = planned ? '' : timestamp(values.before)
   return (
     <FormDialog
       title={`Fail over ${name}?`}
       submit="Fail over"
       danger
       disabled={values.confirmation.trim() !== name}
-      onSubmit={() => startVerb('dr-plan', plan, 'failover', { planned, force })}
+      onSubmit={() => startVerb('dr-plan', plan, 'failover', { planned, force, before: before || undefined })}
       onClose={onClose}
     >
-      {() => (
+      {(problem) => (
         <>
           {silentSince && (
             <p className="text-warn">
@@ -66,7 +69,8 @@ function Form({
               ? `Site ${site} shuts the VMs down and sends their last writes. They then start here, and replicate back.`
               : `The VMs start from the data that is here. Writes that ${site} has not sent stay there, and its VMs run until it hears of this.`}
           </p>
-          <Warnings replication={replication} />
+          {!before && <Warnings replication={replication} />}
+          {!planned && <TextField {...EARLIER_POINT} {...bind('before', problem, 'before')} />}
           {planned && (
             <Checkbox
               label="Power off guests that do not shut down in time"
@@ -81,6 +85,7 @@ function Form({
               [
                 ['planned', planned],
                 ['force', force],
+                ['at', before],
               ],
             )}
           />

@@ -34,6 +34,8 @@ export function ReplicationDialog({ project, replication, onClose }: Props) {
     name: '',
     site: '',
     selector: pairsText(Object.entries(old?.spec.selector ?? {})),
+    vms: old?.spec.vms?.join(', ') ?? '',
+    excludedDisks: old?.spec.exclude_disks?.join(', ') ?? '',
     rpo: interval(old?.spec.rpo ?? 60),
     bandwidth: old?.spec.bandwidth ? bytesFlag(old.spec.bandwidth) : '',
   })
@@ -46,16 +48,28 @@ export function ReplicationDialog({ project, replication, onClose }: Props) {
   const selected = vms.items.filter((_, index) =>
     wanted.every((label) => labels[index]?.includes(label)),
   )
+  const named = splitList(values.vms)
+  const excluded = splitList(values.excludedDisks)
 
   const submit = () => {
     const selector = Object.fromEntries(readPairs('spec.selector', values.selector))
     const rpo = requiredDurationField('spec.rpo', values.rpo)
     const bandwidth = quantityField('spec.bandwidth', values.bandwidth, 'bandwidth')
+    const spec = { rpo, vms: named, exclude_disks: excluded }
     if (!old)
-      return createObject('replication', project, values.name, { site, selector, rpo, bandwidth })
+      return createObject('replication', project, values.name, {
+        ...spec,
+        site,
+        selector,
+        bandwidth,
+      })
 
     const changed = replaceEntries(old.spec.selector, selector)
-    return patchSpec('replication', old, { selector: changed, rpo, bandwidth: bandwidth ?? null })
+    return patchSpec('replication', old, {
+      ...spec,
+      selector: changed,
+      bandwidth: bandwidth ?? null,
+    })
   }
 
   const command = commandLine(
@@ -63,6 +77,8 @@ export function ReplicationDialog({ project, replication, onClose }: Props) {
     [
       ['to', site],
       ['selector', wanted.join(',')],
+      ['vm', named.join(',')],
+      ['exclude-disk', excluded.join(',')],
       ['rpo', values.rpo],
       ['bandwidth', values.bandwidth],
     ],
@@ -73,7 +89,7 @@ export function ReplicationDialog({ project, replication, onClose }: Props) {
       submit={old ? 'Save' : 'Create'}
       onSubmit={submit}
       onClose={onClose}
-      disabled={wanted.length === 0 || (!old && (!values.name || !site))}
+      disabled={wanted.length + named.length === 0 || (!old && (!values.name || !site))}
     >
       {(problem) =>
         !old && sites.status.empty ? (
@@ -107,6 +123,16 @@ export function ReplicationDialog({ project, replication, onClose }: Props) {
               {...bind('selector', problem, 'spec.selector')}
             />
             <div className="grid grid-cols-2 gap-3">
+              <TextField
+                label="VMs by name"
+                suggestions={vms.names}
+                {...bind('vms', problem, 'spec.vms')}
+              />
+              <TextField
+                label="Excluded disks"
+                placeholder="None"
+                {...bind('excludedDisks', problem, 'spec.exclude_disks')}
+              />
               <TextField
                 label="RPO"
                 hint="The greatest age of the standby's data"

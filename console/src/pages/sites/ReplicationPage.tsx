@@ -19,7 +19,7 @@ import { AcknowledgeDialog, departedVms } from './AcknowledgeDialog'
 import { FailoverDialog } from './FailoverDialog'
 import { ReplicationDialog } from './ReplicationDialog'
 import { direction } from './ReplicationsPage'
-import { DiscardDialog, StandbyDialog, TestDialog } from './StandbyDialogs'
+import { DiscardDialog, KeptPointsDialog, StandbyDialog, TestDialog } from './StandbyDialogs'
 
 export function ReplicationPage() {
   const { project = 'default', name = '' } = useParams({ strict: false })
@@ -79,6 +79,9 @@ function Actions({ replication, plan }: { replication: Replication; plan?: DrPla
           {(close) => <TestDialog plan={plan} onClose={close} />}
         </DialogButton>
       )}
+      <DialogButton label="Keep points" requires="replication:update">
+        {(close) => <KeptPointsDialog replication={replication} onClose={close} />}
+      </DialogButton>
       <DialogButton label="Edit" requires="dr-plan:update" disabled={running}>
         {(close) => <StandbyDialog plan={plan} onClose={close} />}
       </DialogButton>
@@ -102,7 +105,9 @@ function Summary({ replication, plan }: { replication: Replication; plan?: DrPla
       <DetailList
         details={[
           ['Role', `${status.ownership?.role ?? 'unknown'}, ${direction(replication)}`],
-          ['Selector', pairsText(Object.entries(spec.selector))],
+          ['Selects', [pairsText(Object.entries(spec.selector)), ...(spec.vms ?? [])].filter(Boolean).join(', ')],
+          ['Excluded disks', spec.exclude_disks?.join(', ') ?? 'none'],
+          ['Points kept here', `${spec.keep_hourly ?? 0} hourly, ${spec.keep_daily ?? 0} daily`],
           ['RPO', interval(spec.rpo)],
           ['Bandwidth', spec.bandwidth ? `${bytes(spec.bandwidth)}/s` : 'no limit'],
           [

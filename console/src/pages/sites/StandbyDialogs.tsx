@@ -10,7 +10,7 @@ import { choices, useOptions } from '../../components/form/choices'
 import { SelectField, TextField } from '../../components/form/Field'
 import { errorAt, FormDialog } from '../../components/form/FormDialog'
 import { NetworkMapping } from '../../components/form/NetworkMapping'
-import { quantityField } from '../../components/form/parse'
+import { quantityField, timestamp, wholeNumberField } from '../../components/form/parse'
 import { useForm } from '../../components/form/useForm'
 import { interval } from '../../components/format'
 import { discardWrites } from './requests'
@@ -20,11 +20,19 @@ interface PlanProps {
   onClose: () => void
 }
 
+/** The field with which a test or a failover asks for a kept point. */
+export const EARLIER_POINT = {
+  label: 'Use kept points from before',
+  type: 'datetime-local',
+  hint: 'The newest data if empty',
+} as const
+
 export function TestDialog({ plan, onClose }: PlanProps) {
-  const { values, bind } = useForm({ keep: '' })
+  const { values, bind } = useForm({ keep: '', before: '' })
   const keep = values.keep.trim()
+  const before = timestamp(values.before)
   const submit = () => {
-    const body = keep ? { keep: quantityField('keep', keep, 'duration') } : {}
+    const body = { keep: quantityField('keep', keep, 'duration'), before: before || undefined }
     return startVerb('dr-plan', plan, 'test', body)
   }
   return (
@@ -45,7 +53,16 @@ export function TestDialog({ plan, onClose }: PlanProps) {
             placeholder="2h, to log in to them"
             {...bind('keep', problem, 'keep')}
           />
-          <CommandLine text={commandLine(['dr', 'test', plan.meta.name], [['keep', keep]])} />
+          <TextField {...EARLIER_POINT} {...bind('before', problem, 'before')} />
+          <CommandLine
+            text={commandLine(
+              ['dr', 'test', plan.meta.name],
+              [
+                ['keep', keep],
+                ['at', before],
+              ],
+            )}
+          />
         </>
       )}
     </FormDialog>
@@ -131,6 +148,66 @@ export function StandbyDialog({ plan, onClose }: PlanProps) {
             onChange={(networks) => set({ networks })}
             error={errorAt(problem, 'spec.networks')}
           />
+        </>
+      )}
+    </FormDialog>
+  )
+}
+
+export function KeptPointsDialog({
+  replication,
+  onClose,
+}: {
+  replication: Replication
+  onClose: () => void
+}) {
+  // Saving fails if another client changes the replication while the form is open.
+  const [old] = useState(replication)
+  const { values, bind } = useForm({
+    hourly: String(old.spec.keep_hourly ?? ''),
+    daily: String(old.spec.keep_daily ?? ''),
+  })
+
+  const submit = () => {
+    const spec = {
+      keep_hourly: wholeNumberField('spec.keep_hourly', values.hourly),
+      keep_daily: wholeNumberField('spec.keep_daily', values.daily),
+    }
+    return patchSpec('replication', old, resetUndefined(spec))
+  }
+  const command = commandLine(
+    ['replication', 'set', old.meta.name],
+    [
+      ['keep-hourly', values.hourly],
+      ['keep-daily', values.daily],
+    ],
+  )
+  return (
+    <FormDialog
+      title={`Keep earlier points of ${old.meta.name}`}
+      submit="Save"
+      onSubmit={submit}
+      onClose={onClose}
+    >
+      {(problem) => (
+        <>
+          <p>
+            Ransomware reaches a standby within seconds. This site can keep earlier recovery points
+            as snapshots, which site {old.spec.site} cannot remove.
+          </p>
+          <div className="grid grid-cols-2 gap-3">
+            <TextField
+              label="Hourly points"
+              placeholder="None"
+              {...bind('hourly', problem, 'spec.keep_hourly')}
+            />
+            <TextField
+              label="Daily points"
+              placeholder="None"
+              {...bind('daily', problem, 'spec.keep_daily')}
+            />
+          </div>
+          <CommandLine text={command} />
         </>
       )}
     </FormDialog>
