@@ -6,7 +6,7 @@ use novacron_model::backup::dr_plan::DrMode;
 use novacron_model::compute::vm::{CopyKind, Run};
 use novacron_model::site::replication::{Handover, ReplicationOwnership, ReplicationRole};
 use novacron_model::site::report::{
-    EndedReplication, ReportedDisk, ReportedReplication, ReportedVm, SiteReport,
+    EndedReplication, ReportedDisk, ReportedReplication, ReportedVm, ReportedVolume, SiteReport,
 };
 use novacron_model::{Name, Object, Replication, Result, Site, Task, Volume, key};
 use novacron_store::{Snapshot, Txn, object};
@@ -172,6 +172,11 @@ pub(super) fn disks_of(
             bus: disk.bus,
             is_encrypted: volume.spec.is_encrypted(),
             is_excluded: vm.status.excludes_disk(&disk.name),
+            volume: Some(ReportedVolume {
+                is_owned: disk.owned,
+                labels: volume.meta.labels,
+                limits: volume.spec.limits,
+            }),
         });
     }
     Ok(disks)

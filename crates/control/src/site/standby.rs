@@ -1,6 +1,7 @@
 //! Creates the standby of a VM that another site reports, and keeps its definition and disks in step.
 
 use novacron_model::compute::vm::{Disk, VmSpec};
+use novacron_model::meta::check_labels;
 use novacron_model::request::{AddDiskRequest, Draft, DraftMeta};
 use novacron_model::site::replicated_vm::{JOURNAL_DISK, ReplicatedVmRole, VmReplication};
 use novacron_model::site::replication::ReplicationSpec;
@@ -15,6 +16,7 @@ use novacron_store::{Snapshot, Txn, object};
 use super::definition::{self, Mappings, SharedDefinition};
 use super::replication::{ReplicatedVm, new_section, put_vm_section};
 use super::report::disks_of;
+use crate::admission::Resource;
 use crate::cluster::member::version;
 use crate::compute::vm;
 use crate::controller::Controller;
@@ -127,6 +129,9 @@ pub(super) fn update(
     if controller.txn.is_empty() {
         update_definition(controller, vm, source, mappings)?;
     }
+    if controller.txn.is_empty() {
+        update_volumes(controller, vm, source)?;
+    }
     Ok(())
 }
 
@@ -187,11 +192,41 @@ fn update_disks(
     disks.sort_by_key(|own| position(own).unwrap_or(usize::MAX));
     for (own, disk) in disks.iter_mut().zip(&source.disks) {
         own.bus = disk.bus;
+        // The source can save a volume from being deleted with its VM, but not the reverse.
+        own.owned &= disk.volume.as_ref().is_none_or(|volume| volume.is_owned);
     }
     if disks == vm.spec.disks {
         return Ok(());
     }
     submit(controller, OWNER, |request| vm::arrange_standby_disks(request, vm, disks))
+}
+
+/// Gives the next volume the labels and the I/O limits of its source.
+fn update_volumes(
+    controller: &mut Controller<'_>,
+    vm: &Object<Vm>,
+    source: &ReportedVm,
+) -> Result<()> {
+    for disk in &source.disks {
+        let Some(wanted) = &disk.volume else { continue };
+        let own = vm.spec.disks.iter().find(|own| own.name == disk.name);
+        let Some(name) = own.and_then(|own| own.volume.as_ref()) else { continue };
+        let old =
+            object::expect::<Volume>(controller.state, Some(controller.scope()), name.as_str())?;
+
+        let mut new = old.clone();
+        new.meta.labels.clone_from(&wanted.labels);
+        new.spec.limits = wanted.limits;
+        if new != old {
+            check_labels(&new.meta.labels)?;
+            return submit(
+                controller,
+                OWNER,
+                |request| Ok(Volume::update(request, &old, new)?.txn),
+            );
+        }
+    }
+    Ok(())
 }
 
 fn is_in_kept_point(state: &Snapshot, vm: &Object<Vm>, disk: &Disk) -> Result<bool> {

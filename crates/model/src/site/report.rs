@@ -10,6 +10,7 @@ use super::replicated_vm::VmServices;
 use super::replication::{Handover, ReplicationRole, StandbyCheck};
 use crate::compute::vm::{DiskBus, Nic, VmSpec};
 use crate::name::Name;
+use crate::storage::volume::IoLimits;
 use crate::units::{Bytes, Seconds};
 
 /// A site's side of all the replications that it shares with the site that asks.
@@ -85,6 +86,17 @@ pub struct ReportedDisk {
     /// Its data is not sent.
     #[serde(default)]
     pub is_excluded: bool,
+    /// Release 0.4.0 sends none.
+    #[serde(default)]
+    pub volume: Option<ReportedVolume>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReportedVolume {
+    /// It is deleted with its VM.
+    pub is_owned: bool,
+    pub labels: BTreeMap<String, String>,
+    pub limits: Option<IoLimits>,
 }
 
 /// The parts of a VM's definition that mean the same at another site.

@@ -46,3 +46,20 @@ fn an_excluded_disk_is_blank_at_the_standby_and_keeps_its_data_at_the_first_site
     assert_eq!(east.vm("db")["spec"]["disks"][0]["volume"], "db-root");
     assert!(volume_content(east, "db-root") == original);
 }
+
+#[test]
+fn a_standby_volume_has_the_labels_limits_and_ownership_of_its_source() {
+    let pair = Pair::start();
+    let Pair { east, west, .. } = &pair;
+    east.create_writer("db", "");
+    east.line("volume create data --size 4MiB --label tier=gold --iops 500");
+    east.line("volume attach data db --disk data");
+    pair.replicate();
+
+    let volume = west.until(&["volume", "show", "db-data"], "a label", |volume| {
+        volume["meta"]["labels"]["tier"] == "gold"
+    });
+    assert_eq!(volume["spec"]["limits"]["iops"], 500);
+    let disks = &west.vm("db")["spec"]["disks"];
+    assert_eq!((&disks[0]["owned"], &disks[1]["owned"]), (&true.into(), &false.into()));
+}
