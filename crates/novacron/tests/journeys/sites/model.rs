@@ -65,6 +65,19 @@ pub enum Step {
     FailOver,
     /// A power cut, an unplanned failover, and the conflict table's `UpdateStandby`.
     LoseSite,
+    /// The standby keeps the newest point.
+    KeepPoint,
+    /// A clone of the kept point, or else of the standby itself, is booted and read.
+    CloneStandby,
+    /// A failover to the kept point.
+    GoBack,
+}
+
+/// A snapshot of the standby.
+struct KeptPoint {
+    name: String,
+    taken_at: String,
+    content: Content,
 }
 
 /// The source is always `pair.east`. Its VM is `db`.
@@ -78,6 +91,7 @@ pub struct Model {
     recoverable: Vec<Content>,
     /// The source's snapshot, while the VM has the disks that it had then.
     snapshot: Option<(String, Content)>,
+    kept_point: Option<KeptPoint>,
     /// The guest has been stopped since then, so the standby may take it for a stopped one.
     was_stopped: bool,
     /// Numbers the names and texts.
@@ -111,6 +125,7 @@ impl Model {
             recoverable: vec![content.clone()],
             content,
             snapshot: None,
+            kept_point: None,
             was_stopped: false,
             steps: 0,
         }
@@ -149,6 +164,9 @@ impl Model {
             Step::Test => self.run_plan("dr test shop"),
             Step::FailOver => self.fail_over(),
             Step::LoseSite => self.lose_site(),
+            Step::KeepPoint => self.keep_point(),
+            Step::CloneStandby => self.clone_standby(),
+            Step::GoBack => self.go_back(),
         }
     }
 
@@ -164,15 +182,7 @@ impl Model {
     }
 
     fn read(&self) -> Content {
-        let mut content = Content::new();
-        for line in self.sh(READ_DISKS).lines() {
-            let words: Vec<&str> = line.split(' ').collect();
-            let disk = content.entry(words[0].to_owned()).or_default();
-            if let [_, mib, text] = words[..] {
-                disk.insert(mib.parse().unwrap(), text.to_owned());
-            }
-        }
-        content
+        read_disks(&self.pair.east, "db")
     }
 
     /// Writes one block, which a recovery point has whole or not at all. A quarter are zeros.
@@ -220,6 +230,8 @@ impl Model {
     }
 
     fn grow(&mut self, disk: &str) {
+        // A standby's disk keeps its size when the other site goes back to a smaller one.
+        self.read_sizes();
         let size = SIZE_MAX_MIB.min(self.sizes_mib[disk] + 4);
         let volume = self.volume(Role::Source, disk);
         self.pair.east.line(&format!("volume resize {volume} {size}MiB"));
@@ -286,6 +298,7 @@ impl Model {
 
     fn delete_snapshots(&mut self, role: Role) {
         self.snapshot.take_if(|_| role == Role::Source);
+        self.kept_point.take_if(|_| role == Role::Standby);
         let site = self.site(role);
         for snapshot in site.json(&["snapshot", "list", "db"]).as_array().unwrap() {
             let name = snapshot["meta"]["name"].as_str().unwrap().trim_start_matches("db.");
@@ -394,24 +407,76 @@ impl Model {
         self.content = self.read();
         let Self { content, recoverable, .. } = &self;
         assert!(recoverable.contains(content), "{content:?} is none of {recoverable:#?}");
+
+        self.pair.west.boot();
+        self.pair.wan.heal();
+        self.discard_former_source();
+    }
+
+    fn read_sizes(&mut self) {
         for disk in self.content.clone().into_keys() {
             let volume = self.volume(Role::Source, &disk);
             let size = self.pair.east.json(&["volume", "show", &volume])["spec"]["size"].clone();
             self.sizes_mib.insert(disk, size.as_u64().unwrap() >> 20);
         }
+    }
 
-        self.pair.west.boot();
-        self.pair.wan.heal();
+    fn discard_former_source(&mut self) {
+        self.read_sizes();
         self.pair.west.wait_until("diverged", "diverged");
         self.pair.west.line("replication discard shop --yes");
         self.pair.west.wait_until("standby", "current");
         self.sync();
     }
 
+    fn keep_point(&mut self) {
+        self.sync();
+        let name = format!("p{}", self.steps);
+        let snapshot = self.pair.west.json(&["snapshot", "create", "db", &name]);
+        let taken_at = snapshot["status"]["data"]["taken"].as_str().unwrap().to_owned();
+        self.kept_point = Some(KeptPoint { name, taken_at, content: self.content.clone() });
+    }
+
+    fn clone_standby(&mut self) {
+        self.sync();
+        let (flag, expected) = match &self.kept_point {
+            Some(point) => (format!(" --snapshot {}", point.name), &point.content),
+            None => (String::new(), &self.content),
+        };
+
+        let west = &self.pair.west;
+        west.line(&format!("clone db copy --no-labels --start{flag}"));
+        assert_eq!(&read_disks(west, "copy"), expected, "in the clone");
+        west.line("delete copy --force --yes");
+    }
+
+    fn go_back(&mut self) {
+        let Some(point) = self.kept_point.take() else { return };
+        self.run_plan(&format!("dr failover shop --yes --at {}", point.taken_at));
+        self.swap_sites();
+
+        assert_eq!(self.read(), point.content, "after a failover to a kept point");
+        self.content = point.content;
+        self.discard_former_source();
+    }
+
     fn swap_sites(&mut self) {
         std::mem::swap(&mut self.pair.east, &mut self.pair.west);
         self.snapshot = None;
+        self.kept_point = None;
     }
+}
+
+fn read_disks(site: &Site, vm: &str) -> Content {
+    let mut content = Content::new();
+    for line in site.sh(vm, READ_DISKS).lines() {
+        let words: Vec<&str> = line.split(' ').collect();
+        let disk = content.entry(words[0].to_owned()).or_default();
+        if let [_, mib, text] = words[..] {
+            disk.insert(mib.parse().unwrap(), text.to_owned());
+        }
+    }
+    content
 }
 
 fn has_disk(vm: &serde_json::Value, disk: &str) -> bool {

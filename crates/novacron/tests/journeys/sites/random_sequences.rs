@@ -10,9 +10,9 @@ use novacron_raft_sim::Rng;
 use super::model::Model;
 use super::model::Role::{Source, Standby};
 use super::model::Step::{
-    self, AddDisk, BackUp, Crash, CutLink, Detach, FailOver, Grow, KillGuest, LoseSite, MoveVolume,
-    Reattach, Restart, RestoreState, RollBack, RotateCa, RotateKey, SetClock, Snapshot, Sync, Test,
-    Write,
+    self, AddDisk, BackUp, CloneStandby, Crash, CutLink, Detach, FailOver, GoBack, Grow, KeepPoint,
+    KillGuest, LoseSite, MoveVolume, Reattach, Restart, RestoreState, RollBack, RotateCa,
+    RotateKey, SetClock, Snapshot, Sync, Test, Write,
 };
 
 const STEPS: usize = 60;
@@ -20,13 +20,14 @@ const NIGHTLY_SEEDS: u64 = 6;
 
 fn random_step(rng: &mut Rng) -> Step {
     let role = rng.pick(&[Source, Standby]);
-    let groups: [&[Step]; 6] = [
+    let groups: [&[Step]; 7] = [
         &[Write],
         &[Write, Sync],
         &[AddDisk, Grow, Detach, Reattach, Snapshot, RollBack],
         &[BackUp, MoveVolume(role), RotateKey(role), Restart, Test],
         &[KillGuest, Crash(role), CutLink, RotateCa(role), RestoreState(role), SetClock(role)],
         &[Write, FailOver, LoseSite],
+        &[KeepPoint, KeepPoint, CloneStandby, GoBack],
     ];
     let group = rng.pick(&groups);
     rng.pick(group)
@@ -64,6 +65,13 @@ fn disks_are_added_grown_rolled_back_and_detached() {
     model.run(&[Write, AddDisk, Write, Grow, Grow, Write, Write, Write, FailOver]);
     model.run(&[Snapshot, Write, Write, Sync, RollBack, Sync, LoseSite]);
     model.run(&[Write, Reattach, Write, Sync, Detach, AddDisk, Write, BackUp, Write, FailOver]);
+}
+
+#[test]
+fn a_kept_point_outlasts_changes_of_the_disks() {
+    let mut model = Model::start(4, true);
+    model.run(&[AddDisk, Write, Write, CloneStandby, KeepPoint, Write, Grow, Reattach, Write]);
+    model.run(&[AddDisk, Write, CloneStandby, Crash(Standby), GoBack, Write, FailOver]);
 }
 
 #[test]
