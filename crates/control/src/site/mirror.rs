@@ -132,14 +132,12 @@ fn create_standby(
 }
 
 fn spec_from(state: &Snapshot, site: Name, peer: &ReportedReplication) -> ReplicationSpec {
-    let if_supported = |names: &[Name]| {
-        if version::is_active(state, REPLICATION_SELECTION) { names.to_vec() } else { Vec::new() }
-    };
+    let can_exclude = version::is_active(state, REPLICATION_SELECTION);
     ReplicationSpec {
         site,
         selector: peer.selector.clone(),
-        vms: if_supported(&peer.named_vms),
-        exclude_disks: if_supported(&peer.exclude_disks),
+        vms: Vec::new(),
+        exclude_disks: if can_exclude { peer.exclude_disks.clone() } else { Vec::new() },
         rpo: peer.rpo,
         bandwidth: peer.bandwidth,
         keep_hourly: None,
@@ -309,13 +307,13 @@ impl Mirror<'_> {
             ..spec_from(state, own.site.clone(), peer)
         };
 
-        // A rename stays at its site, so a standby may have another name than its source.
-        if !spec.vms.is_empty() {
-            let members = replication::vms_of(state, self.replication);
-            for name in &mut spec.vms {
-                let id = sources.iter().find(|source| source.name == *name).map(|source| source.id);
-                if let Some(member) = members.iter().find(|it| Some(it.section.vm_id) == id) {
-                    *name = Name::new(member.vm.name())?;
+        // A rename stays at its site, so a standby may have another name than its source. The other
+        // site must not name a VM of this one, which a failover would then send there.
+        if !peer.named_vms.is_empty() && version::is_active(state, REPLICATION_SELECTION) {
+            for member in replication::vms_of(state, self.replication) {
+                let source = sources.iter().find(|source| source.id == member.section.vm_id);
+                if source.is_some_and(|source| peer.named_vms.contains(&source.name)) {
+                    spec.vms.push(Name::new(member.vm.name())?);
                 }
             }
         }

@@ -100,7 +100,9 @@ fn storage(kind: KindId) -> Value {
         KindId::Site => {
             json!([{}, {"pool": "other", "networks": [{"from": "lan", "to": "other"}]}])
         }
-        KindId::Replication => json!([{"site": "other", "selector": {"app": "shop"}}]),
+        KindId::Replication => {
+            json!([{"site": "other", "selector": {"app": "shop"}, "vms": ["other"]}])
+        }
         _ => Value::Null,
     }
 }
