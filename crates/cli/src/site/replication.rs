@@ -115,7 +115,7 @@ pub struct SettingFlags {
     /// Replicate the VMs with this label, or with KEY- drop it; may be repeated
     #[arg(long, value_name = "KEY=VALUE", value_delimiter = ',', value_parser = selector_label)]
     selector: Vec<(String, Option<String>)>,
-    /// Also replicate these VMs, in place of those that were named before; may be repeated
+    /// Replicate these VMs by name, which replaces the current list; may be repeated
     #[arg(long = "vm", value_name = "NAME", value_delimiter = ',')]
     vms: Vec<String>,
     /// Select VMs only by their labels

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use novacron_model::site::replication::{ReplicatedVmHealth, ReplicationState, VMS_MAX};
-use novacron_model::{Error, Level, Object, Replication, Result, Time};
+use novacron_model::{Error, Level, Name, Object, Replication, Result, Time, Vm, key};
 use novacron_store::{Txn, object};
 use uuid::Uuid;
 
@@ -45,6 +45,19 @@ pub fn acknowledge(
     let state = request.state;
     let replication_key = require_same_ownership(&mut txn, state, replication)?;
     object::put_section(&mut txn, state, &replication_key, ACKNOWLEDGED, &departures, Vec::new())?;
+
+    // The name of a deleted VM would keep the replication failed.
+    let scope = request.scope::<Vm>();
+    let is_deleted = |name: &Name| {
+        let has_left = |vm: &ReplicatedVmHealth| vm.left_at.is_some() && vm.name == name.as_str();
+        stored_entries(replication).iter().any(has_left)
+            && state.get(&key::object::<Vm>(scope, name.as_str())).is_none()
+    };
+    let mut new = replication.clone();
+    new.spec.vms.retain(|name| !is_deleted(name));
+    if new != *replication {
+        request.put_changed(&mut txn, replication, &new, None)?;
+    }
 
     let text = format!("the VMs that have left replication \"{name}\" were acknowledged");
     request.record_event(&mut txn, "replication.acknowledged", &replication.reference(), text)?;

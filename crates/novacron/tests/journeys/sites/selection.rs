@@ -22,6 +22,13 @@ fn a_vm_that_is_selected_by_name_stays_through_a_rename_and_a_failover() {
     fail_over(west, "--planned");
     west.wait_until("source", "current");
     east.wait_until("standby", "current");
+
+    west.line("delete db --yes");
+    west.until(&["replication", "show", "shop"], "a departure", |shop| {
+        shop.to_string().contains("left_at")
+    });
+    west.line("replication acknowledge shop");
+    west.wait_until("source", "pending");
 }
 
 #[test]
