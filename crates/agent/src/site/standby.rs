@@ -140,7 +140,14 @@ impl Work<'_> {
                 // An unfinished pass may have filled the pool.
                 replica.discard_staged().await?;
                 replica.apply().await?;
-                self.install_firmware(&replica).await
+                match self.install_firmware(&replica).await {
+                    // The source has sent it so, and can no longer send another.
+                    Err(error) if error.code == Code::Invalid => {
+                        tracing::warn!(%error, "failing over with an earlier firmware state");
+                        Ok(())
+                    }
+                    result => result,
+                }
             };
             let applied = self.while_locked(&lock, apply).await;
             point = replica.point().cloned();

@@ -143,12 +143,13 @@ impl ReplicationPass<'_> {
     }
 
     /// A takeover is checked first. A VM that was deselected or deleted in the meantime must still
-    /// stop, because the other site runs it.
+    /// stop, because the other site runs it. A failover starts its VMs whatever the selector says,
+    /// because the other site has chosen that.
     fn update_source(&self, vm: &Object<Vm>, new: &mut VmReplication) {
         if self.ownership.role != ReplicationRole::Source {
             new.role = VmRole::Diverged;
             new.was_running |= vm.spec.run != Run::Stopped;
-        } else if self.is_deleting() || !self.selects(vm) {
+        } else if self.is_deleting() || (!self.selects(vm) && self.run().is_none()) {
             new.role = VmRole::Ending;
         } else if self.ownership.active_handover().is_some() {
             // One that is still waiting for its start after the last failover starts at the other site.
