@@ -4,6 +4,7 @@
 //!  name length: u8 │ name │ end: u64 │ zstd( count: u32 │ (offset: u64, length: u64, zero: u8)… │ data )
 //! ```
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use bytes::{Buf, BufMut, Bytes};
@@ -137,8 +138,18 @@ impl Extents {
     /// That also copies the blocks which it shares with a snapshot or an image.
     pub async fn reserve(&self, disk: &dyn OpenDisk) -> Result<()> {
         let mut rewrites = Vec::new();
-        for Extent { range, .. } in self.list.iter().filter(|extent| !extent.is_zero) {
-            rewrites.push(rewrite(disk, range.clone()));
+        for Extent { range, is_zero } in &self.list {
+            if !is_zero {
+                rewrites.push(rewrite(disk, range.clone()));
+                continue;
+            }
+
+            // Zeros need space only where they cover a part of a shared cluster, so at their ends.
+            let length = BLOCK_BYTES.min(range.end - range.start);
+            for start in BTreeSet::from([range.start, range.end - length]) {
+                let allocated = disk.allocated(start..start + length).await?;
+                rewrites.extend(allocated.into_iter().map(|range| rewrite(disk, range)));
+            }
         }
         futures::stream::iter(rewrites).buffer_unordered(CONCURRENT_WRITES).try_collect().await
     }
