@@ -231,9 +231,13 @@ fn update_volumes(
 
 fn is_in_kept_point(state: &Snapshot, vm: &Object<Vm>, disk: &Disk) -> Result<bool> {
     let snapshots = object::try_indexed::<VmSnapshot>(state, index::VM, &vm.meta.uid.to_string())?;
-    let points = snapshots.iter().filter_map(|snapshot| snapshot.status.data.as_ref());
-    let mut volumes = points.filter(|data| data.point.is_some()).flat_map(|data| &data.volumes);
-    Ok(volumes.any(|volume| Some(volume) == disk.volume.as_ref()))
+    let has_disk = |snapshot: &Object<VmSnapshot>| {
+        // One that is still being taken has not listed its volumes yet.
+        snapshot.status.data.as_ref().is_none_or(|data| {
+            data.point.is_some() && disk.volume.iter().any(|volume| data.volumes.contains(volume))
+        })
+    };
+    Ok(snapshots.iter().any(has_disk))
 }
 
 /// Renames a removed disk that kept points still need. A later disk of its name gets a new volume.

@@ -2,8 +2,11 @@
 //! VM.
 
 use novacron_model::compute::driver::Capability;
+use novacron_model::compute::vm::CopyKind;
 use novacron_model::request::Draft;
-use novacron_model::storage::snapshot::{DESCRIPTION_MAX, SnapshotSpec, SnapshotStatus};
+use novacron_model::storage::snapshot::{
+    DESCRIPTION_MAX, POINT_SETTINGS, SnapshotSpec, SnapshotStatus,
+};
 use novacron_model::task::Action;
 use novacron_model::{Error, Kind, Node, Object, Result, Snapshot, Time, Vm, key};
 use novacron_store::version::{KEPT_POINTS, SNAPSHOT_MEMORY};
@@ -127,6 +130,10 @@ pub(crate) fn take(
     let snapshot_key = key::object::<Snapshot>(Some(project.uid), snapshot.name());
     let targets = RecordedTargets::of_vm(request.state, project.uid, vm)?;
     targets.write(txn, &snapshot_key, recorded::SECTION)?;
+    if vm.status.is_standby() {
+        let settings = vm.spec.copy_for(CopyKind::Standby).spec;
+        object::put_section(txn, request.state, &snapshot_key, POINT_SETTINGS, &settings, vec![])?;
+    }
 
     // This marker makes concurrent operations that conflict with a snapshot fail to commit.
     let vm_key = key::object::<Vm>(Some(project.uid), vm.name());

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use uuid::Uuid;
 
-use crate::compute::vm::{Disk, Hardware, VmSpec};
+use crate::compute::vm::{CloudInit, Disk, Hardware, VmSpec};
 use crate::error::{Error, Result};
 use crate::kind::{
     AgentWork, Allows, Area, Descriptor, FieldRule, KindId, OnDelete, ProjectDeletion, Rbac,
@@ -17,6 +17,8 @@ use crate::units::{Bytes, Time};
 /// The annotation of a volume that holds saved memory. Its value is the uid of the snapshot, or of
 /// the suspended VM.
 pub const MEMORY_OF: &str = "novacron/memory-of";
+/// The hidden section of a standby's snapshot with the spec of that time, without its secrets.
+pub const POINT_SETTINGS: &str = "point_settings";
 /// In characters.
 pub const DESCRIPTION_MAX: usize = 1000;
 
@@ -196,16 +198,39 @@ impl SnapshotData {
         // Both lists are in the same order, but only `volumes` follows renames.
         spec.disks.clear();
         for (saved, volume) in hardware.disks.iter().zip(&self.volumes) {
-            let Some(disk) = current.disks.iter().find(|disk| disk.volume.as_ref() == Some(volume))
-            else {
-                let message = format!("the snapshot's volume \"{volume}\" is no longer attached");
-                return Err(Error::conflict(message).hint("attach it to the VM again"));
-            };
+            let disk = current.disk_of_snapshot(volume)?;
             spec.disks.push(Disk { name: saved.name.clone(), ..disk.clone() });
         }
 
         spec.cdroms.clone_from(&hardware.cdroms);
         spec.revert_to(hardware);
         Ok(spec)
+    }
+}
+
+impl VmSpec {
+    /// The disk with this volume of a snapshot.
+    pub fn disk_of_snapshot(&self, volume: &Name) -> Result<&Disk> {
+        self.disks.iter().find(|disk| disk.volume.as_ref() == Some(volume)).ok_or_else(|| {
+            Error::conflict(format!("the snapshot's volume \"{volume}\" is no longer attached"))
+                .hint("attach it to the VM again")
+        })
+    }
+
+    /// Takes the settings other than hardware from the [`POINT_SETTINGS`] of a recovery point. Later
+    /// cloud-init data would let whoever has written it run commands on the point's disks.
+    pub fn take_settings_of_point(&mut self, saved: Self) {
+        let password = self.cloud_init.take().and_then(|settings| settings.password);
+        self.cloud_init = saved.cloud_init.map(|settings| CloudInit { password, ..settings });
+
+        self.restart = saved.restart;
+        self.restart_order = saved.restart_order;
+        self.start_delay = saved.start_delay;
+        self.wait_for_agent = saved.wait_for_agent;
+        self.shutdown_timeout = saved.shutdown_timeout;
+        self.freeze_timeout = saved.freeze_timeout;
+        self.quiesce = saved.quiesce;
+        self.snapshots = saved.snapshots;
+        self.notes = saved.notes;
     }
 }

@@ -195,6 +195,11 @@ async fn take(
     check_disks_usable(context)?;
 
     let covered = SnapshotDisks::resolve(context, &disks_to_take(context)?).await?;
+    // A standby may have moved on to another point since a crashed daemon took some of its disks.
+    if context.handle.is_none() && context.vm.status.replication.is_some() {
+        covered.delete(tag).await?;
+    }
+
     let mut memory = None;
     let consistent = if let Some(volume) = memory_volume {
         memory = Some(Box::pin(snapshot_memory::take(context, &covered, tag, volume)).await?);

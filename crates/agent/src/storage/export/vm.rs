@@ -6,6 +6,7 @@ use novacron_driver::Boot;
 use novacron_model::compute::driver::Capability;
 use novacron_model::compute::vm::{CopyKind, Disk, Nic, VmSpec};
 use novacron_model::storage::image::{ImageDisk, ImageMachine, ImageSettings, VmCopy};
+use novacron_model::storage::snapshot::POINT_SETTINGS;
 use novacron_model::storage::volume::DiskFormat;
 use novacron_model::{
     Error, Image, Kind, Name, Object, Result, Snapshot as VmSnapshot, Vm, Volume,
@@ -89,7 +90,15 @@ async fn export_bundle(
         }
 
         let snapshot = snapshot.map(|name| find_snapshot(&state, &key, &vm, name)).transpose()?;
-        let vm = Object { spec: exported_spec(&vm, snapshot.as_ref())?, ..vm };
+        let mut vm = Object { spec: exported_spec(&state, &vm, snapshot.as_ref())?, ..vm };
+        if vm.status.is_standby() {
+            // It has its source's addresses, and keeps them. An import at this site needs others.
+            for nic in vm.spec.nics.iter_mut().flatten() {
+                nic.mac = None;
+                nic.ip = None;
+            }
+        }
+
         let exporter = ExportContext { node, state: &state, key: &key, vm: &vm, identity };
         exporter.build_bundle(snapshot).await.map(|content| hold_permit(permit, content))
     };
@@ -204,10 +213,20 @@ fn find_snapshot(
 }
 
 /// The VM's spec, or for a recovery point the one that it had then.
-fn exported_spec(vm: &Object<Vm>, snapshot: Option<&Object<VmSnapshot>>) -> Result<VmSpec> {
-    if let Some(data) = snapshot.and_then(|snapshot| snapshot.status.data.as_ref()) {
-        return data.spec_at_point(&vm.spec);
+fn exported_spec(
+    state: &Snapshot,
+    vm: &Object<Vm>,
+    snapshot: Option<&Object<VmSnapshot>>,
+) -> Result<VmSpec> {
+    if let Some(snapshot) = snapshot {
+        let snapshot_key = object_key_of(state, snapshot)?;
+        let mut spec = snapshot.status.data.clone().unwrap_or_default().spec_at_point(&vm.spec)?;
+        if let Some(saved) = object::section(state, snapshot_key.as_str(), POINT_SETTINGS)? {
+            spec.take_settings_of_point(saved);
+        }
+        return Ok(spec);
     }
+
     if vm.status.has_changing_disks() {
         super::check_not_standby(vm)?;
     }

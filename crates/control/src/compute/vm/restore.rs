@@ -6,7 +6,7 @@ use novacron_model::compute::vm::{
     Disk, Hardware, Nic, RequestCounters, Run, SpecBeforeRestore, StopOptions, VmSpec, VmState,
 };
 use novacron_model::request::RestoreRequest;
-use novacron_model::storage::snapshot::{SnapshotData, SnapshotState};
+use novacron_model::storage::snapshot::{POINT_SETTINGS, SnapshotData, SnapshotState};
 use novacron_model::task::Action;
 use novacron_model::{Error, Object, Project, Result, Seconds, Snapshot, Time, Vm, key};
 use novacron_store::{Snapshot as StateSnapshot, Txn, object, version};
@@ -44,8 +44,12 @@ pub fn restore(
     let mut data = snapshot.status.data.clone().unwrap_or_default();
     let with_memory = body.memory.unwrap_or(data.memory.is_some());
 
-    // A failover may have detached a disk of a recovery point, which is whole only with all of them.
-    data.spec_at_point(&vm.spec)?;
+    // A failover detaches disks whatever snapshots they have. A snapshot is whole only with all.
+    if data.point.is_some() || vm.status.replication.is_some() {
+        for volume in &data.volumes {
+            vm.spec.disk_of_snapshot(volume)?;
+        }
+    }
 
     let mut new = vm.clone();
     // Enrolling Secure Boot certificates makes BitLocker ask for its recovery key unless it was
@@ -58,6 +62,7 @@ pub fn restore(
         update_references(request, &snapshot, vm, hardware)?;
         new.spec.cdroms.clone_from(&hardware.cdroms);
         new.spec.revert_to(hardware);
+        take_settings_of_point(request, &snapshot, &mut new.spec)?;
     }
 
     // `orders` counts the VM's requests of each kind. The node restores the snapshot when it sees
@@ -119,7 +124,23 @@ pub(crate) fn spec_at_point(
     if let Some(hardware) = &mut data.hardware {
         update_references(request, snapshot, vm, hardware)?;
     }
-    data.spec_at_point(&vm.spec)
+
+    let mut spec = data.spec_at_point(&vm.spec)?;
+    take_settings_of_point(request, snapshot, &mut spec)?;
+    Ok(spec)
+}
+
+/// Does nothing unless the snapshot was taken of a standby.
+fn take_settings_of_point(
+    request: &Request<'_>,
+    snapshot: &Object<Snapshot>,
+    spec: &mut VmSpec,
+) -> Result<()> {
+    let snapshot_key = key::object::<Snapshot>(request.scope::<Snapshot>(), snapshot.name());
+    if let Some(saved) = object::section(request.state, &snapshot_key, POINT_SETTINGS)? {
+        spec.take_settings_of_point(saved);
+    }
+    Ok(())
 }
 
 /// Gives a new VM generation ID to a VM that has no guest, and whose disks go back in time.
@@ -228,7 +249,10 @@ fn update_references(
         RecordedTargets::read(request.state, project, &snapshot_key, recorded::SECTION)?;
     // This also collects the replacements that it finds in `references.replacements`.
     references.update_devices(&mut hardware.nics, &mut hardware.cdroms)?;
-    keep_network_rules(&mut hardware.nics, vm.spec.nics.as_deref().unwrap_or_default());
+    // A recovery point has its own rules, because the later ones are from a source that is distrusted.
+    if snapshot.status.point().is_none() {
+        keep_network_rules(&mut hardware.nics, vm.spec.nics.as_deref().unwrap_or_default());
+    }
 
     // Only replacements that the restored spec refers to matter. A NIC that has just been given the
     // VM's current security groups no longer refers to those in the snapshot.

@@ -223,7 +223,7 @@ pub(crate) fn clone_for_test(
     let state = request.state;
     let project = request.project_ref()?;
     let section = vm.status.replication.as_ref();
-    let section = section.ok_or_else(|| Error::conflict("it is no standby"))?;
+    let section = section.ok_or_else(|| Error::conflict("it is not a standby"))?;
 
     let settings = vm.spec.copy_for(CopyKind::Test);
     let log = settings.summary().into_iter().collect();

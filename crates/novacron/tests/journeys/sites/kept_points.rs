@@ -56,7 +56,7 @@ fn a_point_outlasts_the_removal_of_its_disk_its_vm_and_its_replication() {
 
     east.line("volume detach db-root db");
     west.vm_until("db", "the disk's removal", |vm| vm.to_string().contains("removed-1"));
-    east.line("set db --memory 32MiB");
+    east.line("set db --memory 32MiB --hostname intruder");
     west.vm_until("db", "less memory", |vm| vm["spec"]["memory"] == 32 << 20);
     east.line("delete db --yes");
 
@@ -64,6 +64,11 @@ fn a_point_outlasts_the_removal_of_its_disk_its_vm_and_its_replication() {
     assert_eq!(disk_names(west, "first"), ["root", "data"]);
     assert_eq!(west.vm("first")["spec"]["memory"], 64 << 20);
     assert!(west.records("first-root") >= safe);
+
+    let file = west.data().with_extension("tar");
+    west.line(&format!("export db {} --snapshot {point}", file.display()));
+    west.line(&format!("import {} imported", file.display()));
+    assert!(!west.vm("imported").to_string().contains("intruder"));
 
     east.line("replication delete shop --yes");
     west.until(&["replication", "list"], "its end", |list| list.as_array().unwrap().is_empty());
