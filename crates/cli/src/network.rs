@@ -62,6 +62,9 @@ impl Resource for Network {
         Column::detail("Guest addresses", |network| {
             lines(network.spec.guest_addresses.iter().map(Cidr::to_string))
         }),
+        Column::detail("MAC addresses", |network| {
+            text(&network.spec.allow_mac_addresses.then_some("any"))
+        }),
         Column::new("Nodes ready", ready),
         Column::detail("Nodes", nodes),
         Column::new("Labels", labels),
@@ -102,6 +105,7 @@ impl Resource for Network {
         spec.set_some(field!(mtu), flags.mtu);
         spec.set_some(field!(vlan), flags.vlan);
         spec.set_if_true(field!(filter), flags.filter);
+        spec.set_if_true(field!(allow_mac_addresses), flags.allow_mac_addresses);
         spec.set_if_true(field!(isolated), flags.isolated);
         spec.set_nonempty(field!(guest_addresses), &flags.guest_addresses);
         flags.managed.apply(&mut spec);
@@ -147,6 +151,9 @@ pub struct CreateFlags {
     /// Addresses that guests may use on a filtered bridge (192.0.2.128/25); repeatable
     #[arg(long, value_name = "CIDR", value_parser = typed::<Cidr>, requires = "filter")]
     guest_addresses: Vec<Cidr>,
+    /// Let NICs on a filtered bridge set any MAC address that no other VM has
+    #[arg(long, requires = "filter")]
+    allow_mac_addresses: bool,
     /// IPv4 subnet of a managed network (10.10.0.0/24); repeat it to add an IPv6 /64
     #[arg(long = "subnet", value_name = "CIDR", value_parser = typed::<Cidr>)]
     #[arg(conflicts_with = "lan")]

@@ -29,7 +29,9 @@ use novacron_model::network::{NetworkKind, NetworkSpec, addressing};
 use novacron_model::request::Draft;
 use novacron_model::tenancy::quota::{QuotaResource, QuotaSpec};
 use novacron_model::{Code, Error, Name, Network, Object, Project, Result, key, network};
-use novacron_store::version::{ISOLATED_NETWORKS, MANAGED_NETWORKS, NETWORK_SETTINGS};
+use novacron_store::version::{
+    FILTERED_MAC_ADDRESSES, ISOLATED_NETWORKS, MANAGED_NETWORKS, NETWORK_SETTINGS,
+};
 use novacron_store::{Key, Precondition, Snapshot, Txn, object};
 
 use crate::admission::{
@@ -79,6 +81,9 @@ impl Resource for Network {
 
         if draft.spec.isolated {
             version::require(request.state, ISOLATED_NETWORKS, "an isolated network")?;
+        }
+        if draft.spec.allow_mac_addresses {
+            version::require(request.state, FILTERED_MAC_ADDRESSES, "allowing MAC addresses")?;
         }
 
         let mut txn = Txn::new();

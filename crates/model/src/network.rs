@@ -102,6 +102,7 @@ impl Kind for Network {
             FieldRule::immutable("vlan").hint(CHANGE_HINT),
             FieldRule::immutable("filter").hint(CHANGE_HINT),
             FieldRule::immutable("guest_addresses").hint(CHANGE_HINT),
+            FieldRule::immutable("allow_mac_addresses").hint(CHANGE_HINT),
             FieldRule::immutable("isolated").hint(CHANGE_HINT),
             FieldRule::immutable("subnet6").hint(CHANGE_HINT),
         ],
@@ -159,6 +160,9 @@ pub struct NetworkSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(value_type = Vec<String>, format = "cidr", max_items = 16)]
     pub guest_addresses: Vec<Cidr>,
+    /// With `filter`: NICs can set any MAC address that no other VM of the cluster has.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_mac_addresses: bool,
     /// For kind `managed`: the IPv4 subnet, from /16 to /29. Its first address is the router's. It
     /// can change only to a larger subnet with the same start.
     #[serde(default, skip_serializing_if = "Option::is_none")]

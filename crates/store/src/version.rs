@@ -219,6 +219,8 @@ pub const EXPORTED_SETTINGS: u32 = 7;
 pub const KEPT_POINTS: u32 = 7;
 /// Added the VMs that a replication selects by name, and the disks that it excludes.
 pub const REPLICATION_SELECTION: u32 = 7;
+/// Added fixed MAC addresses on filtered networks.
+pub const FILTERED_MAC_ADDRESSES: u32 = 7;
 
 /// Key of the record that holds the active version.
 pub const ACTIVE: &str = "version/active";

@@ -18,9 +18,11 @@ const KINDS: Choice<Schemas['NetworkKind']>[] = [
   { value: 'managed', label: 'managed: a private subnet across all nodes, requires root' },
   { value: 'bridge', label: 'bridge: attached to the LAN, requires root' },
 ]
+const ANY_MAC = 'any-mac'
 const FILTERING = [
   { value: '', label: 'Off' },
   { value: 'on', label: 'On: block spoofing, allow security groups' },
+  { value: ANY_MAC, label: 'On, and NICs can set any free MAC address' },
 ]
 const OUTBOUND = [
   { value: '', label: 'NAT' },
@@ -60,6 +62,7 @@ function specOf({
       uplink: uplink || undefined,
       vlan: wholeNumberField('spec.vlan', vlan),
       ...(filter ? { filter: true, guest_addresses: splitList(guest_addresses) } : {}),
+      allow_mac_addresses: filter === ANY_MAC || undefined,
     }
   return kind === 'managed'
     ? {
@@ -88,7 +91,7 @@ function commandOf({
   const command = `novacron network create ${name || 'NAME'}`
   const link = uplink ? flags('--uplink', uplink) : flags('--bridge', bridge)
   if (kind === 'bridge')
-    return `${command}${link}${flags('--vlan', vlan)}${filter && ` --filter${flags('--guest-addresses', guest_addresses)}`}`
+    return `${command}${link}${flags('--vlan', vlan)}${filter && ` --filter${flags('--guest-addresses', guest_addresses)}`}${filter === ANY_MAC ? ' --allow-mac-addresses' : ''}`
   return kind === 'managed'
     ? `${command}${flags('--subnet', `${subnet} ${subnet6}`)}${isolated && ' --isolated'}${managedFlags(managed)}`
     : command

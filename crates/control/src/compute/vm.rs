@@ -109,7 +109,7 @@ impl Resource for Vm {
         old: &Object<Self>,
         new: Object<Self>,
     ) -> Result<Admitted> {
-        update::update(request, old, new)
+        update::update(request, old, new, None)
     }
 
     fn delete(

@@ -141,6 +141,7 @@ fn report_vm(
     let dropped = vm.spec.copy_for(CopyKind::Standby).dropped;
     Ok(ReportedVm {
         id: section.vm_id,
+        uid: Some(vm.meta.uid),
         name: Name::new(vm.name())?,
         is_running: section.was_running || vm.spec.run != Run::Stopped,
         services: services.of(vm),

@@ -63,7 +63,7 @@ pub(super) fn create(
 
     let project = controller.scope();
     controller.submit_as(OWNER, |request| {
-        let mut txn = vm::create_standby(request, Draft { meta, spec })?;
+        let mut txn = vm::create_standby(request, Draft { meta, spec }, source.uid)?;
         let mut section = new_section(replication, source.id, ReplicatedVmRole::Standby)?;
         section.was_running = source.is_running;
         section.excluded_disks = excluded_disks(request.state, source, |_| true);
@@ -271,7 +271,7 @@ fn update_definition(
     let new = definition::apply_changes(vm, &mappings.to_local(&before), &after)?;
     let project = controller.scope();
     submit(controller, OWNER, |request| {
-        let mut txn = vm::update_standby(request, vm, new)?;
+        let mut txn = vm::update_standby(request, vm, new, source.uid)?;
         let shared = SharedDefinition { shared: source.definition.clone(), promoted: None };
         definition::store(&mut txn, request.state, project, vm.name(), &shared)?;
         Ok(txn)

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use novacron_control::site::{self, PeerIdentity, SiteIdentity, mirror};
-use novacron_model::compute::vm::Run;
+use novacron_model::compute::vm::{MacAddress, Run};
 use novacron_model::request::{Draft, DraftMeta};
 use novacron_model::site::replication::{Handover, ReplicationRole};
 use novacron_model::site::report::{ReportedReplication, SiteReport};
-use novacron_model::{Code, DrPlan, Name, Replication, Result, Seconds, Site, Vm};
+use novacron_model::{Code, DrPlan, Name, Network, Replication, Result, Seconds, Site, Vm};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
@@ -132,4 +132,64 @@ fn a_standby_that_cannot_be_decoded_keeps_its_replication() {
     world.run();
 
     assert!(world.find::<Replication>("shop").is_some());
+}
+
+const SOURCE_UID: Uuid = Uuid::from_u128(0x11_2233_4455);
+
+/// A paired cluster whose network `lan` is a filtered bridge.
+fn paired_on_lan(allow_mac_addresses: bool) -> World {
+    let mut world = paired();
+    let spec = json!({
+        "kind": "bridge", "bridge": "br0", "filter": true, "guest_addresses": ["192.0.2.0/24"],
+        "allow_mac_addresses": allow_mac_addresses,
+    });
+    world.create::<Network>("lan", spec).unwrap();
+    world
+}
+
+/// Replicates a VM with this UID and address to `lan`, and returns the address that its standby sets.
+fn standby_mac(world: &mut World, uid: Uuid, mac: MacAddress) -> Option<MacAddress> {
+    let mut source = source_of(&json!({}));
+    let vm = &mut source.vms.as_mut().unwrap()[0];
+    vm.uid = Some(uid);
+    vm.definition.nics =
+        serde_json::from_value(json!({"0": {"network": "lan", "mac": mac}})).unwrap();
+
+    apply(world, &source).unwrap();
+    world.get::<Vm>("db").spec.nics.unwrap()[0].mac
+}
+
+#[test]
+fn a_standby_keeps_its_generated_mac_address_on_a_filtered_network() {
+    let generated = MacAddress::derived(SOURCE_UID, 0);
+    let mut world = paired_on_lan(false);
+    assert_eq!(standby_mac(&mut world, SOURCE_UID, generated), Some(generated));
+
+    let nics = json!([{"network": "lan", "mac": generated}, {"network": "lan"}]);
+    for nics in [nics.clone(), json!([]), nics] {
+        world.set::<Vm>("db", &json!({"nics": nics})).unwrap();
+        world.run();
+    }
+}
+
+#[test]
+fn a_chosen_mac_address_is_kept_only_where_an_administrator_allows_it() {
+    let chosen = MacAddress::derived(Uuid::from_u128(0x66_7788_9900), 0);
+    assert_eq!(standby_mac(&mut paired_on_lan(false), SOURCE_UID, chosen), None);
+    assert_eq!(standby_mac(&mut paired_on_lan(true), SOURCE_UID, chosen), Some(chosen));
+
+    let spec = json!({"nics": [{"network": "lan", "mac": chosen}]});
+    let refused = paired_on_lan(false).create::<Vm>("web", spec).unwrap_err();
+    assert!(refused.message.contains("blocks spoofing"), "{refused}");
+}
+
+#[test]
+fn a_standby_never_gets_the_mac_address_of_another_vm() {
+    for is_allowed in [false, true] {
+        let mut world = paired_on_lan(is_allowed);
+        world.create::<Vm>("victim", json!({"nics": []})).unwrap();
+        let uid = world.get::<Vm>("victim").meta.uid;
+
+        assert_eq!(standby_mac(&mut world, uid, MacAddress::derived(uid, 0)), None);
+    }
 }

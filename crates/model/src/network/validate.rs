@@ -18,6 +18,7 @@ impl NetworkSpec {
             ("vlan", self.vlan.is_some(), NetworkKind::Bridge),
             ("filter", self.filter, NetworkKind::Bridge),
             ("guest_addresses", !self.guest_addresses.is_empty(), NetworkKind::Bridge),
+            ("allow_mac_addresses", self.allow_mac_addresses, NetworkKind::Bridge),
             ("subnet", self.subnet.is_some(), NetworkKind::Managed),
             ("subnet6", self.subnet6.is_some(), NetworkKind::Managed),
             ("mtu", self.mtu.is_some(), NetworkKind::Managed),
@@ -45,6 +46,10 @@ impl NetworkSpec {
             return Err(Error::invalid("spec.vlan", "a VLAN tag must be between 1 and 4094"));
         }
         self.check_guest_addresses()?;
+        if self.allow_mac_addresses && !self.filter {
+            let message = "only a filtered network restricts MAC addresses";
+            return Err(Error::invalid("spec.allow_mac_addresses", message).hint("leave it out"));
+        }
 
         let message = match &self.bridge {
             None if self.uplink.is_some() => return Ok(()),

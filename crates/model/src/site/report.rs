@@ -66,6 +66,10 @@ pub struct EndedReplication {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportedVm {
     pub id: Uuid,
+    /// Its UID at the reporting site, from which its MAC addresses are derived. Unlike `id`, no user
+    /// can choose it.
+    #[serde(default)]
+    pub uid: Option<Uuid>,
     pub name: Name,
     pub is_running: bool,
     #[serde(default)]

@@ -214,8 +214,8 @@ fn translate_nics(
         // A network that blocks spoofing refuses a MAC address set in the spec, because a user
         // could pose as another machine with it. A missing network is not an error here, because
         // admission checks the finished spec.
-        let blocks_spoofing =
-            find_network(state, project, &name)?.is_some_and(|network| network.spec.filter);
+        let blocks_spoofing = find_network(state, project, &name)?
+            .is_some_and(|network| network.spec.filter && !network.spec.allow_mac_addresses);
         let needs_new_mac = request.new_macs || blocks_spoofing;
         let mac = if needs_new_mac { None } else { nic.mac.as_deref() };
         if needs_new_mac && let Some(old) = &nic.mac {

@@ -13,6 +13,7 @@ use novacron_model::{Error, Name, Object, Result, Snapshot, Vm, Volume};
 use novacron_store::{Txn, object};
 
 use super::create::attach_all;
+use super::ports::Claimant;
 use super::{
     check, copy_identity, disks, hardware, is_stopped, max_size, overrides, restore, static_address,
 };
@@ -86,9 +87,8 @@ pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) ->
         }
     }
 
-    let no_stored_vm = None;
     let rows =
-        hardware::resolve_references(request.state, &mut txn, &project, &mut spec, no_stored_vm)?;
+        hardware::resolve_references(request.state, &mut txn, &project, &mut spec, Claimant::NEW)?;
     let mut disks = disks::Disks::default();
     for disk in &mut spec.disks {
         let snapshot = body.snapshot.as_ref();

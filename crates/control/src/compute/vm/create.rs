@@ -7,6 +7,7 @@ use novacron_model::task::Action;
 use novacron_model::{Error, Image, Object, Result, Vm, Volume, key};
 use novacron_store::{Txn, object};
 
+use super::ports::Claimant;
 use super::{check, container, disks, driver, ha, hardware, snapshot_schedule};
 use crate::admission::{Admitted, ProjectRef, Request};
 use crate::events::display_ref;
@@ -27,8 +28,17 @@ pub(super) fn create(request: &mut Request<'_>, mut draft: Draft<Vm>) -> Result<
 /// secrets in plain text, except that it may repeat the encrypted ones of that template.
 pub(crate) fn create_with_secrets(
     request: &mut Request<'_>,
+    draft: Draft<Vm>,
+    template: Option<&VmSpec>,
+) -> Result<Admitted> {
+    create_as(request, draft, template, Claimant::NEW)
+}
+
+pub(super) fn create_as(
+    request: &mut Request<'_>,
     mut draft: Draft<Vm>,
     template: Option<&VmSpec>,
+    claimant: Claimant<'_>,
 ) -> Result<Admitted> {
     // A Windows answer file usually holds passwords, so it is stored encrypted.
     super::unattend::seal(request, template, &mut draft.spec)?;
@@ -54,9 +64,8 @@ pub(crate) fn create_with_secrets(
         }
     }
 
-    let no_stored_vm = None;
     let mut rows =
-        hardware::resolve_references(request.state, &mut txn, &project, &mut spec, no_stored_vm)?;
+        hardware::resolve_references(request.state, &mut txn, &project, &mut spec, claimant)?;
     if let Some(image) = &image {
         // `hardware::resolve_references` misses an image that this transaction creates from the
         // catalogue, because that image is not in the store yet.

@@ -18,6 +18,7 @@ use novacron_store::{Snapshot, Txn, object};
 use uuid::Uuid;
 
 use super::create::attach_all;
+use super::ports::Claimant;
 use super::{check, copy_identity, disks, ha, hardware, ports, snapshot_schedule};
 use crate::admission::{ProjectRef, Request};
 use crate::backup::boot_test;
@@ -91,9 +92,14 @@ pub(crate) fn create_from_backup(
     let mut rows = choose_identity(state, txn, &project, source, &mut spec, &mut log)?;
     log.extend(drop_missing_references(state, &project, &mut spec)?);
     log.extend(drop_unavailable_addresses(state, &project, &mut spec)?);
-    log.extend(drop_unavailable_ports(state, &project, &mut spec));
-    let no_stored_vm = None;
-    rows.extend(hardware::resolve_references(state, txn, &project, &mut spec, no_stored_vm)?);
+    log.extend(drop_unavailable_ports(state, &project, &mut spec, claimant_of(source)));
+    rows.extend(hardware::resolve_references(
+        state,
+        txn,
+        &project,
+        &mut spec,
+        claimant_of(source),
+    )?);
 
     let (disks, volumes_by_disk) = create_volumes(request, txn, source, name, &mut spec)?;
     // A VM that cannot fail over here, for example from a local pool, is restored without HA.
@@ -166,7 +172,7 @@ fn choose_identity(
         }
     }
 
-    let mac_warning = drop_unavailable_macs(state, project, spec);
+    let mac_warning = drop_unavailable_macs(state, project, spec, claimant_of(source));
     let has_new_macs = mac_warning.is_some();
     log.extend(mac_warning);
 
@@ -180,6 +186,10 @@ fn choose_identity(
             Ok(Vec::new())
         }
     }
+}
+
+fn claimant_of(source: &RestoreSource<'_>) -> Claimant<'static> {
+    Claimant::copy_of(source.body.keep_identity.then_some(source.data.vm_uid))
 }
 
 /// Builds a new volume for each disk of the VM named `vm`, and points the disk at it. Returns the
@@ -412,6 +422,7 @@ fn drop_unavailable_ports(
     state: &Snapshot,
     project: &ProjectRef,
     spec: &mut VmSpec,
+    claimant: Claimant<'_>,
 ) -> Option<String> {
     let nics = spec.nics.as_mut()?;
     if nics.iter().all(|nic| nic.ports.is_empty()) {
@@ -419,8 +430,8 @@ fn drop_unavailable_ports(
     }
 
     // This is a dry run, so its transaction is discarded.
-    let error =
-        ports::resolve_ports(state, &mut Txn::new(), project, Driver::Qemu, nics, None).err()?;
+    let error = ports::resolve_ports(state, &mut Txn::new(), project, Driver::Qemu, nics, claimant)
+        .err()?;
 
     for nic in nics {
         nic.ports.clear();
@@ -434,6 +445,7 @@ pub(super) fn drop_unavailable_macs(
     state: &Snapshot,
     project: &ProjectRef,
     spec: &mut VmSpec,
+    claimant: Claimant<'_>,
 ) -> Option<String> {
     let nics = spec.nics.as_mut()?;
     if nics.iter().all(|nic| nic.mac.is_none()) {
@@ -447,15 +459,8 @@ pub(super) fn drop_unavailable_macs(
     for nic in &mut probe {
         nic.ports.clear();
     }
-    let no_stored_vm = None;
-    let dry_run = ports::resolve_ports(
-        state,
-        &mut Txn::new(),
-        project,
-        Driver::Qemu,
-        &mut probe,
-        no_stored_vm,
-    );
+    let dry_run =
+        ports::resolve_ports(state, &mut Txn::new(), project, Driver::Qemu, &mut probe, claimant);
     // The addresses stay if the dry run succeeds or fails for another reason. The NICs are
     // validated again before the VM is stored.
     let error = dry_run.err()?;

@@ -7,7 +7,9 @@ use novacron_model::compute::vm::{Hardware, StartedChange, VmSpec};
 use novacron_model::storage::image::ImageKind;
 use novacron_model::{Bytes, Error, Image, Node, Object, Result, Vm, key};
 use novacron_store::{Snapshot, Txn, object};
+use uuid::Uuid;
 
+use super::ports::{Claimant, add_row};
 use super::{PLACEMENT, disks, is_live, is_stopped, mac, ports, static_address};
 use crate::admission::{ProjectRef, Request, project_row, require_unchanged_record};
 use crate::compute::capacity::cells::ResourceRequest;
@@ -81,7 +83,7 @@ fn check_boot_order(boot: &[String], drives: &BTreeSet<&str>) -> Result<()> {
 }
 
 /// Resolves the objects that a VM's spec refers to, and returns all its index rows except label
-/// rows. `vm_key` is the VM's key, if it already exists.
+/// rows.
 ///
 /// An index row is an entry in one of the store's secondary indexes. A VM's rows let other requests
 /// see which images, groups, device classes, networks, MAC addresses and host ports it uses. `txn`
@@ -91,7 +93,7 @@ pub(super) fn resolve_references(
     txn: &mut Txn,
     project: &ProjectRef,
     spec: &mut VmSpec,
-    vm_key: Option<&str>,
+    claimant: Claimant<'_>,
 ) -> Result<Vec<Row>> {
     let mut rows = vec![project_row(project)];
     // A missing image is no error here. A request that sets the image resolves it itself, and may
@@ -121,16 +123,19 @@ pub(super) fn resolve_references(
     rows.extend(super::devices::rows(state, txn, spec)?);
 
     let nics = spec.nics.get_or_insert_default();
-    for row in ports::resolve_ports(state, txn, project, spec.driver, nics, vm_key)? {
+    for row in ports::resolve_ports(state, txn, project, spec.driver, nics, claimant)? {
         add_row(&mut rows, row);
     }
 
     // A VM that was restored from a backup with the original's SMBIOS UUID has a row that stops a
-    // concurrent restore from taking the same UUID. The spec does not show whether the VM has that
-    // row, so it is copied from the stored rows.
-    if let Some(vm_key) = vm_key {
-        let stored = stored_rows(state, vm_key);
-        rows.extend(stored.into_iter().filter(|(name, _)| name == index::SMBIOS_UUID));
+    // concurrent restore from taking the same UUID. The spec shows neither whether the VM has that
+    // row, nor which MAC addresses it has inherited, so those are copied from the stored rows.
+    if let Some(vm_key) = claimant.key {
+        for (name, value) in stored_rows(state, vm_key) {
+            if name == index::SMBIOS_UUID || name == mac::INHERITED_MAC {
+                add_row(&mut rows, (name, value));
+            }
+        }
     }
     Ok(rows)
 }
@@ -147,6 +152,7 @@ pub(super) fn changed_rows(
     project: &ProjectRef,
     old: &Object<Vm>,
     new: &mut Object<Vm>,
+    original: Option<Uuid>,
 ) -> Result<Option<Vec<Row>>> {
     let has_same_references = old.spec.nics == new.spec.nics
         && old.spec.cdroms == new.spec.cdroms
@@ -158,7 +164,8 @@ pub(super) fn changed_rows(
     }
 
     let vm_key = key::object::<Vm>(Some(project.uid), old.name());
-    let mut rows = resolve_references(request.state, txn, project, &mut new.spec, Some(&vm_key))?;
+    let claimant = Claimant { key: Some(&vm_key), original };
+    let mut rows = resolve_references(request.state, txn, project, &mut new.spec, claimant)?;
     check_images_on_node(request.state, project, old, &new.spec)?;
 
     // A running guest may still use its old networks, MAC addresses and host ports, so their rows
@@ -229,7 +236,7 @@ pub(super) fn release_unused(
     let mut txn = Txn::new();
     let mut spec = vm.spec.clone();
     let wanted: BTreeSet<Row> =
-        resolve_references(state, &mut txn, &project, &mut spec, Some(vm_key))?
+        resolve_references(state, &mut txn, &project, &mut spec, Claimant::stored(vm_key))?
             .into_iter()
             .collect();
     let stored: BTreeSet<Row> = stored_rows(state, vm_key).into_iter().collect();
@@ -320,12 +327,6 @@ fn stored_rows(state: &Snapshot, vm_key: &str) -> Vec<Row> {
     let label = key::label_index("");
     let rows = state.get(vm_key).map_or_default(|record| record.index.to_vec());
     rows.into_iter().filter(|(name, _)| !name.starts_with(&label)).collect()
-}
-
-fn add_row(rows: &mut Vec<Row>, row: Row) {
-    if !rows.contains(&row) {
-        rows.push(row);
-    }
 }
 
 fn check_pci_slots(spec: &VmSpec) -> Result<()> {

@@ -3,24 +3,29 @@
 use novacron_model::compute::vm::{MacAddress, Nic};
 use novacron_model::network::NetworkKind;
 use novacron_model::{Error, Name, Network, Object, Project, Result, Vm, key};
-use novacron_store::version::MAC_ADDRESSES;
+use novacron_store::version::{FILTERED_MAC_ADDRESSES, MAC_ADDRESSES};
 use novacron_store::{Key, Precondition, Snapshot, Txn, object};
+use uuid::Uuid;
 
-use super::ports::NICS_MAX;
+use super::ports::{Claimant, NICS_MAX, add_row};
 use crate::admission::{ProjectRef, display_keys, require_unchanged, require_unchanged_record};
 use crate::cluster::member::version;
 use crate::index::{Row, row};
 
 /// Index of the VMs by the addresses that they set: (`mac`, `network uid/address`).
 pub(super) const MAC: &str = "mac";
+/// Index of the VMs that were given an address of their original: (`inherited-mac`, address). A VM
+/// keeps the row when it gives the address up, so that a rollback can bring it back.
+pub(super) const INHERITED_MAC: &str = "inherited-mac";
 /// Status section of a project with the UID of the last VM that was moved into it. A transaction
 /// cannot require that a project has gained no VM, so it requires that this is unchanged.
 const LAST_MOVED_VM: &str = "last_moved_vm";
 /// The start of the addresses of a managed network's routers.
 const ROUTER_PREFIX: [u8; 3] = [0x02, 0x6e, 0x63];
+/// The start of the addresses that QEMU and libvirt generate.
+const QEMU_PREFIX: [u8; 3] = [0x52, 0x54, 0x00];
 
-/// Claims a MAC address on a network, and adds its index row to `rows`. `vm_key` is the VM's key,
-/// if it already exists.
+/// Claims a MAC address on a network, and adds its index row to `rows`.
 ///
 /// The errors name no field; the caller adds the NIC's.
 pub(super) fn claim(
@@ -30,16 +35,13 @@ pub(super) fn claim(
     network: &Object<Network>,
     address: MacAddress,
     rows: &mut Vec<Row>,
-    vm_key: Option<&str>,
+    claimant: Claimant<'_>,
 ) -> Result<()> {
     version::require(state, MAC_ADDRESSES, "setting a MAC address")?;
     let name = network.name();
 
-    // The anti-spoofing filter lets a NIC's own address pass. A user who could choose that address
-    // could pose as any other machine on the bridge.
     if network.spec.filter {
-        let message = format!("network \"{name}\" blocks spoofing, so NICs cannot set an address");
-        return Err(Error::invalid("", message).hint("leave it out"));
+        check_on_filtered(state, txn, network, address, rows, claimant)?;
     }
     if address.octets().starts_with(&ROUTER_PREFIX) {
         return Err(Error::invalid("", format!("{address} is reserved for routers")));
@@ -51,29 +53,96 @@ pub(super) fn claim(
     }
 
     // The index has the claims of stored VMs, and `rows` has those of this VM's earlier NICs.
-    let claimed = row(MAC, &format!("{}/{address}", network.meta.uid));
-    let from_first_key = "";
-    let mut other_vms = state.indexed(&claimed.0, &claimed.1, from_first_key);
+    let claimed = address_row(network, address);
+    let mut other_vms = owners(state, &claimed);
     // Generated addresses have no rows. Only a new claim searches them, so that a VM keeps an
     // address that it has.
     if other_vms.is_empty() && address.may_be_derived() {
         other_vms = vms_with_generated(state, txn, project, name, address)?;
     }
-    other_vms.retain(|owner| Some(owner.as_str()) != vm_key);
+    other_vms.retain(|owner| Some(owner.as_str()) != claimant.key);
     if rows.contains(&claimed) || !other_vms.is_empty() {
         return Err(
             in_use_error(address, name, &other_vms).hint("leave it out to get a new address")
         );
     }
 
-    // Another VM may claim the address before this transaction commits.
-    let (index, value) = claimed.clone();
-    txn.preconditions.push(match vm_key {
-        None => Precondition::NoIndex(index, value),
-        Some(own) => Precondition::NoIndexBeside(index, value, own.into()),
-    });
+    txn.preconditions.push(no_other_claim(claimed.clone(), claimant));
     rows.push(claimed);
     Ok(())
+}
+
+/// The filter lets a NIC's own address pass, so a user who could choose it could pose as any other
+/// machine on the bridge. Only a copy gets one: the address that was derived for its original.
+fn check_on_filtered(
+    state: &Snapshot,
+    txn: &mut Txn,
+    network: &Object<Network>,
+    address: MacAddress,
+    rows: &mut Vec<Row>,
+    claimant: Claimant<'_>,
+) -> Result<()> {
+    let is_claimant = |vm_key: &Key| Some(vm_key.as_str()) == claimant.key;
+    if owners(state, &address_row(network, address)).iter().any(is_claimant) {
+        return Ok(());
+    }
+
+    // A forged backup can name any UID, and libvirt's guests may share the LAN.
+    let is_from_original = claimant.original.is_some_and(|uid| is_derived_from(uid, address))
+        && !address.octets().starts_with(&QEMU_PREFIX)
+        && version::is_active(state, FILTERED_MAC_ADDRESSES);
+    let inherited = row(INHERITED_MAC, &address);
+    if is_from_original || owners(state, &inherited).iter().any(is_claimant) {
+        add_row(rows, inherited);
+    } else if !network.spec.allow_mac_addresses {
+        let name = network.name();
+        let message = format!("network \"{name}\" blocks spoofing, so NICs cannot set an address");
+        let hint = "leave it out, or use a network that allows it (CLI: --allow-mac-addresses)";
+        return Err(Error::invalid("", message).hint(hint));
+    }
+
+    // The networks of other projects can be on the same LAN.
+    let mut users = Vec::new();
+    for other in object::try_list::<Network>(state, None)? {
+        if other.spec.kind == NetworkKind::Bridge {
+            let row = address_row(&other, address);
+            users.extend(owners(state, &row));
+            txn.preconditions.push(no_other_claim(row, claimant));
+        }
+    }
+    for vm_key in object::keys::<Vm>(state, None) {
+        if object::uid(state, vm_key.as_str())?.is_some_and(|uid| is_derived_from(uid, address)) {
+            users.push(vm_key);
+        }
+    }
+
+    // The error names no VM, which may be another tenant's.
+    if users.iter().all(is_claimant) {
+        return Ok(());
+    }
+    Err(Error::conflict(format!("{address} is used by another VM"))
+        .hint("leave it out to get a new address"))
+}
+
+fn address_row(network: &Object<Network>, address: MacAddress) -> Row {
+    row(MAC, &format!("{}/{address}", network.meta.uid))
+}
+
+fn owners(state: &Snapshot, (index, value): &Row) -> Vec<Key> {
+    let from_first_key = "";
+    state.indexed(index, value, from_first_key)
+}
+
+/// Fails a transaction if another VM claims the row before it commits.
+fn no_other_claim((index, value): Row, claimant: Claimant<'_>) -> Precondition {
+    match claimant.key {
+        None => Precondition::NoIndex(index, value),
+        Some(own) => Precondition::NoIndexBeside(index, value, own.into()),
+    }
+}
+
+fn is_derived_from(vm: Uuid, address: MacAddress) -> bool {
+    (0..NICS_MAX).any(|index| MacAddress::derived(vm, index) == address)
 }
 
 /// Refuses an update that brings a generated address onto a network where another VM has set it, or
@@ -99,16 +168,15 @@ pub(super) fn check_generated(
             continue;
         }
 
-        let (index, value) = row(MAC, &format!("{}/{address}", network.meta.uid));
-        let from_first_key = "";
-        let mut other_vms = state.indexed(&index, &value, from_first_key);
+        let row = address_row(&network, address);
+        let mut other_vms = owners(state, &row);
         other_vms.retain(|owner| owner.as_str() != vm_key);
         if uses > 1 || !other_vms.is_empty() {
             return Err(in_use_error(address, name, &other_vms)
                 .at(format!("spec.nics[{position}].mac"))
                 .hint("give one of the NICs another address"));
         }
-        txn.preconditions.push(Precondition::NoIndexBeside(index, value, vm_key.as_str().into()));
+        txn.preconditions.push(no_other_claim(row, Claimant::stored(vm_key.as_str())));
     }
     Ok(())
 }
@@ -141,7 +209,7 @@ fn vms_with_generated(
     let mut owners = Vec::new();
     for vm_key in object::keys::<Vm>(state, Some(project.uid)) {
         let Some(uid) = object::uid(state, vm_key.as_str())? else { continue };
-        if (0..NICS_MAX).all(|index| MacAddress::derived(uid, index) != address) {
+        if !is_derived_from(uid, address) {
             continue;
         }
 

@@ -8,6 +8,7 @@ use novacron_model::network::NetworkKind;
 use novacron_model::{AddressPool, Error, Name, Result, Vm, key};
 use novacron_store::{Precondition, ReadExt, Snapshot, Txn, object};
 use serde_json::Value;
+use uuid::Uuid;
 
 use crate::admission::{ProjectRef, display_keys};
 use crate::index::{self, Row, row};
@@ -16,21 +17,41 @@ use crate::reference;
 pub(crate) const NICS_MAX: usize = 10;
 const PORTS_MAX: usize = 64;
 
+/// The VM whose NICs claim addresses and ports.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Claimant<'a> {
+    /// Its key if it already exists, so that its own stored claims are no conflicts.
+    pub key: Option<&'a str>,
+    /// The UID of the VM whose place it takes, as a standby or a restored VM does.
+    pub original: Option<Uuid>,
+}
+
+impl<'a> Claimant<'a> {
+    pub const NEW: Self = Self::copy_of(None);
+
+    pub const fn copy_of(original: Option<Uuid>) -> Self {
+        Self { key: None, original }
+    }
+
+    pub fn stored(key: &'a str) -> Self {
+        Self { key: Some(key), original: None }
+    }
+}
+
 /// Validates a VM's NICs, gives each one without a network the project's default, and claims their
 /// MAC addresses and forwarded host ports. Returns the index rows that hold these claims and the
 /// networks.
-///
-/// `vm_key` is the VM's key if it already exists, so that its own stored claims are no conflicts.
 pub(super) fn resolve_ports(
     state: &Snapshot,
     txn: &mut Txn,
     project: &ProjectRef,
     driver: Driver,
     nics: &mut [Nic],
-    vm_key: Option<&str>,
+    claimant: Claimant<'_>,
 ) -> Result<Vec<Row>> {
     check_nic_count(nics)?;
 
+    let vm_key = claimant.key;
     let mut rows: Vec<Row> = Vec::new();
     for (n, nic) in nics.iter_mut().enumerate() {
         let network_name = match nic.network.take() {
@@ -45,7 +66,7 @@ pub(super) fn resolve_ports(
         add_row(&mut rows, row(index::NETWORK, &network.meta.uid));
 
         if let Some(address) = nic.mac {
-            super::mac::claim(state, txn, project, &network, address, &mut rows, vm_key)
+            super::mac::claim(state, txn, project, &network, address, &mut rows, claimant)
                 .map_err(|error| error.at(format!("spec.nics[{n}].mac")))?;
         }
 
@@ -203,7 +224,7 @@ fn port_row(address: &str, port: &PortForward) -> Row {
     row(index::PORT, &format!("{address}:{}/{protocol}", port.host))
 }
 
-fn add_row(rows: &mut Vec<Row>, row: Row) {
+pub(super) fn add_row(rows: &mut Vec<Row>, row: Row) {
     if !rows.contains(&row) {
         rows.push(row);
     }

@@ -19,6 +19,7 @@ use novacron_model::{
 use novacron_store::version::PROJECT_MOVES;
 use novacron_store::{Key, Precondition, Snapshot, Txn, object};
 
+use super::ports::Claimant;
 use super::{hardware, mac};
 use crate::admission::{
     Admitted, ProjectRef, Request, check_not_deleting, commit_error, finalize, require_unchanged,
@@ -204,7 +205,7 @@ impl ProjectMove<'_> {
             &mut arrival,
             &self.target,
             &mut moved.spec,
-            None,
+            Claimant::NEW,
         )
         .map_err(in_target)?;
 

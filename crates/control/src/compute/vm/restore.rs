@@ -202,7 +202,7 @@ pub(super) fn plan(state: &StateSnapshot, vm: &Object<Vm>, now: Time) -> Result<
         // spec, the snapshot's spec stays, like any other pending change of a live VM. `finalize`
         // gets a copy, because it runs on the returned transaction later and must not count it
         // against the quotas twice.
-        if let Ok(admitted) = update_spec(&mut request, vm, undone, HotplugLimits::AsGiven)
+        if let Ok(admitted) = update_spec(&mut request, vm, undone, HotplugLimits::AsGiven, None)
             && finalize(state, &mut admitted.txn.clone(), now).is_ok()
             && state.after(&admitted.txn).is_ok()
         {
@@ -404,10 +404,11 @@ fn admit(
         return admit_action(request, Txn::new(), old, new, orders, Action::Restore, order);
     }
 
-    let updated = update_spec(request, old, new, HotplugLimits::AsGiven).map_err(|error| {
-        let message = format!("the snapshot's hardware cannot be restored: {}", error.message);
-        Error { message, field: None, ..error }
-    })?;
+    let updated =
+        update_spec(request, old, new, HotplugLimits::AsGiven, None).map_err(|error| {
+            let message = format!("the snapshot's hardware cannot be restored: {}", error.message);
+            Error { message, field: None, ..error }
+        })?;
     let mut txn = updated.txn;
 
     let vm_key = key::object::<Vm>(Some(request.project_ref()?.uid), old.name());

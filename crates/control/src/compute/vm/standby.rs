@@ -13,8 +13,9 @@ use novacron_store::{Key, Txn, object};
 use uuid::Uuid;
 
 use super::clone::copy_disk;
-use super::create::{attach_all, create_with_secrets};
+use super::create::{attach_all, create_as};
 use super::from_backup::{drop_unavailable_addresses, drop_unavailable_macs, require_boot_image};
+use super::ports::Claimant;
 use super::{ORDERS, add_disk, disks, hardware, put_spec, update};
 use crate::admission::{Request, rewrite};
 use crate::backup::boot_test;
@@ -25,23 +26,28 @@ use crate::storage::volume_copy;
 use crate::task;
 
 /// Creates a stopped VM. Settings that are unavailable here are dropped if the VM works without
-/// them, and its task's log reports that.
-pub(crate) fn create_standby(request: &mut Request<'_>, mut draft: Draft<Vm>) -> Result<Txn> {
+/// them, and its task's log reports that. `original` is the VM's UID at the source.
+pub(crate) fn create_standby(
+    request: &mut Request<'_>,
+    mut draft: Draft<Vm>,
+    original: Option<Uuid>,
+) -> Result<Txn> {
+    let claimant = Claimant::copy_of(original);
     let state = request.state;
     let project = request.project_ref()?;
     let spec = &mut draft.spec;
     require_boot_image(state, &mut Txn::new(), &project, spec)?;
 
     let mut log = drop_unavailable_addresses(state, &project, spec)?;
-    log.extend(drop_unavailable_macs(state, &project, spec));
+    log.extend(drop_unavailable_macs(state, &project, spec, claimant));
     log.extend(super::hardware_version::lower_to_supported(state, spec));
     log.extend(super::machine_type::replace_unavailable(state, spec));
 
-    let mut admitted = match create_with_secrets(request, draft.clone(), None) {
+    let mut admitted = match create_as(request, draft.clone(), None, claimant) {
         Err(error) if is_about_ha(&error) => {
             log.push(format!("high availability is off: {}", error.message));
             draft.spec.ha = Ha::None;
-            create_with_secrets(request, draft, None)?
+            create_as(request, draft, None, claimant)?
         }
         result => result?,
     };
@@ -56,9 +62,13 @@ pub(crate) fn update_standby(
     request: &mut Request<'_>,
     old: &Object<Vm>,
     mut new: Object<Vm>,
+    original: Option<Uuid>,
 ) -> Result<Txn> {
     let state = request.state;
     let project = request.project_ref()?;
+
+    let vm_key = key::object::<Vm>(Some(project.uid), old.name());
+    let claimant = Claimant { key: Some(&vm_key), original };
 
     // The addresses that the VM has already would count as taken.
     let stored_nics = old.spec.nics.as_deref().unwrap_or_default();
@@ -73,7 +83,7 @@ pub(crate) fn update_standby(
             drop_unavailable_addresses(state, &project, &mut trial)?;
         }
         if !has_mac {
-            drop_unavailable_macs(state, &project, &mut trial);
+            drop_unavailable_macs(state, &project, &mut trial, claimant);
         }
         if let Some(checked) = trial.nics.and_then(|mut nics| nics.pop()) {
             *nic = checked;
@@ -82,10 +92,10 @@ pub(crate) fn update_standby(
     super::hardware_version::lower_to_supported(state, &mut new.spec);
     super::machine_type::replace_unavailable(state, &mut new.spec);
 
-    match update::update(request, old, new.clone()) {
+    match update::update(request, old, new.clone(), original) {
         Err(error) if is_about_ha(&error) => {
             new.spec.ha = Ha::None;
-            Ok(update::update(request, old, new)?.txn)
+            Ok(update::update(request, old, new, original)?.txn)
         }
         result => Ok(result?.txn),
     }
@@ -244,8 +254,7 @@ pub(crate) fn clone_for_test(
 
     let mut txn = Txn::new();
     let meta = request.new_meta::<Vm>(&mut txn, draft)?;
-    let no_stored_vm = None;
-    let rows = hardware::resolve_references(state, &mut txn, &project, &mut spec, no_stored_vm)?;
+    let rows = hardware::resolve_references(state, &mut txn, &project, &mut spec, Claimant::NEW)?;
     let mut disks = disks::Disks::default();
     for disk in &mut spec.disks {
         disks.created.push(copy_disk(request, &mut txn, &project, name, snapshot, None, disk)?);

@@ -6,6 +6,7 @@ use novacron_model::compute::vm::{DiskBus, Run, VmSpec};
 use novacron_model::tenancy::quota::QuotaResource;
 use novacron_model::{Error, Object, Result, Vm, Volume, key};
 use novacron_store::{Txn, object};
+use uuid::Uuid;
 
 use super::{ORDERS, check, ha, hardware, is_live, is_stopped, reservation, snapshot_schedule};
 use crate::admission::{Admitted, ProjectRef, Request, check_immutable};
@@ -23,11 +24,12 @@ pub(super) enum HotplugLimits {
     AsGiven,
 }
 
-/// Completes the spec of a user's update, and admits it.
+/// Completes the spec of an update, and admits it. A standby's has the UID of its `original`.
 pub(super) fn update(
     request: &mut Request<'_>,
     old: &Object<Vm>,
     mut new: Object<Vm>,
+    original: Option<Uuid>,
 ) -> Result<Admitted> {
     crate::compute::profile::assign_to_changed(request.state, &old.spec, &mut new.spec)?;
     super::hardware_version::keep_omitted(&old.spec, &mut new.spec);
@@ -36,7 +38,7 @@ pub(super) fn update(
     super::unattend::seal(request, Some(&old.spec), &mut new.spec)?;
 
     super::restore::check_update(request.state, old, &new)?;
-    update_spec(request, old, new, HotplugLimits::Adjust)
+    update_spec(request, old, new, HotplugLimits::Adjust, original)
 }
 
 /// Validates a changed VM, and builds the transaction that stores it with the reservation, index
@@ -47,6 +49,7 @@ pub(super) fn update_spec(
     old: &Object<Vm>,
     mut new: Object<Vm>,
     limits: HotplugLimits,
+    original: Option<Uuid>,
 ) -> Result<Admitted> {
     if old.spec.driver.is_remote() {
         return super::remote::update(request, old, new);
@@ -101,7 +104,7 @@ pub(super) fn update_spec(
 
     // This validates what the new spec refers to, and gives NICs without a network the default one.
     // `None` keeps the stored index rows.
-    let rows = hardware::changed_rows(request, &mut txn, &project, old, &mut new)?;
+    let rows = hardware::changed_rows(request, &mut txn, &project, old, &mut new, original)?;
     super::suspend::check_update(request.state, old, &new)?;
     if old.spec.nics != new.spec.nics {
         let nics = new.spec.nics.as_deref().unwrap_or_default();
@@ -286,5 +289,5 @@ pub fn revert(request: &mut Request<'_>, vm: &Object<Vm>) -> Result<Admitted> {
         let message = format!("VM \"{}\" has no pending changes", vm.name());
         return Err(Error::conflict(message));
     }
-    update_spec(request, vm, new, HotplugLimits::AsGiven)
+    update_spec(request, vm, new, HotplugLimits::AsGiven, None)
 }
