@@ -40,6 +40,20 @@ async function failOver(site, { planned }) {
   await submit(site, 'Fail over')
 }
 
+test('each console names its cluster', async () => {
+  await east.server.cli('cluster', 'set', '--name', 'East')
+  await open(east, 'sites')
+  await east.page.getByRole('link', { name: 'East, overview' }).waitFor()
+
+  await west.page.goto(`${west.server.base}/cluster`)
+  await click(west.page, 'Name the cluster')
+  await fill(west, 'Name', 'West <b>')
+  await submit(west, 'Save')
+  await west.page.getByRole('link', { name: 'West <b>, overview' }).waitFor()
+  assert.equal(await west.page.title(), 'Quorum – West <b> – NovaCron')
+  await assert.rejects(west.server.cli('cluster', 'set', '--name', 'a\nb'), /one line/)
+})
+
 test('two clusters are paired with a token', async () => {
   await open(west, 'sites')
   await saveScreenshot(west.page, 'no-sites')

@@ -14,6 +14,11 @@ export function useSystemRole(): boolean {
   return useQuery(sessionQuery).data?.system !== false
 }
 
+/** The cluster's name. One that has none goes by its address, so that two consoles never look alike. */
+export function useClusterName(): string {
+  return useQuery(sessionQuery).data?.cluster_name ?? location.host
+}
+
 export const systemQuery = queryOptions({
   queryKey: ['system'],
   queryFn: ({ signal }) => request<System>('GET', '/v1/system', { signal }),

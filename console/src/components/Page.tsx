@@ -1,5 +1,6 @@
 // Page building blocks: heading, actions, and loading, error and empty states.
 import { useEffect, useRef, type ReactNode } from 'react'
+import { useClusterName } from '../api/queries'
 import { ProblemBox } from './Problem'
 import { SectionTabs } from './Tabs'
 
@@ -17,8 +18,11 @@ interface Props {
 
 export function Page({ title, extra, actions, children, fill, ownTabs }: Props) {
   const heading = useRef<HTMLHeadingElement>(null)
+  const cluster = useClusterName()
   useEffect(() => {
-    document.title = `${title} – NovaCron`
+    document.title = `${title} – ${cluster} – NovaCron`
+  }, [title, cluster])
+  useEffect(() => {
     // Focus the heading so that screen readers announce the page, unless something else has the focus.
     if (document.activeElement === document.body) heading.current?.focus({ preventScroll: true })
   }, [title])

@@ -221,6 +221,8 @@ pub const KEPT_POINTS: u32 = 7;
 pub const REPLICATION_SELECTION: u32 = 7;
 /// Added fixed MAC addresses on filtered networks.
 pub const FILTERED_MAC_ADDRESSES: u32 = 7;
+/// Added the cluster's name to its settings.
+pub const CLUSTER_NAME: u32 = 7;
 
 /// Key of the record that holds the active version.
 pub const ACTIVE: &str = "version/active";

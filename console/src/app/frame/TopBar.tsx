@@ -14,7 +14,7 @@ import {
   UserRound,
 } from 'lucide-react'
 import { withBase } from '../../api/base'
-import { sessionQuery, useList } from '../../api/queries'
+import { sessionQuery, useClusterName, useList } from '../../api/queries'
 import { Button, ButtonLink } from '../../components/Button'
 import { Menu } from '../../components/Menu'
 import { setTheme, useTheme, type Theme } from '../theme'
@@ -30,16 +30,17 @@ interface Props {
 }
 
 export function TopBar({ project, onSearch, onHelp, onTasks }: Props) {
+  const cluster = useClusterName()
   return (
     <header className="flex h-12 shrink-0 items-center gap-2 border-b border-line bg-panel px-3">
       <Link
         to="/p/$project"
         params={{ project }}
-        className="flex items-center gap-2 pr-1 font-semibold"
-        aria-label="NovaCron, overview"
+        className="flex min-w-6 items-center gap-2 pr-1 font-semibold"
+        aria-label={`${cluster}, overview`}
       >
         <img src={withBase('/favicon.svg')} alt="" width={22} height={22} />
-        <span className="hidden sm:inline">NovaCron</span>
+        <span className="hidden max-w-56 truncate sm:inline">{cluster}</span>
       </Link>
       <ProjectSwitch project={project} />
       <Button

@@ -8,12 +8,14 @@ import type { ClusterView, MemberView } from '../../api/types'
 import { Button } from '../../components/Button'
 import { Dash } from '../../components/cells'
 import { CommandLine } from '../../components/Copy'
+import { DialogButton } from '../../components/form/DialogButton'
 import { Loaded, Page, Panel } from '../../components/Page'
 import { sentence } from '../../components/sentences'
 import { StateMark } from '../../components/StateMark'
 import { AddNode } from './AddNode'
 import { HostOperations } from './HostOperations'
 import { MemberMenu } from './MemberMenu'
+import { NameDialog } from './NameDialog'
 import { Version } from './Version'
 
 /** The watch stream does not cover member reachability, so the page polls. */
@@ -31,13 +33,18 @@ export function ClusterPage() {
     <Page
       title="Quorum"
       actions={
-        <Button
-          variant="primary"
-          requires={{ permission: 'join-token:create', system: true }}
-          onClick={() => setAdding(true)}
-        >
-          Add a node
-        </Button>
+        <>
+          <DialogButton label="Name the cluster" requires="cluster:update">
+            {(close) => <NameDialog onClose={close} />}
+          </DialogButton>
+          <Button
+            variant="primary"
+            requires={{ permission: 'join-token:create', system: true }}
+            onClick={() => setAdding(true)}
+          >
+            Add a node
+          </Button>
+        </>
       }
     >
       <div className="space-y-4">

@@ -3,6 +3,7 @@
 pub(crate) mod endpoints;
 
 use novacron_access::AccessScope;
+use novacron_control::cluster::settings;
 use novacron_control::identity::session::{self, LIFETIME, Renewal};
 use novacron_control::identity::user::credentials::Credentials;
 use novacron_model::identity::session::{Account, Session, SessionTokens};
@@ -44,8 +45,16 @@ pub fn describe(api: &Api, caller: &Caller) -> Session {
     let system =
         permissions.is_none_or(|permissions| !permissions.in_scope(AccessScope::System).is_none());
     let account = caller.user.as_ref().and_then(|user| describe_account(&state, user));
+    let cluster_name = Some(settings::read(&state).name).filter(|name| !name.is_empty());
 
-    Session { user: caller.actor.clone(), expires: caller.expires(), system, account, tokens: None }
+    Session {
+        user: caller.actor.clone(),
+        expires: caller.expires(),
+        system,
+        cluster_name,
+        account,
+        tokens: None,
+    }
 }
 
 /// `None` if the user does not exist or cannot be read.

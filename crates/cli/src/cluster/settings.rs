@@ -16,6 +16,9 @@ const PATH: &str = "/v1/cluster/settings";
 #[derive(Debug, Clone, Args)]
 #[group(required = true, multiple = true)]
 pub struct SetArgs {
+    /// What the console calls this cluster; "" removes the name
+    #[arg(long)]
+    name: Option<String>,
     /// Keep the CPUs and memory of every stopped VM reserved on its node
     #[arg(long, value_name = "true|false")]
     reserve_stopped_vms: Option<bool>,
@@ -52,6 +55,7 @@ pub async fn set(session: &Session, args: &SetArgs) -> Result<()> {
         egress_links: args.egress_links.clone(),
         evacuate_impaired_nodes: args.evacuate_impaired_nodes,
         ha_reserve: args.ha_reserve,
+        name: args.name.clone(),
     };
     report(session, &session.client.call(ApiRequest::patch(PATH, &patch)).await?.value)
 }
@@ -59,6 +63,10 @@ pub async fn set(session: &Session, args: &SetArgs) -> Result<()> {
 fn report(session: &Session, response: &Value) -> Result<()> {
     let settings = decode::<ClusterSettings>(response)?;
 
+    let name = match settings.name.as_str() {
+        "" => "the cluster has no name".to_owned(),
+        name => format!("the cluster is named \"{name}\""),
+    };
     let stopped_vms = if settings.reserve_stopped_vms {
         "stopped VMs keep their CPUs and memory"
     } else {
@@ -88,7 +96,7 @@ fn report(session: &Session, response: &Value) -> Result<()> {
     };
 
     session.report(
-        &format!("{stopped_vms}\n{overlay}\n{ha}\n{reserve}\n{evacuation}\n{egress}"),
+        &format!("{stopped_vms}\n{overlay}\n{ha}\n{reserve}\n{evacuation}\n{egress}\n{name}"),
         response,
     )
 }

@@ -7,13 +7,15 @@ use novacron_model::cluster::settings::{
 use novacron_model::network::egress;
 use novacron_model::{Error, Node, Result, Seconds, Vm, key};
 use novacron_store::version::{
-    CLUSTER_SETTINGS, FROZEN_GUESTS, GUEST_EGRESS, NODE_CONDITIONS, RECOVERY,
+    CLUSTER_NAME, CLUSTER_SETTINGS, FROZEN_GUESTS, GUEST_EGRESS, NODE_CONDITIONS, RECOVERY,
 };
 use novacron_store::{Key, Put, Snapshot, Txn, object};
 
 use super::member::version;
 use crate::admission::{Admitted, Request, require_unchanged_record};
 use crate::storage::storage_placement::is_witness;
+
+const NAME_CHARS_MAX: usize = 40;
 
 /// The settings. Fails if they cannot be decoded.
 pub fn try_read(state: &Snapshot) -> Result<ClusterSettings> {
@@ -47,6 +49,7 @@ pub fn update(
             .evacuate_impaired_nodes
             .unwrap_or(current.evacuate_impaired_nodes),
         ha_reserve: patch.ha_reserve.unwrap_or(current.ha_reserve),
+        name: patch.name.map_or_else(|| current.name.clone(), |name| name.trim().to_owned()),
     };
     if new == current {
         return Ok((Admitted::done(Txn::new()), new));
@@ -68,6 +71,9 @@ pub fn update(
     }
     if new.ha_reserve > current.ha_reserve {
         check_ha_reserve(request.state, new.ha_reserve)?;
+    }
+    if new.name != current.name && !new.name.is_empty() {
+        check_name(request.state, &new.name)?;
     }
 
     let mut txn = Txn::new();
@@ -92,6 +98,14 @@ fn check_ha_reserve(state: &Snapshot, hosts: u32) -> Result<()> {
         return Err(Error::invalid("ha_reserve", message));
     }
     version::require(state, RECOVERY, "an HA reserve")
+}
+
+fn check_name(state: &Snapshot, name: &str) -> Result<()> {
+    if name.chars().count() > NAME_CHARS_MAX || name.contains(char::is_control) {
+        let message = format!("the name must be one line of at most {NAME_CHARS_MAX} characters");
+        return Err(Error::invalid("name", message));
+    }
+    version::require(state, CLUSTER_NAME, "naming the cluster")
 }
 
 /// The settings without the fields that the active version does not have.

@@ -46,6 +46,9 @@ pub struct ClusterSettings {
     /// A start is refused if it would leave the HA VMs no room after the loss of this many hosts.
     #[serde(default)]
     pub ha_reserve: u32,
+    /// What the console calls this cluster; empty if it has no name.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub name: String,
 }
 
 impl ClusterSettings {
@@ -57,6 +60,7 @@ impl ClusterSettings {
         restrict_egress: true,
         evacuate_impaired_nodes: true,
         ha_reserve: 0,
+        name: String::new(),
         egress_links: Vec::new(),
     };
     /// The settings of a cluster that has stored none.
@@ -67,6 +71,7 @@ impl ClusterSettings {
         restrict_egress: false,
         evacuate_impaired_nodes: false,
         ha_reserve: 0,
+        name: String::new(),
         egress_links: Vec::new(),
     };
 }
@@ -102,4 +107,8 @@ pub struct ClusterSettingsPatch {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(maximum = 8)]
     pub ha_reserve: Option<u32>,
+    /// What the console calls this cluster. An empty one removes the name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(max_length = 40)]
+    pub name: Option<String>,
 }

@@ -53,6 +53,9 @@ pub struct Session {
     /// The caller has a system-wide role and so can see more than projects.
     #[serde(default)]
     pub system: bool,
+    /// The name of the cluster, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster_name: Option<String>,
     /// Absent for local callers that the host's operating system authenticated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub account: Option<Account>,
