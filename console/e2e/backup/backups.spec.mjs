@@ -149,7 +149,7 @@ test('the key is exported as a file, and backups are copied to a second reposito
 })
 
 test('a DR plan shows its RPO, measures its RTO in a test, and fails over', async () => {
-  await navigate(page, 'Backups', 'Disaster recovery')
+  await navigate(page, 'Disaster recovery')
   await click('Create a DR plan')
   await field('Name').fill('shop')
   await field('Repository').selectOption('offsite')
@@ -158,8 +158,11 @@ test('a DR plan shows its RPO, measures its RTO in a test, and fails over', asyn
   await field('VMs of step 2').selectOption('web')
   await saveScreenshot(page, 'dr-plan-form')
   await submit('Create')
-  await row('shop').getByText('ready').waitFor()
-  await row('shop').getByRole('link').click()
+  const card = page.getByRole('region', { name: 'shop' })
+  await card.getByText('ready').waitFor()
+  await card.getByText('The oldest data is').waitFor()
+  await saveScreenshot(page, 'dr-plans')
+  await card.getByRole('link').click()
   await page
     .getByRole('group', { name: 'Current RPO' })
     .getByText(/\d+ (s|min)$/)

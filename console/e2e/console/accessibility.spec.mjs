@@ -51,15 +51,9 @@ const PAGES = [
   '/updates',
   '/validations',
   '/tiering',
-  ...[
-    'backups',
-    'backup-policies',
-    'dr-plans',
-    'replications',
-    'sites',
-    'repositories',
-    'backup-keys',
-  ].map((list) => `/p/default/${list}`),
+  ...['backups', 'backup-policies', 'dr-plans', 'sites', 'repositories', 'backup-keys'].map(
+    (list) => `/p/default/${list}`,
+  ),
   `${VM}/backups`,
   '/p/default/load-balancers',
   ...[

@@ -98,6 +98,11 @@ sectionTest(['Backups', 'Repositories'], 'a VM is backed up to a new repository'
   await row('monday').getByText('ready').waitFor()
 })
 
+sectionTest(['Disaster recovery'], 'a plan shows the age of its backups', async () => {
+  await server.cli('dr', 'create', 'site', '--repository', 'vault', '--vm', 'web')
+  await main().getByRole('region', { name: 'site' }).getByText('The oldest data is').waitFor()
+})
+
 sectionTest(['Load balancers'], 'a new load balancer says that it has no target', async () => {
   await submit('Create a load balancer', { Name: 'shop', 'Target labels': 'tier=shop' })
   await main().getByRole('link', { name: 'shop' }).click()

@@ -85,6 +85,12 @@ test('a replication shows the lag of its VM, whose standby cannot be started', a
     /db: \d/.test(await west.server.cli('replication', 'lag', 'shop')),
   )
 
+  await east.page.getByRole('img', { name: 'sends its data to' }).waitFor()
+  await open(west, 'dr-plans')
+  await west.page.getByRole('img', { name: 'receives the data of' }).waitFor()
+  await west.page.getByText('move them here with a planned failover').waitFor()
+  await saveScreenshot(west.page, 'disaster-recovery')
+
   await open(west, 'dr-plans/shop')
   await west.page.waitForURL('**/replications/shop')
   await west.page.locator('canvas').first().waitFor()
@@ -174,6 +180,9 @@ test('the standby keeps points, and a test says if none is old enough', async ()
 
 test('no planned failover is proposed while the source does not answer', async () => {
   await east.server.cli('site', 'delete', 'dr', '--yes')
+  await open(west, 'dr-plans')
+  await west.page.getByText('fail over with the data that is here').waitFor()
+  await saveScreenshot(west.page, 'disaster-recovery-without-source')
   await click(west.page, 'Fail over')
   await dialog(west).getByText('does not answer').waitFor()
   await dialog(west).getByText('The oldest data is from').waitFor()

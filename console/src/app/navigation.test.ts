@@ -5,6 +5,7 @@ test('a path belongs to the page with the longest matching URL', () => {
   const label = (path: string) => pageAt(navigation('acme:web', true), path)?.label
   expect(label('/p/acme:web/')).toBe('Overview')
   expect(label('/p/acme:web/vms/db/events')).toBe('VMs')
+  expect(label('/p/acme:web/replications/shop')).toBe('Plans and replications')
   expect(label('/history')).toBe('Audit log')
   expect(label('/history/tasks')).toBe('Task history')
   expect(label('/p/acme:web/launch')).toBeUndefined()

@@ -11,6 +11,7 @@ import {
   Group,
   HardDrive,
   Import,
+  LifeBuoy,
   ListTree,
   Monitor,
   Network,
@@ -25,6 +26,8 @@ import {
 
 export interface NavPage {
   to: string
+  /** Another path of the same page. */
+  alias?: string
   label: string
   /** Additional search terms. */
   keywords?: string
@@ -138,15 +141,17 @@ export function navigation(project: string, systemRole: boolean): NavGroup[] {
           label: 'Backup policies',
           keywords: 'schedule retention replication',
         },
-        {
-          to: `${base}/dr-plans`,
-          label: 'Disaster recovery',
-          keywords: 'dr plans failover rpo rto',
-        },
-        { to: `${base}/replications`, label: 'Replications', keywords: 'standby lag failback' },
-        { to: `${base}/sites`, label: 'Sites', keywords: 'pair second cluster token' },
         { to: `${base}/repositories`, label: 'Repositories', keywords: 's3 prune verify' },
         { to: `${base}/backup-keys`, label: 'Backup keys', keywords: 'export import' },
+      ]),
+      tabs('Disaster recovery', LifeBuoy, [
+        {
+          to: `${base}/dr-plans`,
+          alias: `${base}/replications`,
+          label: 'Plans and replications',
+          keywords: 'disaster recovery dr failover failback standby lag rpo rto',
+        },
+        { to: `${base}/sites`, label: 'Sites', keywords: 'pair second cluster token' },
       ]),
     ),
     group(
@@ -316,8 +321,8 @@ export const pagesOf = (groups: NavGroup[]) => entriesOf(groups).flatMap((entry)
 /** The page that a path belongs to: `/nodes/n1/logs` belongs to Nodes. The overview has no subpages. */
 export function pageAt(groups: NavGroup[], pathname: string): NavPage | undefined {
   const path = pathname.replace(/%3A/gi, ':').replace(/\/$/, '')
-  const matches = pagesOf(groups).filter(
-    ({ to, label }) => path === to || (label !== 'Overview' && path.startsWith(`${to}/`)),
+  const matches = pagesOf(groups).filter(({ to, alias = to, label }) =>
+    [to, alias].some((own) => path === own || (label !== 'Overview' && path.startsWith(`${own}/`))),
   )
   return matches.sort((a, b) => b.to.length - a.to.length)[0]
 }

@@ -187,7 +187,10 @@ const routes = root.addChildren([
       ),
       page(
         '/dr-plans',
-        lazyRouteComponent(() => import('../pages/backups/DrPlansPage'), 'DrPlansPage'),
+        lazyRouteComponent(
+          () => import('../pages/dr/DisasterRecoveryPage'),
+          'DisasterRecoveryPage',
+        ),
       ),
       page(
         '/dr-plans/$name',
@@ -195,7 +198,10 @@ const routes = root.addChildren([
       ),
       page(
         '/replications',
-        lazyRouteComponent(() => import('../pages/sites/ReplicationsPage'), 'ReplicationsPage'),
+        lazyRouteComponent(
+          () => import('../pages/dr/DisasterRecoveryPage'),
+          'DisasterRecoveryPage',
+        ),
       ),
       page(
         '/replications/$name',

@@ -26,7 +26,7 @@ function NavGroups({ onNavigate }: { onNavigate?: () => void }) {
           onClick={onNavigate}
           activeOptions={EXACT}
           aria-current={entry.label === current ? 'page' : undefined}
-          className={`flex h-8 items-center gap-2.5 rounded-md px-2.5 whitespace-nowrap md:h-6.5 ${entry.label === current ? 'bg-accent-soft font-medium text-accent' : 'hover:bg-hover'}`}
+          className={`flex h-8 items-center gap-2.5 rounded-md px-2.5 whitespace-nowrap md:h-6.25 ${entry.label === current ? 'bg-accent-soft font-medium text-accent' : 'hover:bg-hover'}`}
         >
           <entry.icon
             size={16}

@@ -8,6 +8,7 @@ import type { DrPlan } from '../../api/types'
 import { Ago, Dash, PageLink } from '../../components/cells'
 import { commandLine } from '../../components/command'
 import { CommandLine } from '../../components/Copy'
+import { Rpo } from '../../components/dr/Rpo'
 import { RunPanels } from '../../components/dr/RunPanels'
 import { DialogButton } from '../../components/form/DialogButton'
 import { TextField } from '../../components/form/Field'
@@ -19,7 +20,7 @@ import { DetailList, Loaded, Page, Panel } from '../../components/Page'
 import { Reason } from '../../components/Problem'
 import { StateMark } from '../../components/StateMark'
 import { Rows } from '../../components/table/Rows'
-import { PlanDialog, Rpo } from './DrPlansPage'
+import { PlanDialog } from './DrPlanDialog'
 
 export function DrPlanPage() {
   const { project = 'default', name = '' } = useParams({ strict: false })
@@ -70,7 +71,7 @@ function Actions({ plan }: { plan: DrPlan }) {
   )
 }
 
-function RunDialog({
+export function RunDialog({
   plan,
   verb,
   onClose,

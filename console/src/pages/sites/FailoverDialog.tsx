@@ -1,7 +1,5 @@
 // Fails a replication over to this site. It proposes a planned failover only while that can work.
 import { startVerb } from '../../api/objects'
-import { useObject } from '../../api/queries'
-import { projectOf } from '../../api/refs'
 import type { DrPlan, Replication } from '../../api/types'
 import { Ago } from '../../components/cells'
 import { commandLine } from '../../components/command'
@@ -11,7 +9,8 @@ import { TextField } from '../../components/form/Field'
 import { FormDialog } from '../../components/form/FormDialog'
 import { timestamp } from '../../components/form/parse'
 import { useForm } from '../../components/form/useForm'
-import { interval } from '../../components/format'
+import { DataState } from './DataState'
+import { canPlanFailover, useSiteLink } from './ReplicationSites'
 import { EARLIER_POINT } from './StandbyDialogs'
 
 interface Props {
@@ -22,9 +21,9 @@ interface Props {
 
 export function FailoverDialog(props: Props) {
   const { replication } = props
-  const link = useObject('site', projectOf(replication), replication.spec.site).data?.status.link
+  const link = useSiteLink(replication)
   const silentSince = link?.error ? link.changed_at : undefined
-  const canBePlanned = replication.status.ownership?.role === 'standby' && !silentSince
+  const canBePlanned = canPlanFailover(replication, link)
 
   // The key clears the form, so that the confirmation of one kind of failover never starts the other.
   return <Form key={String(canBePlanned)} {...props} {...{ canBePlanned, silentSince }} />
@@ -39,7 +38,12 @@ function Form({
 }: Props & { canBePlanned: boolean; silentSince?: string }) {
   const { name } = plan.meta
   const { site } = replication.spec
-  const { values, set, bind } = useForm({ planned: canBePlanned, force: false, before: '', confirmation: '' })
+  const { values, set, bind } = useForm({
+    planned: canBePlanned,
+    force: false,
+    before: '',
+    confirmation: '',
+  })
 
   const { planned } = values
   const force = planned && values.force
@@ -50,7 +54,9 @@ function Form({
       submit="Fail over"
       danger
       disabled={values.confirmation.trim() !== name}
-      onSubmit={() => startVerb('dr-plan', plan, 'failover', { planned, force, before: before || undefined })}
+      onSubmit={() =>
+        startVerb('dr-plan', plan, 'failover', { planned, force, before: before || undefined })
+      }
       onClose={onClose}
     >
       {(problem) => (
@@ -69,7 +75,7 @@ function Form({
               ? `Site ${site} shuts the VMs down and sends their last writes. They then start here, and replicate back.`
               : `The VMs start from the data that is here. Writes that ${site} has not sent stay there, and its VMs run until it hears of this.`}
           </p>
-          {!before && <Warnings replication={replication} />}
+          {!before && <DataState replication={replication} />}
           {!planned && <TextField {...EARLIER_POINT} {...bind('before', problem, 'before')} />}
           {planned && (
             <Checkbox
@@ -92,29 +98,5 @@ function Form({
         </>
       )}
     </FormDialog>
-  )
-}
-
-/** The age of the oldest data, and the VMs that the failover would not start. */
-function Warnings({ replication }: { replication: Replication }) {
-  const vms = replication.status.health?.vms ?? []
-  const times = vms.flatMap((vm) => vm.captured_at ?? [])
-  const [oldest] = times.toSorted((first, second) => Date.parse(first) - Date.parse(second))
-  const left = vms.filter((vm) => vm.left_at ?? vm.standby?.start_error).map((vm) => vm.name)
-  return (
-    <>
-      {vms.some((vm) => vm.state === 'behind' && !vm.captured_at) ? (
-        <p>The age of the data is unknown.</p>
-      ) : oldest ? (
-        <p>
-          The oldest data is from <Ago time={oldest} />.
-        </p>
-      ) : (
-        replication.status.state === 'current' && (
-          <p>The data is at most {interval(replication.spec.rpo)} old.</p>
-        )
-      )}
-      {left.length > 0 && <p className="text-bad">These VMs would not start: {left.join(', ')}.</p>}
-    </>
   )
 }

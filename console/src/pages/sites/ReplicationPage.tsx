@@ -18,7 +18,7 @@ import { Rows } from '../../components/table/Rows'
 import { AcknowledgeDialog, departedVms } from './AcknowledgeDialog'
 import { FailoverDialog } from './FailoverDialog'
 import { ReplicationDialog } from './ReplicationDialog'
-import { direction } from './ReplicationsPage'
+import { ReplicationSites } from './ReplicationSites'
 import { DiscardDialog, KeptPointsDialog, StandbyDialog, TestDialog } from './StandbyDialogs'
 
 export function ReplicationPage() {
@@ -102,10 +102,15 @@ function Summary({ replication, plan }: { replication: Replication; plan?: DrPla
   const rto = plan?.status.rto
   return (
     <Panel className="space-y-4">
+      <ReplicationSites replication={replication} />
       <DetailList
         details={[
-          ['Role', `${status.ownership?.role ?? 'unknown'}, ${direction(replication)}`],
-          ['Selects', [pairsText(Object.entries(spec.selector)), ...(spec.vms ?? [])].filter(Boolean).join(', ')],
+          [
+            'Selects',
+            [pairsText(Object.entries(spec.selector)), ...(spec.vms ?? [])]
+              .filter(Boolean)
+              .join(', '),
+          ],
           ['Excluded disks', spec.exclude_disks?.join(', ') ?? 'none'],
           ['Points kept here', `${spec.keep_hourly ?? 0} hourly, ${spec.keep_daily ?? 0} daily`],
           ['RPO', interval(spec.rpo)],

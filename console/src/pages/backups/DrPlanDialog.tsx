@@ -1,115 +1,19 @@
-// The list of DR plans, and the form that creates or edits one.
+// The form that creates or edits a DR plan.
 import { useState } from 'react'
 import { resetUndefined } from '../../api/mergePatch'
 import { createObject, patchSpec } from '../../api/objects'
-import { useList } from '../../api/queries'
-import { projectOf, refOf } from '../../api/refs'
 import type { DrPlan } from '../../api/types'
-import { useProject } from '../../app/project'
-import { Ago, Dash, PageLink } from '../../components/cells'
 import { CommandLine } from '../../components/Copy'
 import { Checkbox } from '../../components/form/Checkbox'
 import { choices, useOptions } from '../../components/form/choices'
-import { DialogButton } from '../../components/form/DialogButton'
 import { SelectField, TextField } from '../../components/form/Field'
 import { errorAt, FormDialog } from '../../components/form/FormDialog'
 import { NetworkMapping } from '../../components/form/NetworkMapping'
 import { PickList } from '../../components/form/PickList'
 import { RowsField } from '../../components/form/RowsField'
 import { useForm } from '../../components/form/useForm'
-import { span } from '../../components/format'
-import { useNow } from '../../components/hooks'
-import { Empty } from '../../components/Page'
-import { deleteAction, RowMenu } from '../../components/RowMenu'
-import { StateMark } from '../../components/StateMark'
-import type { Column } from '../../components/table/columns'
-import { ListPage } from '../../components/table/ListPage'
 import { NoRepository } from './CreateBackup'
 import { planCommand, planForm, planSpec } from './forms'
-
-const href = (plan: DrPlan): string => `/p/${projectOf(plan)}/dr-plans/${plan.meta.name}`
-
-/** The age of the oldest backup that a failover would use. */
-export function Rpo({
-  plan: {
-    status: { readiness },
-  },
-}: {
-  plan: DrPlan
-}) {
-  const now = useNow()
-  if (!readiness?.recovery_point) return <Dash />
-  return (
-    <span className={readiness.rpo_missed ? 'text-warn' : ''}>
-      {span(now - Date.parse(readiness.recovery_point))}
-    </span>
-  )
-}
-
-const COLUMNS: Column<DrPlan>[] = [
-  {
-    id: 'state',
-    title: 'State',
-    width: '8rem',
-    narrow: true,
-    sort: ({ status }) => status.state,
-    cell: ({ status }) => <StateMark state={status.state} title={status.reason} />,
-  },
-  {
-    id: 'name',
-    title: 'Name',
-    narrow: true,
-    sort: ({ meta }) => meta.name,
-    cell: (plan) => <PageLink to={href(plan)}>{plan.meta.name}</PageLink>,
-  },
-  {
-    id: 'repository',
-    title: 'Source',
-    width: '8rem',
-    choice: 'shown',
-    cell: ({ spec }) => (spec.replication ? 'replication' : spec.repository),
-  },
-  {
-    id: 'vms',
-    title: 'VMs',
-    width: '4rem',
-    right: true,
-    cell: ({ spec }) => spec.vms.length || <Dash />,
-  },
-  {
-    id: 'rpo',
-    title: 'Current RPO',
-    width: '8rem',
-    right: true,
-    cell: (plan) => <Rpo plan={plan} />,
-  },
-  {
-    id: 'rto',
-    title: 'Measured RTO',
-    width: '8rem',
-    right: true,
-    cell: ({ status }) => (status.rto ? span(status.rto.duration_ms) : <Dash />),
-  },
-  {
-    id: 'tested',
-    title: 'Last test',
-    width: '9rem',
-    right: true,
-    choice: 'shown',
-    cell: ({ status }) => <Ago time={status.last_test?.started} />,
-  },
-  {
-    id: 'actions',
-    title: '',
-    width: '3rem',
-    narrow: true,
-    right: true,
-    cell: (plan) =>
-      !plan.spec.replication && (
-        <RowMenu name={plan.meta.name} actions={[deleteAction(refOf('dr-plan', plan))]} />
-      ),
-  },
-]
 
 export function PlanDialog({
   project,
@@ -223,37 +127,5 @@ export function PlanDialog({
         )
       }
     </FormDialog>
-  )
-}
-
-export function DrPlansPage() {
-  const project = useProject()
-  return (
-    <ListPage
-      title="Disaster recovery"
-      id="dr-plans"
-      query={useList('dr-plan', project)}
-      columns={COLUMNS}
-      href={href}
-      texts={({ spec, status }) => [
-        status.state,
-        spec.repository,
-        ...spec.vms.map((vm) => vm.name),
-      ]}
-      signature={({ status }) => status.state}
-      actions={
-        <DialogButton label="Create a DR plan" requires="dr-plan:create" variant="primary">
-          {(close) => <PlanDialog project={project} onClose={close} />}
-        </DialogButton>
-      }
-      empty={
-        <Empty
-          text="No DR plans. A plan on the standby cluster restores another cluster's VMs from their backups, in order."
-          command={
-            <CommandLine text="novacron dr create shop --repository offsite --vm db --vm web1,web2" />
-          }
-        />
-      }
-    />
   )
 }
