@@ -69,7 +69,11 @@ fn current(replication: &Object<Replication>, vm: &ReplicatedVmHealth) -> Verdic
 
     let lag = format!("at most {} s behind", replication.spec.rpo.0);
     match &vm.standby {
-        None => Verdict::ready(format!("{lag}, start not checked")),
+        None => {
+            let remedy = "if this lasts, upgrade both sites, and activate cluster version 7";
+            Verdict::at_risk(Risk::ReplicationPending, "start not checked", remedy)
+                .because("the standby has not checked that it could start the VM")
+        }
         Some(check) if check.differences.is_empty() => Verdict::ready(lag),
         Some(check) => {
             let summary = format!("{lag}, {}", count(check.differences.len(), "difference"));

@@ -174,7 +174,7 @@ fn a_vm_moves_to_and_from_a_site_of_release_0_4() {
     east.create_writer("db", "");
     east.line("start db");
     pair.replicate();
-    assert!(east.line("recovery").contains("start not checked"));
+    assert!(east.line("recovery").contains("at risk: start not checked"));
 
     for (from, to) in [(east, west), (west, east)] {
         let boots = to.boots("db");
