@@ -25,8 +25,9 @@ export function ExportVm({ vm, onClose }: { vm: Vm; onClose: () => void }) {
       }
     >
       <p className="text-dim">
-        The file contains all disks and the VM’s configuration, without passwords. Upload it as an
-        image to create VMs from it.
+        The file contains all disks and the VM’s configuration. It lacks passwords, CD-ROM images,
+        host devices, placement and tuning, high availability, the snapshot schedule and deletion
+        protection. Upload it as an image to create VMs from it.
       </p>
     </ExportDialog>
   )
