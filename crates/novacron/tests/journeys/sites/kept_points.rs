@@ -151,3 +151,67 @@ fn overwritten_data_comes_back_from_an_earlier_point() {
     east.line("dr failover shop --planned --yes");
     assert_eq!(read(east, "db"), "orders\n");
 }
+
+#[test]
+fn a_point_outlasts_the_growth_and_the_rollback_of_its_source() {
+    let pair = Pair::start();
+    let Pair { east, west, .. } = &pair;
+    east.create_writer("db", "");
+    east.line("snapshot create db empty");
+    east.line("start db");
+    let safe = east.wait_for_records("db");
+    pair.replicate();
+    west.line("replication set shop --keep-daily 7");
+    let point = wait_for_point(west, "");
+
+    east.line("stop db --force");
+    east.line("snapshot restore db empty --yes");
+    east.line("volume resize db-root 128MiB");
+    west.until(&["volume", "show", "db-root"], "growth", |root| root["spec"]["size"] == 128 << 20);
+    west.wait_until("standby", "current");
+    west.wait_for_point_after_now();
+
+    west.line("clone db newest");
+    assert_eq!(west.records("newest-root"), 0);
+    west.line(&format!("clone db earlier --snapshot {point}"));
+    assert!(west.records("earlier-root") >= safe);
+
+    west.line("dr set shop --boot-timeout 1s");
+    west.line_without_boot("dr failover shop --at now --yes");
+    assert!(west.recovered("db", 0) >= safe);
+}
+
+#[test]
+fn an_operators_snapshots_and_clones_neither_expire_nor_disturb_the_replication() {
+    let mut pair = Pair::start();
+    pair.east.create_writer("db", "");
+    pair.east.line("start db");
+    pair.replicate();
+    pair.west.line("replication set shop --keep-daily 1");
+    let point = wait_for_point(&pair.west, "");
+
+    let west = &mut pair.west;
+    west.line(&format!("clone db copy --snapshot {point}"));
+    let copied = west.records("copy-root");
+    for name in ["kept", "deleted"] {
+        west.line(&format!("snapshot create db {name}"));
+    }
+    west.line("snapshot delete db deleted --yes");
+    assert!(west.refuses(4, "snapshot restore db kept --yes").contains("standby"));
+
+    west.clock = "+2d";
+    west.crash();
+    let list = west.until(&["snapshot", "list", "db"], "the point's expiry", |list| {
+        list.as_array()
+            .unwrap()
+            .iter()
+            .all(|snapshot| snapshot["meta"]["name"] != format!("db.{point}"))
+    });
+    assert!(list.to_string().contains("db.kept"), "{list}");
+    assert_eq!(west.records("copy-root"), copied);
+
+    let safe = pair.east.wait_for_records("db");
+    pair.west.wait_for_point_after_now();
+    pair.west.line("clone db newest");
+    assert!(pair.west.records("newest-root") >= safe);
+}
