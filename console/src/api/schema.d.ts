@@ -8941,6 +8941,8 @@ export interface components {
             ha_reserve?: number;
             /** @description How long a node may be silent before its HA guests are frozen and their VMs fail over. It is 15 in a new cluster, and 5 in one that was created before cluster version 6. */
             ha_timeout_seconds?: components["schemas"]["Seconds"];
+            /** @description What the console calls this cluster; empty if it has no name. */
+            name?: string;
             /** @description Every stopped VM keeps its CPUs and memory reserved on its node. It is off in a new cluster, and on in one that was created before cluster version 5. */
             reserve_stopped_vms: boolean;
             /** @description Guests that connect through their host leave it only by `egress_links`, get no privileged source port, and reach neither storage, BMCs nor the cluster's ports. It is on in a new cluster, and off in one that was created before cluster version 7. */
@@ -8961,6 +8963,8 @@ export interface components {
             ha_reserve?: number | null;
             /** @description How long a node may be silent before its VMs fail over: 5 to 300 seconds. */
             ha_timeout_seconds?: components["schemas"]["SecondsInput"] | null;
+            /** @description What the console calls this cluster. An empty one removes the name. */
+            name?: string | null;
             /** @description Whether every stopped VM keeps its CPUs and memory reserved on its node. */
             reserve_stopped_vms?: boolean | null;
             /** @description Whether guests are kept from storage, BMCs, the cluster's ports and other links. */
@@ -9804,7 +9808,7 @@ export interface components {
         };
         /** @description Body of `test` and `failover`. */
         DrRequest: {
-            /** @description Use the newest backups taken at or before this time, instead of the newest of all. */
+            /** @description Use the newest backups, or kept points of a replication, from this time or before. */
             before?: components["schemas"]["Time"] | null;
             /** @description With `planned`: power off the guests that do not shut down in time, instead of giving up. */
             force?: boolean;
@@ -9814,7 +9818,7 @@ export interface components {
             planned?: boolean;
         };
         DrRun: {
-            /** @description The run uses the newest backups taken at or before this time. If absent, it uses the newest of all. */
+            /** @description The run uses the newest backups or kept points from this time or before. If absent, it uses the newest data. */
             before?: components["schemas"]["Time"] | null;
             /** @description Why the run failed. */
             error?: string | null;
@@ -9860,6 +9864,8 @@ export interface components {
             order: number;
             /** @description The name of the restored VM. */
             restored_as?: components["schemas"]["Name"] | null;
+            /** @description The snapshot of the standby that the VM starts from, without the VM's name. */
+            snapshot?: components["schemas"]["Name"] | null;
             /** @description The VM's progress in this run. */
             state: components["schemas"]["DrVmState"];
             /** @description The instant of the backup, or of the replicated data. */
@@ -11294,6 +11300,8 @@ export interface components {
             preset?: components["schemas"]["Preset"];
             /** @description Whether the guest is restarted after it crashes or shuts itself down. */
             restart?: components["schemas"]["RestartPolicy"];
+            /** @description Further fields of the VM's spec. Absent in exports from before cluster version 7. */
+            settings?: components["schemas"]["ImageSettings"] | null;
             /** @description Whether the VM has a TPM 2.0. */
             tpm?: boolean;
         };
@@ -11336,6 +11344,56 @@ export interface components {
              * @description The ID of the drain or rebalancing task that needs the image there; nil for a spare copy.
              */
             task: string;
+        };
+        /** @description The settings of an exported VM that older exports lack. */
+        ImageSettings: {
+            /**
+             * @description The CPU that the guest sees.
+             * @default baseline
+             */
+            cpu_model: components["schemas"]["CpuModel"];
+            /**
+             * @description How long the guest may take to freeze its file systems.
+             * @default null
+             */
+            freeze_timeout: components["schemas"]["Seconds"] | null;
+            /**
+             * Format: int32
+             * @description The version of the virtual hardware.
+             * @default null
+             */
+            hardware_version: number | null;
+            /**
+             * @description The machine type to which the VM is pinned.
+             * @default null
+             */
+            machine_type: string | null;
+            /**
+             * @description Whether the guest freezes its file systems for a snapshot or a backup.
+             * @default null
+             */
+            quiesce: boolean | null;
+            /**
+             * Format: int32
+             * @description The start order, lowest first.
+             * @default 0
+             */
+            restart_order: number;
+            /**
+             * @description How long the guest may take to shut down.
+             * @default null
+             */
+            shutdown_timeout: components["schemas"]["Seconds"] | null;
+            /**
+             * @description How long after this VM those with a higher start order start.
+             * @default null
+             */
+            start_delay: components["schemas"]["Seconds"] | null;
+            /**
+             * @description VMs with a higher start order wait until this one's guest agent answers.
+             * @default false
+             */
+            wait_for_agent: boolean;
         };
         ImageSource: {
             /** @description The node downloads it over `http` or `https`. */
@@ -12956,6 +13014,8 @@ export interface components {
             number: number;
         };
         NetworkSpec: {
+            /** @description With `filter`: NICs can set any MAC address that no other VM of the cluster has. */
+            allow_mac_addresses?: boolean;
             /** @description For kind `bridge`: the Linux bridge, which must exist on every node that uses the network. */
             bridge?: string | null;
             /** @description For kind `managed`: the DNS servers that guests are told to use. Defaults to the network's own, which knows the guests' names. */
@@ -12996,6 +13056,8 @@ export interface components {
             vlan?: number | null;
         };
         NetworkSpecPatch: {
+            /** @description With `filter`: NICs can set any MAC address that no other VM of the cluster has. */
+            allow_mac_addresses?: boolean | null;
             /** @description For kind `bridge`: the Linux bridge, which must exist on every node that uses the network. */
             bridge?: (string | null) | null;
             /** @description For kind `managed`: the DNS servers that guests are told to use. Defaults to the network's own, which knows the guests' names. */
@@ -15345,38 +15407,74 @@ export interface components {
         ReplicationSpec: {
             /** @description The most bytes per second that all its VMs send, after compression. Unlimited by default. */
             bandwidth?: components["schemas"]["Bytes"] | null;
+            /** @description The names of the disks whose data is not replicated, such as swap. A standby has blank ones. */
+            exclude_disks?: components["schemas"]["Name"][];
+            /**
+             * Format: int32
+             * @description Like `keep_hourly`, for days in UTC.
+             */
+            keep_daily?: number | null;
+            /**
+             * Format: int32
+             * @description For how many hours this site keeps a recovery point of each standby, as a snapshot. It is set at the standby, and the source cannot change it.
+             */
+            keep_hourly?: number | null;
             /** @description The recovery point objective: the greatest age of a standby's data, from 5 seconds to a day. Defaults to a minute. */
             rpo?: components["schemas"]["Seconds"];
-            /** @description The labels of the VMs to replicate; at least one. */
+            /** @description The labels of the VMs to replicate. If it is empty, it selects none. */
             selector: {
                 [key: string]: string;
             };
             /** @description The other site. */
             site: components["schemas"]["Name"];
+            /** @description Further VMs to replicate, by name. */
+            vms?: components["schemas"]["Name"][];
         };
         ReplicationSpecInput: {
             /** @description The most bytes per second that all its VMs send, after compression. Unlimited by default. */
             bandwidth?: components["schemas"]["BytesInput"] | null;
+            /** @description The names of the disks whose data is not replicated, such as swap. A standby has blank ones. */
+            exclude_disks?: components["schemas"]["Name"][];
+            /**
+             * Format: int32
+             * @description Like `keep_hourly`, for days in UTC.
+             */
+            keep_daily?: number | null;
+            /**
+             * Format: int32
+             * @description For how many hours this site keeps a recovery point of each standby, as a snapshot. It is set at the standby, and the source cannot change it.
+             */
+            keep_hourly?: number | null;
             /** @description The recovery point objective: the greatest age of a standby's data, from 5 seconds to a day. Defaults to a minute. */
             rpo?: components["schemas"]["SecondsInput"];
-            /** @description The labels of the VMs to replicate; at least one. */
+            /** @description The labels of the VMs to replicate. If it is empty, it selects none. */
             selector: {
                 [key: string]: string;
             };
             /** @description The other site. */
             site: components["schemas"]["Name"];
+            /** @description Further VMs to replicate, by name. */
+            vms?: components["schemas"]["Name"][];
         };
         ReplicationSpecPatch: {
             /** @description The most bytes per second that all its VMs send, after compression. Unlimited by default. */
             bandwidth?: components["schemas"]["BytesInput"] | null;
+            /** @description The names of the disks whose data is not replicated, such as swap. A standby has blank ones. */
+            exclude_disks?: components["schemas"]["Name"][] | null;
+            /** @description Like `keep_hourly`, for days in UTC. */
+            keep_daily?: (number | null) | null;
+            /** @description For how many hours this site keeps a recovery point of each standby, as a snapshot. It is set at the standby, and the source cannot change it. */
+            keep_hourly?: (number | null) | null;
             /** @description The recovery point objective: the greatest age of a standby's data, from 5 seconds to a day. Defaults to a minute. */
             rpo?: components["schemas"]["SecondsInput"] | null;
-            /** @description The labels of the VMs to replicate; at least one. */
+            /** @description The labels of the VMs to replicate. If it is empty, it selects none. */
             selector?: {
                 [key: string]: string | null;
             };
             /** @description The other site. */
             site?: components["schemas"]["Name"];
+            /** @description Further VMs to replicate, by name. */
+            vms?: components["schemas"]["Name"][] | null;
         };
         /**
          * @description The state of a replication or of one of its VMs, from the best to the worst.
@@ -16674,6 +16772,8 @@ export interface components {
         Session: {
             /** @description Absent for local callers that the host's operating system authenticated. */
             account?: components["schemas"]["Account"] | null;
+            /** @description The name of the cluster, if it has one. */
+            cluster_name?: string | null;
             /** @description When the caller's session or token expires; absent if it does not. */
             expires?: components["schemas"]["Time"] | null;
             /** @description The caller has a system-wide role and so can see more than projects. */
@@ -17001,9 +17101,11 @@ export interface components {
             hardware?: components["schemas"]["Hardware"] | null;
             /** @description The saved memory; absent for a snapshot of the disks only. */
             memory?: components["schemas"]["SavedMemory"] | null;
+            /** @description Present if it was taken of a standby. */
+            point?: components["schemas"]["SnapshotPoint"] | null;
             /** @description Data on the disks, excluding their backing images, when the snapshot was taken. Absent for snapshots from an older version. */
             size?: components["schemas"]["Bytes"] | null;
-            /** @description When the snapshot was taken; absent if it failed. */
+            /** @description When the snapshot was taken, or the time of its recovery point; absent if it failed. */
             taken?: components["schemas"]["Time"] | null;
             /** @description Volumes that it covers. */
             volumes?: components["schemas"]["Name"][];
@@ -17038,6 +17140,16 @@ export interface components {
             };
             /** @description The changes to the desired state. */
             spec?: components["schemas"]["SnapshotSpecPatch"];
+        };
+        /** @description The recovery point that the snapshot of a standby holds. */
+        SnapshotPoint: {
+            /**
+             * Format: uuid
+             * @description The ID of the transfer that completed it.
+             */
+            id: string;
+            /** @description The guest ran at the source. */
+            was_running: boolean;
         };
         /** @description Number of snapshots to keep per cadence; older scheduled snapshots are deleted. Zero disables a cadence. */
         SnapshotSchedule: {
@@ -18608,11 +18720,15 @@ export interface components {
         VmReplication: {
             /** @description The share of the replication's bandwidth that the VMs on this VM's node have together. */
             bandwidth?: components["schemas"]["Bytes"] | null;
+            /** @description The settings of the VM at the source that a standby does not get. */
+            dropped_settings?: string[];
             /**
              * Format: int64
              * @description The replication's epoch. A standby refuses changes from an older one.
              */
             epoch: number;
+            /** @description The disks that are neither sent nor written to. At a standby they are blank, or have the data of when it was the source. */
+            excluded_disks?: components["schemas"]["Name"][];
             /** @description What the disks held at the last failover. */
             failover_point?: components["schemas"]["ReplicationPoint"] | null;
             /**
