@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use super::planner::ReplicationPass;
 use super::require_same_ownership;
-use crate::admission::{Admitted, Request, check_not_deleting};
+use crate::admission::{Admitted, Request, check_not_deleting, require_unchanged_record};
 
 /// The hidden section with the [`Departures`] that were last acknowledged. Writer: admission.
 const ACKNOWLEDGED: &str = "acknowledged";
@@ -93,6 +93,11 @@ impl ReplicationPass<'_> {
         let name = self.replication.name();
         let text = format!("VM \"{}\" has left replication \"{name}\"", member.name);
         self.controller.record_event(Level::Warning, "replication.vm-left", text)?;
+
+        // The event is recorded once, also if the commit is repeated.
+        let replication_key = key::object::<Replication>(Some(self.controller.scope()), name);
+        let health_key = key::section(&replication_key, "health");
+        require_unchanged_record(&mut self.controller.txn, self.controller.state, &health_key);
 
         let reason = format!(
             "it has left the replication, as after a deletion or a change of its labels; if that was \
