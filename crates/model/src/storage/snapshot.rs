@@ -218,7 +218,7 @@ impl VmSpec {
     }
 
     /// Takes the settings other than hardware from the [`POINT_SETTINGS`] of a recovery point. Later
-    /// cloud-init data would let whoever has written it run commands on the point's disks.
+    /// cloud-init data would let its author run commands on the point's disks.
     pub fn take_settings_of_point(&mut self, saved: Self) {
         let password = self.cloud_init.take().and_then(|settings| settings.password);
         self.cloud_init = saved.cloud_init.map(|settings| CloudInit { password, ..settings });

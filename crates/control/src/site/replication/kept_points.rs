@@ -51,7 +51,7 @@ pub(super) fn check_change(
     Ok(())
 }
 
-/// The snapshot with the VM's newest recovery point from that time or before, whoever has taken it.
+/// The snapshot with the VM's newest recovery point from that time or before, also a manual one.
 pub(crate) fn newest_until(
     state: &StateSnapshot,
     vm: &Object<Vm>,
