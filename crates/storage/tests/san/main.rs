@@ -272,10 +272,21 @@ const SECOND_TARGET: &str = "
     echo 1 > $tpg/enable
 ";
 
+/// Makes `iscsiadm` fail as it does after a boot, when another call creates its lock directory first.
+const LOSE_RACE_FOR_LOCK_DIRECTORY: &str = r#"
+    program=$(command -v iscsiadm)
+    cp $program /run/iscsiadm
+    printf '#!/bin/sh\ntest -d /run/lock/iscsi && exec /run/iscsiadm "$@"' > /run/racing-iscsiadm
+    chmod +x /run/racing-iscsiadm
+    mount --bind /run/racing-iscsiadm $program
+    rm -rf /run/lock/iscsi
+"#;
+
 const LIST_SESSIONS: &str = "ls /sys/class/iscsi_session";
 
 async fn discover_two_targets() -> Connection {
     shell(SECOND_TARGET);
+    shell(LOSE_RACE_FOR_LOCK_DIRECTORY);
     let portals = [2, 4].map(|host| SocketAddr::from(([127, 0, 0, host], 3260)));
     let refused = discover_luns(portals.to_vec(), None).await;
     assert!(refused.luns.is_empty() && refused.warnings.len() == 2, "{refused:?}");

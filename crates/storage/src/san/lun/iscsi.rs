@@ -2,14 +2,15 @@
 
 pub(super) mod discovery;
 
-use std::fs;
+use std::fs::{self, DirBuilder};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use futures::future::join_all;
 use novacron_model::{Error, Result};
 use uuid::Uuid;
 
-use super::{Disk, capture, entries, read, run};
+use super::{Disk, capture, entries, read};
 use crate::block::tool::ToolOutput;
 use crate::io_error;
 use crate::san::{Chap, IscsiPath};
@@ -19,6 +20,7 @@ const PACKAGE: &str = "open-iscsi";
 const NO_RECORD: i32 = 21;
 /// Where the distributions keep open-iscsi's records.
 const DATABASES: [&str; 2] = ["/etc/iscsi/nodes", "/var/lib/iscsi/nodes"];
+const LOCK_DIRECTORY: &str = "/run/lock/iscsi";
 /// These also tell our records from the operator's; see [`is_own_record`].
 const SETTINGS: [(&str, &str); 2] = [
     // The daemon logs in after each boot, so a host boots without waiting for the array.
@@ -130,7 +132,7 @@ async fn rescan(path: &IscsiPath) -> Result<()> {
 async fn run_on_session(session: &Path, action: &str) -> Result<()> {
     let name = session.file_name().unwrap_or_default().to_string_lossy();
     let id = name.trim_start_matches("session");
-    run(PACKAGE, &["iscsiadm", "--mode", "session", "--sid", id, action]).await.map(drop)
+    run_iscsiadm(&["--mode", "session", "--sid", id, action]).await?.text().map(drop)
 }
 
 /// The settings in open-iscsi's record for the path, as lines of `NAME = VALUE`.
@@ -154,8 +156,16 @@ async fn iscsiadm(path: &IscsiPath, args: &[&str]) -> Result<()> {
 
 async fn iscsiadm_output(path: &IscsiPath, args: &[&str]) -> Result<ToolOutput> {
     let portal = path.portal.to_string();
-    let node = ["iscsiadm", "--mode", "node", "--targetname", &path.target, "--portal", &portal];
-    capture(PACKAGE, &[&node[..], &["--interface", "default"], args].concat()).await
+    let node = ["--mode", "node", "--targetname", &path.target, "--portal", &portal];
+    run_iscsiadm(&[&node[..], &["--interface", "default"], args].concat()).await
+}
+
+async fn run_iscsiadm(args: &[&str]) -> Result<ToolOutput> {
+    // `iscsiadm` creates this directory after each boot, but fails if another call does so at the
+    // same time. If it cannot be created here, `iscsiadm` reports why.
+    drop(DirBuilder::new().mode(0o700).create(LOCK_DIRECTORY));
+
+    capture(PACKAGE, &[&["iscsiadm"], args].concat()).await
 }
 
 /// Whether the host logs in with this record when it boots.

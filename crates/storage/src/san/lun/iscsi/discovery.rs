@@ -12,12 +12,13 @@ use novacron_model::{Error, Result};
 use tokio::time::{Instant, sleep};
 
 use super::{
-    PACKAGE, configure, disk, iscsiadm, read_record, rescan, run_on_session, session, start_session,
+    configure, disk, iscsiadm, read_record, rescan, run_iscsiadm, run_on_session, session,
+    start_session,
 };
 use crate::dir::blocking;
 use crate::io_error;
 use crate::san::lun::{
-    Disk, SCAN_POLL_INTERVAL, SESSION_LOCK, entries, multipath, read, run, settle_udev,
+    Disk, SCAN_POLL_INTERVAL, SESSION_LOCK, entries, multipath, read, settle_udev,
 };
 use crate::san::{Chap, IscsiPath};
 
@@ -51,10 +52,10 @@ pub async fn discover_luns(portals: Vec<SocketAddr>, chap: Option<Chap>) -> SanD
 
 async fn list_targets(portal: SocketAddr) -> Result<Vec<IscsiPath>> {
     let address = portal.to_string();
-    let mut args = vec!["iscsiadm", "--mode", "discovery", "--type", "sendtargets"];
+    let mut args = vec!["--mode", "discovery", "--type", "sendtargets"];
     // By default, it replaces the host's records of all these targets.
     args.extend(["--portal", address.as_str(), "--op", "nonpersistent"]);
-    Ok(parse_targets(&run(PACKAGE, &args).await?, portal))
+    Ok(parse_targets(&run_iscsiadm(&args).await?.text()?, portal))
 }
 
 /// Reads lines of `ADDRESS,TAG NAME`. An array also lists its other ports, which the user has not
