@@ -36,14 +36,8 @@ impl Guest {
     /// Exports a block node for [`copy_backing`].
     pub(super) async fn export_for_fill(self: &Arc<Self>, node: &str) -> Result<NbdExport> {
         let id = fill_id(node);
-        let exports = self.export_ids().await?;
-        if exports.contains(&id) {
+        if self.export_ids().await?.contains(&id) {
             return Ok(self.existing_export(id));
-        }
-
-        // A daemon may have died while it started the server.
-        if exports.is_empty() {
-            self.stop_backup_server().await?;
         }
         self.export_node(node, id, json!({"allocation-depth": true})).await
     }

@@ -40,12 +40,14 @@ impl Guest {
         name: String,
         mut options: Value,
     ) -> Result<NbdExport> {
-        // The first export starts the NBD server for backups, and the socket file records that.
-        // `stop_backup_server` removes the file, also after a failed start.
-        if !self.run.has(SOCKET) {
+        // The first export starts the NBD server for backups. Its socket file alone does not show
+        // that it runs, because a daemon may have died while it started or stopped the server.
+        if !self.run.has(SOCKET) || self.export_ids().await?.is_empty() {
             // QEMU has only one NBD server. A guest that was migrated here while paused still runs
             // the one that received its disks.
             self.stop_nbd_server().await?;
+            self.stop_backup_server().await?;
+
             let socket = self.run.listen(SOCKET)?;
             let fd_name = self.pass_socket("backup", socket.as_fd()).await?;
             let address = json!({"type": "fd", "data": {"str": fd_name}});
@@ -70,7 +72,7 @@ impl Guest {
         NbdExport::Guest { server: self.clone(), name }
     }
 
-    pub(super) async fn stop_backup_server(&self) -> Result<()> {
+    async fn stop_backup_server(&self) -> Result<()> {
         if self.run.has(SOCKET) {
             match self.call("nbd-server-stop", Value::Null).await {
                 Err(error) if !is_nbd_server_gone(&error) => return Err(error),

@@ -190,6 +190,31 @@ fn write_as_guest(qemu: &Qemu, handle: &Handle, byte: u8) -> String {
 
 // Multi-threaded, so that the driver can close its QMP connection while this test blocks.
 #[tokio::test(flavor = "multi_thread")]
+async fn a_backup_works_after_a_daemon_has_died_just_after_stopping_the_nbd_server() {
+    let qemu = Qemu::new();
+    let (machine, disk) = machine_with_data_disk(&qemu);
+    let handle = contract::start(&*qemu.driver().await, &machine).await;
+    write_as_guest(&qemu, &handle, 7);
+
+    let read_capture = async |purpose, bitmap| -> Result<_> {
+        let driver = qemu.driver().await;
+        let backups = driver.backups().unwrap();
+        let capture = capture_of(&handle, purpose, &disk, None, bitmap);
+        backups.prepare(&capture).await?;
+        backups.capture(&capture).await?;
+        let view = backups.export(&capture).await?.remove(0).view.open(connect).await?;
+        Ok(view.read_at(Bytes::MIB, 4096).await.unwrap())
+    };
+    read_capture(CapturePurpose::Replication, "first").await.unwrap();
+    Monitor::connect(&qemu, &handle).call("nbd-server-stop", &json!({}));
+
+    let data = read_capture(CapturePurpose::Backup, "second").await;
+    contract::cleanup(&*qemu.driver().await, &handle).await;
+    assert_eq!(data.unwrap(), vec![7; 4096]);
+}
+
+// Multi-threaded, so that the driver can close its QMP connection while this test blocks.
+#[tokio::test(flavor = "multi_thread")]
 async fn a_backup_and_a_replication_capture_one_disk_in_any_order() {
     use CapturePurpose::{Backup, Replication};
 
