@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes as Archive;
-use futures::future::{BoxFuture, join_all, try_join_all};
+use futures::future::{BoxFuture, FutureExt, join_all, try_join_all};
 use novacron_driver::Handle;
 use novacron_driver::backup::{Capture, CaptureDisk, CapturePurpose, DiskLayers};
 use novacron_model::site::replicated_vm::{ReplicatedVmRole, ReplicationPoint};
@@ -260,8 +260,15 @@ impl Cycle<'_> {
         let old_digest = status.point.as_ref().and_then(|point| point.firmware.clone());
         let digest = archive.as_deref().map(firmware_digest).or_else(|| old_digest.clone());
         let archive = archive.filter(|_| digest != old_digest && resume_at.is_none());
-        let send = self.send(sender, &pass, resume_at, exports, archive);
-        let Some(Transferred(bytes)) = work.while_locked(self.lock, send).await.transpose()? else {
+
+        // The sender releases the capture once it has read the disks. That must run to its end,
+        // also if the sender is dropped meanwhile.
+        let release = work.release_capture().shared();
+        let send = self.send(sender, &pass, resume_at, exports, archive, release.clone());
+        let result = work.while_locked(self.lock, send).await;
+        release.await?;
+
+        let Some(Transferred(bytes)) = result.transpose()? else {
             return Ok(CycleOutcome::Interrupted);
         };
         work.update(|progress| progress.transferred_bytes += bytes);
@@ -328,6 +335,7 @@ impl Cycle<'_> {
         resume_at: Option<Position>,
         exports: Vec<Exports>,
         archive: Option<Archive>,
+        release: impl Future<Output = Result<()>>,
     ) -> Result<Transferred> {
         // All disks connect at once, because `qemu-nbd` drops a client that is slow to begin.
         let captured = try_join_all(exports.into_iter().map(Exports::connect)).await;
@@ -337,8 +345,6 @@ impl Cycle<'_> {
 
         let work = self.work;
         let throttle = work.node.site_replication.throttle(&work.assignment.section);
-        sender
-            .send(pass, resume_at, disks.collect(), archive, &throttle, work.release_capture())
-            .await
+        sender.send(pass, resume_at, disks.collect(), archive, &throttle, release).await
     }
 }
