@@ -13,7 +13,7 @@ use uuid::Uuid;
 use crate::node::Node;
 use crate::trace::attached_vm_key;
 
-const TASK_PREFIX: &str = "task/";
+pub(crate) const TASK_PREFIX: &str = "task/";
 
 /// Spawns an actor, or other long work on one object, in a span that follows the object's tasks.
 pub(crate) fn spawn_for_object(

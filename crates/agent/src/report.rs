@@ -11,6 +11,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use uuid::Uuid;
 
+use crate::log_span::TASK_PREFIX;
 use crate::node::Node;
 
 /// A transaction that writes one section of an object.
@@ -93,7 +94,9 @@ pub(crate) fn add_log(
         return Ok(());
     }
 
-    for waiter in state.indexed(key::WAITS_ON, key.as_str(), "") {
+    // Other kinds wait on objects too.
+    let waiters = state.indexed(key::WAITS_ON, key.as_str(), "");
+    for waiter in waiters.iter().filter(|waiter| waiter.as_str().starts_with(TASK_PREFIX)) {
         let task_key = Key::new(waiter.object_key());
         // A task that cannot be read must not fail the report. One that waits on this key on behalf
         // of another object does not get the log.
