@@ -59,14 +59,19 @@ pub const AREAS: &[Area] = &[
         name: "backup",
         covers: "Backups and restores of VMs, the backup engine, S3, and 20,000 random steps",
         packages: &["novacron-backup", "novacron-guestfs"],
-        before: &[phases::S3_TESTS, phases::SEAWEEDFS_TESTS],
+        before: &[
+            phases::BUILD_RELEASE_0_3,
+            phases::BUILD_RELEASE_0_4,
+            phases::S3_TESTS,
+            phases::SEAWEEDFS_TESTS,
+        ],
         ..DEFAULTS
     },
     Area {
         name: "sites",
         covers: "Replication between two clusters, with failovers, crashes and random steps",
         packages: &["novacron-replication"],
-        before: &[phases::INSTALL_STORAGE],
+        before: &[phases::INSTALL_STORAGE, phases::BUILD_RELEASE_0_4],
         ..DEFAULTS
     },
     Area {
@@ -81,7 +86,12 @@ pub const AREAS: &[Area] = &[
             "novacron-raft-sim",
             "novacron-store",
         ],
-        before: &[phases::REDFISH_TESTS, phases::REDFISH_RECORDINGS],
+        before: &[
+            phases::BUILD_RELEASE_0_3,
+            phases::BUILD_RELEASE_0_4,
+            phases::REDFISH_TESTS,
+            phases::REDFISH_RECORDINGS,
+        ],
         ..DEFAULTS
     },
     Area {

@@ -61,6 +61,12 @@ pub const BUILD_RELEASES: Phase = Phase::new("build the earlier releases", |shel
     Ok(())
 });
 
+// A journey would build these itself, but that takes the cores from the guests of other journeys.
+pub const BUILD_RELEASE_0_3: Phase =
+    Phase::new("build release 0.3", |shell| shell.run(&["setup/previous-release", "e0785e07"]));
+pub const BUILD_RELEASE_0_4: Phase =
+    Phase::new("build release 0.4", |shell| shell.run(&["setup/previous-release", "93c30884"]));
+
 pub const BUILD_TEST_HOST: Phase = Phase::new("build the test host", |shell| {
     build_guests(shell, &["hostkernel", "hostdisk", "debian13host"])
 });
