@@ -12,7 +12,14 @@ before(async () => {
   }
   await east.server.cli('create', 'db', '--disk', '64MiB', '--label', 'app=shop')
 })
-after(() => Promise.all([east, west].map((site) => site.server?.end())))
+after(async () => {
+  try {
+    // A guest outlives its daemon.
+    await east.server?.cli('stop', 'db', '--force')
+  } finally {
+    await Promise.all([east, west].map((site) => site.server?.end()))
+  }
+})
 afterEach(() => [east, west].forEach((site) => site.server.checkConsoleErrors()))
 
 const open = (site, path) => site.page.goto(`${site.server.base}/p/default/${path}`)
