@@ -149,6 +149,7 @@ const BENCHMARKS: &[Benchmark] = &[
     ("sites-failback", |report, _| sites::cost::measure_failback(report)),
     ("sites-cycles", |report, _| sites::cost::measure_cycles(report)),
     ("sites-writes", |report, _| sites::cost::measure_writes(report)),
+    ("sites-points", |report, _| sites::cost::measure_with_points(report)),
     ("san-growth", |report, _| report.repeat(san::measure_growth)),
     ("san-creation", |report, _| san::measure_creation(report)),
     ("tsdb", |report, _| report.repeat(tsdb::measure)),

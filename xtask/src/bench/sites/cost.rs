@@ -1,6 +1,7 @@
 //! What replication costs: the bytes of a failback, the time of a cycle, and the guest's write rate.
 
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 use std::time::Instant;
 
@@ -18,6 +19,7 @@ const DISK_MIB: u64 = 512;
 const BLOCKS: u64 = DISK_MIB * 256;
 const CYCLES: usize = 7;
 const WRITE_ROUNDS: usize = 5;
+const POINTS: u8 = 24;
 const SIZES: [(&str, &str); 2] = [("large", "1T"), ("small", "100G")];
 
 fn sh(site: &Daemon, vm: &str, script: &str) -> Result<String> {
@@ -59,12 +61,43 @@ fn change_one_percent(site: &Daemon, first: u64) -> Result<()> {
     sh(site, "db", &script).map(drop)
 }
 
-/// Counts every byte on the link from a failover until the end of the failback.
+/// Gives the standby of `db` snapshots like a day's hourly points, with changes to 1 % between them.
+/// Returns the median seconds that one takes.
+fn keep_points(pair: &Pair) -> Result<f64> {
+    let mut times = Vec::new();
+    for point in 1..=POINTS {
+        change_one_percent(&pair.source, point.into())?;
+        pair.catch_up("db")?;
+
+        let started = Instant::now();
+        pair.standby.run(&format!("snapshot create db hour-{point}"))?;
+        times.push(started.elapsed().as_secs_f64());
+    }
+    Ok(median(&mut times))
+}
+
+/// Repeats the measurements that kept points could change.
+pub fn measure_with_points(report: &mut Report) -> Result<()> {
+    let pool = tempfile::tempdir_in("/dev/shm")?;
+    let pair = start_writers(pool.path())?;
+    let seconds = keep_points(&pair)?;
+    let details = format!("on a disk of {DISK_MIB} MiB");
+    report.with_runs(POINTS.into()).without_goal("time to take a point", seconds, "s", &details);
+
+    report_writes(report, &pair)?;
+    pair.source.run("stop plain")?;
+    report_failbacks(report, pair)
+}
+
 pub fn measure_failback(report: &mut Report) -> Result<()> {
-    let mut pair = start_pair()?;
+    let pair = start_pair()?;
     launch(&pair.source, "db", "--label app=shop")?;
     pair.replicate()?;
+    report_failbacks(report, pair)
+}
 
+/// Counts every byte on the link from a failover until the end of the failback.
+fn report_failbacks(report: &mut Report, mut pair: Pair) -> Result<()> {
     for (first_block, is_planned) in [(0, true), (50, false)] {
         let before = pair.wan.bytes();
         if is_planned {
@@ -168,22 +201,24 @@ fn write_rate(site: &Daemon, vm: &str, block_kib: u64) -> Result<f64> {
 }
 
 pub fn measure_writes(report: &mut Report) -> Result<()> {
-    // Two sites do not share a disk, and this machine has only one.
-    let memory = tempfile::tempdir_in("/dev/shm")?;
+    let pool = tempfile::tempdir_in("/dev/shm")?;
+    report_writes(report, &start_writers(pool.path())?)
+}
+
+/// Starts the replicated guest `db`, and `plain` beside it. The standby's pool is in `memory`,
+/// because two sites do not share a disk, and this machine has only one.
+fn start_writers(memory: &Path) -> Result<Pair> {
     let pair = start_pair()?;
-    pair.standby.cli(&[
-        "pool",
-        "create",
-        "memory",
-        "--path",
-        text(&memory.path().join("pool"))?,
-    ])?;
+    pair.standby.cli(&["pool", "create", "memory", "--path", text(&memory.join("pool"))?])?;
     pair.standby.run("site set primary --pool memory")?;
 
     launch(&pair.source, "db", "--label app=shop")?;
     launch(&pair.source, "plain", "")?;
     pair.replicate()?;
+    Ok(pair)
+}
 
+fn report_writes(report: &mut Report, pair: &Pair) -> Result<()> {
     for block_kib in [64, 4] {
         let mut own_rates = Vec::new();
         let mut plain_rates = Vec::new();
