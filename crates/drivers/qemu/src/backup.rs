@@ -168,7 +168,7 @@ impl Backups for QemuHypervisor {
                 continue;
             };
 
-            // A disk that is being filled stops an NBD server that has no export yet.
+            // Adding an export restarts an NBD server that has none, so two must not overlap.
             let lock = self.shared.guest_lock(capture.vm);
             let _guard = lock.lock().await;
             exports.push(guest.export_capture(&node, capture.purpose, disk).await?);
