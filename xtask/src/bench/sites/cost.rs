@@ -84,7 +84,16 @@ pub fn measure_with_points(report: &mut Report) -> Result<()> {
     let details = format!("on a disk of {DISK_MIB} MiB");
     report.with_runs(POINTS.into()).without_goal("time to take a point", seconds, "s", &details);
 
-    report_writes(report, &pair)?;
+    // Only the first write to a cluster after a point copies it, so each round gets a new one.
+    let mut newest = POINTS;
+    report_writes(report, &pair, || {
+        newest += 1;
+        pair.standby.run(&format!("snapshot delete db hour-{} --yes", newest - POINTS))?;
+        pair.standby.run(&format!("snapshot create db hour-{newest}")).map(drop)
+    })?;
+
+    // A failback writes to the disk of the first site, which may have kept points too.
+    pair.source.run("snapshot create db earlier")?;
     pair.source.run("stop plain")?;
     report_failbacks(report, pair)
 }
@@ -202,7 +211,7 @@ fn write_rate(site: &Daemon, vm: &str, block_kib: u64) -> Result<f64> {
 
 pub fn measure_writes(report: &mut Report) -> Result<()> {
     let pool = tempfile::tempdir_in("/dev/shm")?;
-    report_writes(report, &start_writers(pool.path())?)
+    report_writes(report, &start_writers(pool.path())?, || Ok(()))
 }
 
 /// Starts the replicated guest `db`, and `plain` beside it. The standby's pool is in `memory`,
@@ -218,11 +227,16 @@ fn start_writers(memory: &Path) -> Result<Pair> {
     Ok(pair)
 }
 
-fn report_writes(report: &mut Report, pair: &Pair) -> Result<()> {
+fn report_writes(
+    report: &mut Report,
+    pair: &Pair,
+    mut before_round: impl FnMut() -> Result<()>,
+) -> Result<()> {
     for block_kib in [64, 4] {
         let mut own_rates = Vec::new();
         let mut plain_rates = Vec::new();
         for _ in 0..WRITE_ROUNDS {
+            before_round()?;
             plain_rates.push(write_rate(&pair.source, "plain", block_kib)?);
             own_rates.push(write_rate(&pair.source, "db", block_kib)?);
             pair.catch_up("db")?;
