@@ -51,7 +51,7 @@ pub fn ran_with_disk(name: &str, set_up: &str) -> bool {
     // The host's clock counts instructions. Otherwise, on a busy machine, the periodic work of the
     // daemon and the guest would take all of the emulated CPU.
     config.qemu_args = ["-drive", &drive, "-icount", "shift=1"].map(String::from).into();
-    config.timeout *= 3;
+    config.timeout *= 6;
     let mut script = format!("{SET_UP}{set_up}");
     let is_passed_on = |name: &str| name.starts_with("NOVACRON_") || name.contains("_BIN_EXE_");
     for (name, value) in std::env::vars().filter(|(name, _)| is_passed_on(name)) {
