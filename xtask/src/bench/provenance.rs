@@ -31,7 +31,7 @@ pub fn commit(root: &Path, binary: &Path) -> Result<Option<String>> {
 }
 
 /// Whether the sources in cargo's dep-info file are this checkout's, and none is newer than the
-/// binary.
+/// binary. The embedded manual does not count, because each run rewrites its tables.
 fn is_built_from(root: &Path, binary: &Path) -> bool {
     let modified = |path: &Path| fs::metadata(path).and_then(|file| file.modified()).ok();
     let Some(built_at) = modified(binary) else { return false };
@@ -40,7 +40,11 @@ fn is_built_from(root: &Path, binary: &Path) -> bool {
     let rule = dep_info.replace("\\ ", "\0");
     let sources: Vec<String> =
         rule.split_whitespace().skip(1).map(|path| path.replace('\0', " ")).collect();
-    let is_unchanged = |path: &Path| modified(path).is_some_and(|time| time <= built_at);
+
+    let is_unchanged = |path: &Path| {
+        path.extension().is_some_and(|extension| extension == "md")
+            || modified(path).is_some_and(|time| time <= built_at)
+    };
     sources.iter().any(|source| Path::new(source).starts_with(root.join("crates")))
         && sources.iter().map(Path::new).all(is_unchanged)
 }
@@ -83,10 +87,13 @@ mod tests {
         assert_eq!(commit(root, &binary).unwrap(), None);
 
         let escaped = source.to_str().unwrap().replace(' ', "\\ ");
-        fs::write(binary.with_extension("d"), format!("novacron: {escaped}\n")).unwrap();
+        let page = root.join("README.md").to_str().unwrap().replace(' ', "\\ ");
+        fs::write(binary.with_extension("d"), format!("novacron: {escaped} {page}\n")).unwrap();
         let build = |time| fs::File::create(&binary).unwrap().set_modified(time).unwrap();
         build(SystemTime::now());
         fs::write(root.join("README.md"), "two").unwrap();
+        let rewritten_page = fs::File::open(root.join("README.md")).unwrap();
+        rewritten_page.set_modified(SystemTime::now() + Duration::from_mins(1)).unwrap();
         assert_eq!(commit(root, &binary).unwrap(), Some(head.clone()));
         assert!(!is_built_from(Path::new("/another/checkout"), &binary));
 
