@@ -18,7 +18,8 @@ use crate::guest::{self, Guest};
 const DISK_MIB: u64 = 512;
 const BLOCKS: u64 = DISK_MIB * 256;
 const CYCLES: usize = 7;
-const WRITE_ROUNDS: usize = 5;
+/// The sizes of writes in KiB, with their rounds. Large writes keep both cores busy, and vary more.
+const WRITES: [(u64, usize); 2] = [(64, 15), (4, 5)];
 const POINTS: u8 = 24;
 const SIZES: [(&str, &str); 2] = [("large", "1T"), ("small", "100G")];
 
@@ -232,21 +233,26 @@ fn report_writes(
     pair: &Pair,
     mut before_round: impl FnMut() -> Result<()>,
 ) -> Result<()> {
-    for block_kib in [64, 4] {
+    for (block_kib, rounds) in WRITES {
         let mut own_rates = Vec::new();
         let mut plain_rates = Vec::new();
-        for _ in 0..WRITE_ROUNDS {
+        for _ in 0..rounds {
             before_round()?;
             plain_rates.push(write_rate(&pair.source, "plain", block_kib)?);
             own_rates.push(write_rate(&pair.source, "db", block_kib)?);
             pair.catch_up("db")?;
         }
 
+        let ratios = own_rates.iter().zip(&plain_rates).map(|(own, plain)| own / plain);
+        let lowest = ratios.clone().fold(f64::INFINITY, f64::min);
+        let highest = ratios.fold(0.0, f64::max);
+
         let own = median(&mut own_rates);
         let plain = median(&mut plain_rates);
         let title = format!("guest writes of {block_kib} KiB vs. no replication");
-        let details = format!("{own:.0} against {plain:.0} MiB/s");
-        report.with_runs(WRITE_ROUNDS).at_least(&title, own / plain, 0.85, "×", &details);
+        let details =
+            format!("{own:.0} against {plain:.0} MiB/s; rounds from {lowest:.2} to {highest:.2} ×");
+        report.with_runs(rounds).at_least(&title, own / plain, 0.85, "×", &details);
     }
     Ok(())
 }
