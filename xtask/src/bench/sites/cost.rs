@@ -18,7 +18,7 @@ use crate::guest::{self, Guest};
 const DISK_MIB: u64 = 512;
 const BLOCKS: u64 = DISK_MIB * 256;
 const CYCLES: usize = 7;
-/// The sizes of writes in KiB, with their rounds. Large writes keep both cores busy, and vary more.
+/// The sizes of writes in KiB, with their rounds. The rate of large writes varies more.
 const WRITES: [(u64, usize); 2] = [(64, 15), (4, 5)];
 const POINTS: u8 = 24;
 const SIZES: [(&str, &str); 2] = [("large", "1T"), ("small", "100G")];
