@@ -1,6 +1,9 @@
 //! Adds and removes the CPUs and memory modules of a live guest, always at the end, so that a count
 //! and a list of sizes describe the result.
 
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+
 use novacron_driver::Machine;
 use novacron_model::{Error, Result};
 use serde_json::{Value, json};
@@ -9,6 +12,9 @@ use crate::command::slots::{dimm_ids, dimm_options};
 use crate::failure::Refusal;
 use crate::guest::{Guest, allocation_time};
 use crate::qmp::items;
+
+/// The ACPI notification that tells a guest of a new device.
+const DEVICE_CHECK: u64 = 1;
 
 /// A hot-plugged memory module.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -112,14 +118,37 @@ impl Guest {
     async fn remove_dimm(&self, slot: usize) -> Result<()> {
         let (device, memory) = &dimm_ids(slot);
         if self.has_device(device).await? {
-            let is_gone = || async move { Ok(!self.has_device(device).await?) };
-            self.unplug(device, "the memory", is_gone).await?;
+            self.unplug_dimm(device).await?;
         }
 
         match self.call("object-del", json!({"id": memory})).await {
             Err(error) if !Refusal::NotFound.matches(&error) => Err(error),
             _ => Ok(()),
         }
+    }
+
+    /// Asks the guest to release a module, and waits until it has.
+    ///
+    /// For each request, QEMU notifies the guest of one event of the slot. If the module was added
+    /// while the guest could not notice it, as during a boot, that event is the insertion. The
+    /// request is then made again.
+    async fn unplug_dimm(&self, device: &str) -> Result<()> {
+        let may_be_inserting = &AtomicBool::new(!self.has_acknowledged_insertion(device).await?);
+
+        let is_gone = || async move {
+            if may_be_inserting.load(Relaxed) && self.has_acknowledged_insertion(device).await? {
+                may_be_inserting.store(false, Relaxed);
+                self.request_unplug(device).await?;
+            }
+            Ok(!self.has_device(device).await?)
+        };
+        self.unplug(device, "the memory", is_gone).await
+    }
+
+    /// Whether the last event to which the guest has responded for a module is its insertion.
+    async fn has_acknowledged_insertion(&self, device: &str) -> Result<bool> {
+        let slots = self.call("query-acpi-ospm-status", Value::Null).await?;
+        Ok(items(&slots).any(|slot| slot["device"] == device && slot["source"] == DEVICE_CHECK))
     }
 
     /// The memory modules in slot order, which is also the order of their addresses.

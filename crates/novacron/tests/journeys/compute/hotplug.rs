@@ -67,6 +67,23 @@ fn a_guest_grows_and_shrinks_while_it_runs_and_migrates_after_each_change() {
 }
 
 #[test]
+fn memory_that_was_added_before_the_guest_booted_is_released_at_the_first_attempt() {
+    let daemon = Daemon::start();
+    daemon.import_micro();
+    daemon.run(&["launch", "micro", "web", "--cpus", "1", "--memory", "256MiB"]);
+
+    daemon.run(&["pause", "web"]);
+    assert_eq!(set(&daemon, &["--memory", "512MiB"]), "");
+    daemon.run(&["resume", "web"]);
+    wait_for_size(&daemon, "1 512 1 1");
+
+    assert_eq!(set(&daemon, &["--memory", "256MiB"]), "");
+    wait_for_size(&daemon, "1 256 1 1");
+    let events = daemon.run(&["events"]);
+    assert!(!events.contains("did not release"), "{events}");
+}
+
+#[test]
 fn a_change_that_the_guest_cannot_take_is_pending_with_its_reason() {
     let daemon = Daemon::start();
     launch(&daemon);
