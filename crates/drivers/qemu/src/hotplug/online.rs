@@ -145,6 +145,8 @@ impl Guest {
     /// cannot use that for itself, so it is limited to [`MOVABLE_RATIO`] times the boot memory.
     async fn online_dimms(&self, dimms: &[Dimm]) -> Result<(), QgaError> {
         let (Some(first), Some(last)) = (dimms.first(), dimms.last()) else { return Ok(()) };
+        self.require_running().await?;
+
         let block_size = self.memory_block_size().await?;
         let start = first.address / block_size;
         let end = (last.address + last.size) / block_size;
