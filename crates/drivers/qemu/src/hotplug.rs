@@ -509,8 +509,8 @@ impl Guest {
         self.hmp(format!("hostfwd_remove net{nic} {from}")).await.map(drop)
     }
 
-    /// Runs a human monitor (HMP) command. QMP has no commands for port forwards.
-    async fn hmp(&self, line: String) -> Result<String> {
+    /// Runs a human monitor (HMP) command. QMP has no commands for port forwards or I/O ports.
+    pub(super) async fn hmp(&self, line: String) -> Result<String> {
         let response = self.call("human-monitor-command", json!({"command-line": line})).await?;
         Ok(response.as_str().unwrap_or_default().trim().to_owned())
     }

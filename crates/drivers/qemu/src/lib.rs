@@ -11,7 +11,8 @@
 //! * `run_dir`, `log`: files on disk; `probe`, `platform`: features of a QEMU binary or process.
 //! * `command`, `cpu`, `disk_io`, `tuning`, `spawn`, `user`, `cgroup`: starting QEMU.
 //! * `guest`, `qmp`, `status`, `failure`: the state of a live process, and why it exited.
-//! * `workarounds`, `zero_filter`, `mirror_job`, `exposure`: the known defects of QEMU.
+//! * `workarounds`, `zero_filter`, `mirror_job`, `generation_event`, `exposure`: the known defects
+//!   of QEMU.
 //! * `vm_state`, `tpm`: VM state that persists across starts, and the TPM emulator.
 //! * `serial`, `vnc`, `agent` (`qga`), `snapshots`, `resize`, `hotplug` (`fdset`), `freeze`,
 //!   `control`, `metrics`, `migration` (`mirror`), `post_copy` (`oob_monitor`), `bridges`,
@@ -45,6 +46,7 @@ mod failure;
 mod fdset;
 mod filesystems;
 mod freeze;
+mod generation_event;
 mod guest;
 mod hotplug;
 mod installed;

@@ -237,6 +237,9 @@ impl Guest {
         let listener = listener.map_err(|error| io_failed("listen in", self.run.path(), &error))?;
 
         let resume = mode == MigrateMode::ResumePostCopy;
+        if !resume {
+            self.delay_generation_event().await?;
+        }
         self.call("migrate", json!({"uri": self.run.memory_uri(), "resume": resume})).await?;
 
         // If `accept` fails, the listener and the stream are closed, and QEMU reports the error.

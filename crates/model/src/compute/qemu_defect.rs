@@ -160,6 +160,19 @@ const NBD_CONNECT_DEADLOCK: QemuDefect = QemuDefect {
     fixed_in: &[],
 };
 
+/// The event of the VM generation ID is raised before the local APIC of a hot-plugged CPU is loaded.
+pub const LOST_ACPI_INTERRUPT: QemuDefect = QemuDefect {
+    id: "lost-acpi-interrupt",
+    description: "a guest with a hot-plugged CPU can ignore its power button and hot-plug events \
+                  after a migration or a restore of its memory",
+    workaround: Some("the guest learns of its generation ID only when it has been loaded"),
+    source: "d943cef760",
+    is_likely: false,
+    ends_with_migration: true,
+    since: ALWAYS,
+    fixed_in: &[[10, 2, 0]],
+};
+
 /// The defaults of a rare defect for which the driver has no workaround.
 const WITHOUT_WORKAROUND: QemuDefect = QemuDefect {
     id: "",
@@ -253,6 +266,7 @@ pub const ALL: &[&QemuDefect] = &[
     &MIRROR_ZERO_CRASH,
     &MIRROR_SWITCH_CRASH,
     &NBD_CONNECT_DEADLOCK,
+    &LOST_ACPI_INTERRUPT,
     &REBOOT_DURING_JOB,
     &CDROM_READ_DEADLOCK,
     &SATA_READ_ERROR_CRASH,

@@ -302,7 +302,8 @@ mod tests {
     #[test]
     fn the_defects_of_a_build_are_warnings() {
         let findings = qemu_defects("QEMU emulator version 10.0.10 (Debian 1:10.0.10+ds-1)");
-        let avoided = "guests need workarounds for subcluster-zero-write, partial-zero-write, io-thread-races";
+        let avoided = "guests need workarounds for subcluster-zero-write, partial-zero-write, \
+                       io-thread-races, lost-acpi-interrupt";
         assert_eq!((findings[0].sentence.as_str(), findings.len()), (avoided, 3));
         assert!(findings.iter().all(|finding| finding.verdict == Verdict::Warn));
 

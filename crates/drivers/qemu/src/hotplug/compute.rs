@@ -24,6 +24,14 @@ pub(super) struct Dimm {
     pub size: u64,
 }
 
+/// The CPUs that a guest has now.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct CpuCounts {
+    pub total: usize,
+    /// How many of them were added since this process started.
+    pub hot_plugged: usize,
+}
+
 impl Guest {
     /// Plugs or unplugs CPUs until the guest has as many as `machine`.
     ///
@@ -72,8 +80,18 @@ impl Guest {
         Ok(())
     }
 
+    pub(crate) async fn cpu_counts(&self) -> Result<CpuCounts> {
+        let slots = self.cpu_slots().await?;
+        let paths: Vec<&str> = slots.iter().filter_map(|slot| slot["qom-path"].as_str()).collect();
+
+        // Only a hot-plugged CPU has an id in its path.
+        let numbered = paths.iter().enumerate();
+        let hot_plugged = numbered.filter(|(index, path)| path.ends_with(&cpu_id(*index))).count();
+        Ok(CpuCounts { total: paths.len(), hot_plugged })
+    }
+
     /// All CPU slots in order; an occupied one has a `qom-path`.
-    pub(super) async fn cpu_slots(&self) -> Result<Vec<Value>> {
+    async fn cpu_slots(&self) -> Result<Vec<Value>> {
         let slots = self.call("query-hotpluggable-cpus", Value::Null).await?;
         let mut slots = slots.as_array().cloned().unwrap_or_default();
         slots.sort_by_key(|slot| ["socket-id", "core-id"].map(|id| slot["props"][id].as_u64()));
@@ -164,6 +182,6 @@ impl Guest {
     }
 }
 
-pub(super) fn cpu_id(index: usize) -> String {
+fn cpu_id(index: usize) -> String {
     format!("cpu{index}")
 }

@@ -11,7 +11,7 @@ use novacron_base::task::spawn;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::compute::{Dimm, cpu_id};
+use super::compute::Dimm;
 use crate::guest::Guest;
 use crate::qga::QgaError;
 use crate::qga::error_text::is_not_found_on_linux;
@@ -39,14 +39,9 @@ impl Guest {
         spawn(async move {
             guest.online_memory().await;
 
-            // Only a hot-plugged CPU has an id in its path.
-            let slots = guest.cpu_slots().await.unwrap_or_default();
-            let paths: Vec<&str> =
-                slots.iter().filter_map(|slot| slot["qom-path"].as_str()).collect();
-            let numbered = paths.iter().enumerate();
-            let added = numbered.filter(|(index, path)| path.ends_with(&cpu_id(*index))).count();
-            if added > 0 {
-                guest.online_cpus(paths.len(), added).await;
+            let cpus = guest.cpu_counts().await.unwrap_or_default();
+            if cpus.hot_plugged > 0 {
+                guest.online_cpus(cpus.total, cpus.hot_plugged).await;
             }
         });
     }

@@ -84,6 +84,39 @@ fn memory_that_was_added_before_the_guest_booted_is_released_at_the_first_attemp
 }
 
 #[test]
+fn acpi_events_reach_a_hot_plugged_cpu_after_a_restore_and_a_migration() {
+    let (_dir, [a, _b, _c]) = three_voters();
+    launch(&a);
+    let generation_events = || {
+        let counter = a.sh("web", "cat /sys/firmware/acpi/interrupts/gpe05");
+        counter.split_whitespace().next().unwrap().to_owned()
+    };
+    // Linux moves an interrupt to another CPU only when it next occurs, which a new NIC causes.
+    let route_acpi_to_last_cpu = |cpus: u32| {
+        assert_eq!(set(&a, &["--cpus", &cpus.to_string()]), "");
+        wait_for_size(&a, &format!("{cpus} 256 1 1"));
+
+        let last = cpus - 1;
+        a.sh("web", &format!("echo {last} > /proc/irq/9/smp_affinity_list"));
+        assert_eq!(set(&a, &["--add-nic", "user"]), "");
+        assert_eq!(set(&a, &["--remove-nic", "1"]), "");
+        assert_eq!(a.sh("web", "cat /proc/irq/9/effective_affinity_list"), format!("{last}\n"));
+    };
+
+    route_acpi_to_last_cpu(2);
+    a.run(&["snapshot", "create", "web", "live", "--memory"]);
+    a.run(&["snapshot", "restore", "web", "live", "--yes", "--stop"]);
+    eventually("the event of the restore", || generation_events() == "1");
+    a.run(&["snapshot", "delete", "web", "live", "--yes"]);
+
+    route_acpi_to_last_cpu(3);
+    a.run(&["migrate", "web"]);
+    eventually("the event of the migration", || generation_events() == "2");
+    assert_eq!(set(&a, &["--memory", "512MiB"]), "");
+    wait_for_size(&a, "3 512 1 1");
+}
+
+#[test]
 fn a_change_that_the_guest_cannot_take_is_pending_with_its_reason() {
     let daemon = Daemon::start();
     launch(&daemon);
