@@ -25,7 +25,7 @@ const open = async (tab) => {
 
 test('CPUs and memory are changed in place, by keyboard alone', async () => {
   await open('hardware')
-  await page.getByRole('button', { name: 'Edit cpu and memory' }).focus()
+  await page.getByRole('button', { name: 'Edit cpu and memory', disabled: false }).focus()
   await page.keyboard.press('Enter')
   await page.keyboard.press('ControlOrMeta+a')
   await page.keyboard.type('3')

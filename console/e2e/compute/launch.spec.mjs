@@ -43,7 +43,7 @@ test('a VM is launched from the catalogue by keyboard, and its image is imported
     /\s+/g,
     ' ',
   )
-  await page.getByRole('button', { name: 'Launch web' }).focus()
+  await page.getByRole('button', { name: 'Launch web', disabled: false }).focus()
   await page.keyboard.press('Enter')
   await page.waitForURL('**/vms/web')
   await page.getByRole('main').locator('[data-state=running]').first().waitFor()

@@ -102,7 +102,7 @@ test('an image of a whole VM is marked as such and can create a VM', async () =>
 
 test('a VM is imported from a file by keyboard and started', async () => {
   await page.goto(`${server.base}/p/default/vms`)
-  await page.getByRole('button', { name: 'Import a VM' }).focus()
+  await page.getByRole('button', { name: 'Import a VM', disabled: false }).focus()
   await page.keyboard.press('Enter')
   const dialog = page.getByRole('dialog')
   await dialog.getByLabel('File').setInputFiles(file('web.tar', tar.content))

@@ -30,7 +30,7 @@ test('a VM without snapshots explains how to create the first one', async () => 
 
 test('a snapshot is taken by keyboard alone, and shows when it is ready', async () => {
   await page.goto(`${server.base}/p/default/vms/web/snapshots`)
-  await page.getByRole('button', { name: 'Take a snapshot' }).focus()
+  await page.getByRole('button', { name: 'Take a snapshot', disabled: false }).focus()
   await page.keyboard.press('Enter')
   await page.getByRole('dialog').waitFor()
   await page.keyboard.type('before')
