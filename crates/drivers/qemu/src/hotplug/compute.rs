@@ -156,7 +156,11 @@ impl Guest {
         let is_gone = || async move {
             if may_be_inserting.load(Relaxed) && self.has_acknowledged_insertion(device).await? {
                 may_be_inserting.store(false, Relaxed);
-                self.request_unplug(device).await?;
+                match self.request_unplug(device).await {
+                    // The guest was only slow, and has acted on the first request.
+                    Err(error) if Refusal::NotFound.matches(&error) => {}
+                    requested => requested?,
+                }
             }
             Ok(!self.has_device(device).await?)
         };
