@@ -38,11 +38,7 @@ impl Control for QemuHypervisor {
 
                 let _lock = guest.run_state_lock.lock().await;
                 guest.await_jobs().await?;
-
-                // A guest that misses the event is better than one that stays paused.
-                if let Err(error) = guest.deliver_generation_event().await {
-                    tracing::warn!(uid = %handle.uid, %error, "the guest may miss a new generation ID");
-                }
+                guest.deliver_generation_event().await;
                 guest.call("cont", Value::Null).await.map(drop)
             }
             phase => Err(guest.wrong_phase("cannot be resumed", phase)),

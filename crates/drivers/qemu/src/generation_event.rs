@@ -6,7 +6,7 @@
 //! the power button.
 //!
 //! The source therefore disables the event in the chipset, and the target enables it again. Only
-//! loading raises the event, so a guest that stays on the source misses nothing.
+//! loading raises the event, so it can remain disabled in a guest that stays on the source.
 
 use novacron_model::compute::qemu_defect::LOST_ACPI_INTERRUPT;
 use novacron_model::{Error, Result};
@@ -18,6 +18,8 @@ const STATUS_PORT: u16 = 0x620;
 const ENABLE_PORT: u16 = 0x628;
 /// The bit of the generation ID in both registers (QEMU's `docs/specs/vmgenid.rst`).
 const GENERATION_EVENT: u8 = 1 << 5;
+/// The other events that QEMU raises: those of PCI slots, CPUs and memory.
+const HOT_PLUG_EVENTS: u8 = 0b1110;
 
 impl Guest {
     /// Disables the event before a guest is sent, if it could be lost.
@@ -31,13 +33,20 @@ impl Guest {
         if enabled & GENERATION_EVENT == 0 {
             return Ok(());
         }
-        self.write_port(ENABLE_PORT, enabled & !GENERATION_EVENT).await
+        self.enable_events(enabled & !GENERATION_EVENT).await
     }
 
-    /// Enables a delayed event in a paused guest, which receives it when it resumes.
+    /// Enables the event if it has been raised and delayed. A failure is only logged, because it
+    /// must not keep the guest paused.
     ///
     /// The registers tell whether one is waiting, so this also works after a restart of the daemon.
-    pub(super) async fn deliver_generation_event(&self) -> Result<()> {
+    pub(super) async fn deliver_generation_event(&self) {
+        if let Err(error) = self.enable_raised_event().await {
+            tracing::warn!(uid = %self.handle.uid, %error, "the guest may miss its generation ID");
+        }
+    }
+
+    async fn enable_raised_event(&self) -> Result<()> {
         let is_raised = self.read_port(STATUS_PORT).await? & GENERATION_EVENT != 0;
         let enabled = self.read_port(ENABLE_PORT).await?;
 
@@ -45,7 +54,7 @@ impl Guest {
         if !is_raised || enabled == 0 || enabled & GENERATION_EVENT != 0 {
             return Ok(());
         }
-        self.write_port(ENABLE_PORT, enabled | GENERATION_EVENT).await
+        self.enable_events(enabled | GENERATION_EVENT).await
     }
 
     async fn read_port(&self, port: u16) -> Result<u8> {
@@ -58,7 +67,12 @@ impl Guest {
         })
     }
 
-    async fn write_port(&self, port: u16, value: u8) -> Result<()> {
-        self.hmp(format!("o /b {port:#x} {value:#x}")).await.map(drop)
+    /// Enables `events` and the hot-plug events, and disables the others.
+    ///
+    /// A running guest disables an event while it handles it, and may have enabled it again since
+    /// the register was read. Writing that value back would disable the event until the next boot.
+    async fn enable_events(&self, events: u8) -> Result<()> {
+        let value = events | HOT_PLUG_EVENTS;
+        self.hmp(format!("o /b {ENABLE_PORT:#x} {value:#x}")).await.map(drop)
     }
 }

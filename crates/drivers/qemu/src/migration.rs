@@ -166,6 +166,8 @@ impl Migration for QemuHypervisor {
 
         let run_state = guest.cancel_migration().await?;
         guest.drop_mirrors().await?;
+        // The attempt may have begun before the guest handled the event of its last load.
+        guest.deliver_generation_event().await;
 
         if run_state == "postmigrate" {
             tracing::debug!(
