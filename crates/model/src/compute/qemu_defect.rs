@@ -165,7 +165,7 @@ pub const LOST_ACPI_INTERRUPT: QemuDefect = QemuDefect {
     id: "lost-acpi-interrupt",
     description: "a guest with a hot-plugged CPU can ignore its power button and hot-plug events \
                   after a migration or a restore of its memory",
-    workaround: Some("the guest learns of its generation ID only when it has been loaded"),
+    workaround: Some("the generation ID's ACPI event is delayed until the guest resumes"),
     source: "d943cef760",
     is_likely: false,
     ends_with_migration: true,
